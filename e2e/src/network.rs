@@ -16,6 +16,9 @@ pub const CLIENTS: usize = 253;
 /// Ports below the ephemeral range. An outgoing connection can therefore not take the port of a
 /// stopped node.
 const PORT_RANGE: std::ops::Range<u16> = 15_000..32_000;
+/// The ports of a node without a port offset.
+const DEFAULT_PORTS: [u16; 6] = [6379, 6380, GRPC_PORT, 7401, 7402, 7403];
+const GRPC_PORT: u16 = 7400;
 /// The ports that this process has already assigned.
 static ASSIGNED_PORTS: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
@@ -193,14 +196,31 @@ fn ip(arguments: &[&str]) -> anyhow::Result<()> {
 
 /// A free port of the loopback interface that this process has not assigned yet.
 pub fn free_port() -> anyhow::Result<u16> {
+    assign_ports(|port| vec![port])
+}
+
+/// A port offset for `nodes` nodes whose ports are free and not assigned yet. The ports of each
+/// node are the default ports, plus the offset, plus ten per earlier node.
+pub fn free_port_offset(nodes: u16) -> anyhow::Result<u16> {
+    let ports = |first: u16| {
+        (0..nodes).flat_map(|node| DEFAULT_PORTS.map(|port| first - GRPC_PORT + port + 10 * node)).collect()
+    };
+    Ok(assign_ports(ports)? - GRPC_PORT)
+}
+
+/// Assigns the ports that `ports` derives from a random port, and returns the random port.
+fn assign_ports(ports: impl Fn(u16) -> Vec<u16>) -> anyhow::Result<u16> {
     for _ in 0..1_000 {
-        let port = rand::random_range(PORT_RANGE);
+        let first = rand::random_range(PORT_RANGE);
+        let ports = ports(first);
         let mut assigned = ASSIGNED_PORTS
             .lock()
             .map_err(|_| anyhow::anyhow!("another scenario panicked while it allocated a port"))?;
-        if !assigned.contains(&port) && TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            assigned.insert(port);
-            return Ok(port);
+        let free =
+            |port: &u16| !assigned.contains(port) && TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
+        if ports.iter().all(free) {
+            assigned.extend(ports);
+            return Ok(first);
         }
     }
     anyhow::bail!("no port from {} to {} is free", PORT_RANGE.start, PORT_RANGE.end)

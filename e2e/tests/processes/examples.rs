@@ -27,7 +27,7 @@ struct Processes {
 #[tokio::test(flavor = "multi_thread")]
 async fn three_processes_serve_behind_nginx() -> anyhow::Result<()> {
     let scenario = Scenario::start("examples").await?;
-    let nodes = Processes { folder: tempfile::tempdir()?, offset: free_offset()? };
+    let nodes = Processes { folder: tempfile::tempdir()?, offset: network::free_port_offset(NODES)? };
     let printed = nodes.script("up").await?.success()?;
     let endpoints = printed.trim_end().rsplit_once("TRILITH_ENDPOINT=").context("no endpoints")?.1.to_owned();
     trilith(&endpoints, &["put", "a", "1"]).await?.success()?;
@@ -122,7 +122,7 @@ impl Balancer {
         let mounted = compose.split('"').find_map(|text| text.strip_suffix(":/etc/nginx/nginx.conf:ro"));
         let example = repository().join(mounted.context("compose.yaml mounts no nginx.conf")?);
         let example = fs::read_to_string(example)?;
-        let offset = free_offset()?;
+        let offset = network::free_port_offset(NODES)?;
         let mut config = example;
         for port in BALANCED_PORTS {
             for node in 1..=NODES {
@@ -219,17 +219,4 @@ fn nginx_path() -> PathBuf {
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
-/// A port offset at which all ports of three nodes are free.
-fn free_offset() -> anyhow::Result<u16> {
-    for _ in 0..100 {
-        let offset = network::free_port()? - 7400;
-        let ports = (0..NODES)
-            .flat_map(|node| [7400, 7401, 7402, 7403, 6379, 6380].map(|port| port + offset + 10 * node));
-        if ports.skip(1).all(|port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()) {
-            return Ok(offset);
-        }
-    }
-    anyhow::bail!("there are no free ports for {NODES} nodes")
 }

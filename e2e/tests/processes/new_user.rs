@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
-const NODES: u16 = 3;
+pub const NODES: u16 = 3;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 async fn the_commands_of_the_readme_work() -> anyhow::Result<()> {
     let scenario = Scenario::start("new user").await?;
     let folder = tempfile::tempdir()?;
-    let offset = free_offset()?;
+    let offset = network::free_port_offset(NODES)?;
     let endpoints: Vec<_> =
         (0..NODES).map(|node| format!("127.0.0.1:{}", 7400 + offset + 10 * node)).collect();
     let endpoints = endpoints.join(",");
@@ -172,17 +172,4 @@ pub async fn interrupt(mut dev: Child) -> anyhow::Result<()> {
         tokio::time::timeout(EXIT_TIMEOUT, dev.wait()).await.context("it did not exit after Ctrl-C")??;
     ensure!(status.success(), "after Ctrl-C it exited with {status}");
     Ok(())
-}
-
-/// A port offset at which all ports of the cluster are free.
-pub fn free_offset() -> anyhow::Result<u16> {
-    for _ in 0..100 {
-        let base = network::free_port()?;
-        let offset = base - 7400;
-        let ports = (0..NODES).flat_map(|node| (0..3).map(move |port| base + 10 * node + port));
-        if ports.skip(1).all(|port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()) {
-            return Ok(offset);
-        }
-    }
-    anyhow::bail!("there are no free ports for {NODES} nodes")
 }

@@ -11,12 +11,12 @@ use e2e::commands::{self, run};
 use e2e::curl::curl;
 use e2e::programs::{self, run_to_end};
 use e2e::redis::Reply;
-use e2e::{Scenario, until};
+use e2e::{Scenario, network, until};
 use tokio::process::Command;
 use tonic::Code;
 
 use super::matrix::{grpc, redis, text};
-use crate::new_user::{free_offset, interrupt, start_dev};
+use crate::new_user::{NODES, interrupt, start_dev};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 async fn a_local_cluster_can_require_security() -> anyhow::Result<()> {
     let scenario = Scenario::start("secure local cluster").await?;
     let folder = tempfile::tempdir()?;
-    let offset = free_offset()?;
+    let offset = network::free_port_offset(NODES)?;
     let address = |port: u16| SocketAddr::from(([127, 0, 0, 1], port + offset));
     let (dev, printed) = start_dev(&folder.path().join("data"), offset, &["--security", "required"]).await?;
     ensure!(printed.contains("trilith user create"), "it does not say how to create a user:\n{printed}");
