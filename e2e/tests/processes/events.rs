@@ -40,6 +40,7 @@ async fn problems_are_named_while_they_last_and_are_events_afterwards() -> anyho
     cluster.kill9(0)?;
     cluster.kill9(1)?;
     await_status(&cluster, "there is no metadata leader").await?;
+    await_recorded(&cluster, "no_metadata_leader").await?;
     cluster.start(0).await?;
     cluster.start(1).await?;
     let lost = await_event(&cluster, "election", "", "no_metadata_leader").await?;
@@ -59,6 +60,23 @@ async fn await_status(cluster: &Cluster, problem: &str) -> anyhow::Result<()> {
         let status = trilith(&cluster.endpoints(), &["cluster", "status"]).await?;
         ensure!(status.stdout.contains(problem), "{}\n{}", status.stdout, status.stderr);
         Ok(())
+    })
+    .await
+}
+
+/// Waits until a named problem is older than a few checks of the nodes. They record its event at
+/// such a check, and only if the problem still exists.
+async fn await_recorded(cluster: &Cluster, kind: &str) -> anyhow::Result<()> {
+    const MIN_AGE_MS: u64 = 8_000;
+    until(&format!("{kind} lasts for {MIN_AGE_MS} ms"), STATUS_TIMEOUT, async || {
+        let status = trilith(&cluster.endpoints(), &["cluster", "status", "-o", "json"]).await?.stdout;
+        let status: Value = serde_json::from_str(&status)?;
+        let problems = status.get("problems").and_then(Value::as_array).context("no problems")?;
+        let lasts = |problem: &&Value| {
+            let age_ms = problem.get("since_ms_ago").and_then(Value::as_u64);
+            problem.get("kind") == Some(&kind.into()) && age_ms >= Some(MIN_AGE_MS)
+        };
+        problems.iter().find(lasts).map(drop).with_context(|| status.to_string())
     })
     .await
 }
