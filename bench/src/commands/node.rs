@@ -10,10 +10,13 @@ use bench::{
     cluster::{TrilithCluster, Usage, process::wait_until_idle},
     load::{self, Distribution, Keys, Load, LoadModel, LoadResult, Workload},
     report::{Machine, median, metric::thousands, table},
-    target::{Redis, Rest, Routing, Target, Trilith, TrilithStream},
+    target::{Rest, Routing},
 };
 
-use super::{Launcher, print, progress, system::DEFAULT_CONNECTIONS};
+use super::{
+    Launcher, print, progress,
+    system::{DEFAULT_CONNECTIONS, LoadTarget, System},
+};
 
 const KEYS: u64 = 10_000;
 const KEY_SIZE: usize = 16;
@@ -206,16 +209,14 @@ impl Row {
 
 impl Protocol {
     async fn run(self, cluster: &TrilithCluster, load: &Load) -> anyhow::Result<LoadResult> {
-        let endpoints = cluster.endpoints();
+        let (system, endpoints) = match self {
+            Self::Grpc => (System::Trilith, cluster.endpoints()),
+            Self::GrpcStream => (System::TrilithStream, cluster.endpoints()),
+            Self::Redis => (System::Redis, vec![cluster.redis_address(0, false)]),
+            Self::Rest => return Ok(load::run(&Arc::new(Rest::open(cluster.http_address(0))), load).await?),
+        };
         let (connections, table, routing) = (DEFAULT_CONNECTIONS, "default", Routing::Leader);
-        match self {
-            Self::Grpc => run_load(Trilith::open(&endpoints, connections, table, routing).await?, load).await,
-            Self::GrpcStream => {
-                run_load(TrilithStream::open(&endpoints, connections, table, routing).await?, load).await
-            }
-            Self::Redis => run_load(Redis::open(&[cluster.redis_address(0, false)])?, load).await,
-            Self::Rest => run_load(Rest::open(cluster.http_address(0)), load).await,
-        }
+        system.load(&LoadTarget { endpoints: &endpoints, connections, table, routing }, load).await
     }
 }
 
@@ -228,10 +229,6 @@ impl fmt::Display for Protocol {
             Self::Rest => "REST",
         })
     }
-}
-
-async fn run_load<T: Target>(target: T, load: &Load) -> anyhow::Result<LoadResult> {
-    Ok(load::run(&Arc::new(target), load).await?)
 }
 
 #[cfg(test)]

@@ -374,10 +374,7 @@ const PARAMETERS: [&str; 14] = [
 ];
 
 fn parse_query(query: &Query, table: String, index: String) -> Result<QueryRequest, Problem> {
-    let limit = query.parsed::<u64>("limit", "a number of items")?;
-    if limit == Some(0) {
-        return Err(Problem::invalid("the limit must be at least 1: leave it out for the largest page"));
-    }
+    let limit = query.limit("items", "the largest page")?;
     let (from, to) = (query.text("from")?, query.text("to")?);
     let range = (from.is_some() || to.is_some()).then_some(Which::Range(IndexRange { from, to }));
     let values = |text: String| IndexValues { values: text.split(',').map(str::to_owned).collect() };

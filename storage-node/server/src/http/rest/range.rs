@@ -10,7 +10,6 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::api_docs::{PathsInQuery, RangeProblems, Snapshot, Stale};
-use super::problem::Problem;
 use super::url::{self, BASE64_URL, Query};
 use super::values::{self, ItemView};
 use super::{Api, ApiResult, json};
@@ -70,10 +69,7 @@ async fn range(api: Api, request: Request) -> ApiResult {
         "filter", "path",
     ];
     let query = Query::with_list(&parts, &expected, "path")?;
-    let limit = query.parsed::<u64>("limit", "a number of items")?;
-    if limit == Some(0) {
-        return Err(Problem::invalid("the limit must be at least 1: leave it out for the largest page"));
-    }
+    let limit = query.limit("items", "the largest page")?;
     let keys_only = query.flag("keysOnly")?;
     let scan = ScanRequest {
         table: url::table_in(url::full_path(&parts))?,

@@ -119,6 +119,19 @@ impl Query {
         text.parse().map(Some).map_err(|_| Problem::invalid(format!("the parameter {name:?} is not {what}")))
     }
 
+    /// Returns the parameter `limit`, a number of `items`. Without it, the request is for `default`.
+    pub fn limit<T>(&self, items: &str, default: &str) -> Result<Option<T>, Problem>
+    where
+        T: std::str::FromStr + Default + PartialEq,
+    {
+        let limit = self.parsed::<T>("limit", &format!("a number of {items}"))?;
+        if limit == Some(T::default()) {
+            let why = format!("the limit must be at least 1: leave it out for {default}");
+            return Err(Problem::invalid(why));
+        }
+        Ok(limit)
+    }
+
     /// Returns a boolean parameter, which is false by default.
     pub fn flag(&self, name: &str) -> Result<bool, Problem> {
         Ok(self.parsed(name, "true or false")?.unwrap_or(false))

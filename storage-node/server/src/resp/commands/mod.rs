@@ -1,10 +1,7 @@
 //! The commands: one table for lookup, argument checks and COMMAND.
 
-use proto::OperationKind;
-use std::collections::HashMap;
-use std::sync::LazyLock;
-
 use bytes::Bytes;
+use proto::OperationKind;
 
 use super::reply::Reply;
 use super::shape::Shape;
@@ -116,9 +113,6 @@ pub enum ConnectionCommand {
     Watch,
 }
 
-static BY_NAME: LazyLock<HashMap<&'static [u8], &'static Spec>> =
-    LazyLock::new(|| table::COMMANDS.iter().map(|spec| (spec.name.as_bytes(), spec)).collect());
-
 /// An upper bound for the length of command names.
 const MAX_NAME_LEN: usize = 32;
 
@@ -128,7 +122,8 @@ pub fn find(name: &[u8]) -> Option<&'static Spec> {
     let lowercase = buffer.get_mut(..name.len())?;
     lowercase.copy_from_slice(name);
     lowercase.make_ascii_lowercase();
-    BY_NAME.get(&*lowercase).copied()
+    let at = table::COMMANDS.binary_search_by(|spec| spec.name.as_bytes().cmp(lowercase)).ok()?;
+    table::COMMANDS.get(at)
 }
 
 impl Spec {

@@ -98,10 +98,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 )]
 async fn events(api: Api, request: Request) -> ApiResult {
     let query = Query::parse(&request.into_parts().0, &["kind", "after", "limit"])?;
-    let limit = query.parsed::<u32>("limit", "a number of events")?;
-    if limit == Some(0) {
-        return Err(Problem::invalid("the limit must be at least 1: leave it out for all events"));
-    }
+    let limit = query.limit("events", "all events")?;
     let request = ListEventsRequest {
         kinds: query.text("kind")?.map(|kind| parse_kind(&kind)).transpose()?.into_iter().collect(),
         after_ms: query.parsed::<u64>("after", "a time in milliseconds since 1970")?.unwrap_or(0),

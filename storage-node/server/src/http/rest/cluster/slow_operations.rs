@@ -9,7 +9,6 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use crate::http::rest::api_docs::ClusterReadProblems;
-use crate::http::rest::problem::Problem;
 use crate::http::rest::url::Query;
 use crate::http::rest::values::key_members;
 use crate::http::rest::{Api, ApiResult, json};
@@ -113,10 +112,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 )]
 async fn slow_operations(api: Api, request: Request) -> ApiResult {
     let query = Query::parse(&request.into_parts().0, &["table", "node", "limit"])?;
-    let limit = query.parsed::<u32>("limit", "a number of operations")?.unwrap_or(100);
-    if limit == 0 {
-        return Err(Problem::invalid("the limit must be at least 1"));
-    }
+    let limit = query.limit("operations", "100 operations")?.unwrap_or(100);
     let request = ListSlowOperationsRequest {
         table: query.text("table")?.unwrap_or_default(),
         node: query.text("node")?.unwrap_or_default(),
