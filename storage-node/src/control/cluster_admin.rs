@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use placement::{
-    BucketCount, Leaders, NodeId, NodeState, PartitionId, PartitionMap, Policy, TableName, describe,
-    place_table, plan,
+    BucketCount, Leaders, NodeId, NodeState, PartitionMap, TableName, describe, place_table, plan,
 };
 use prost::Message;
 use proto::convert;
@@ -405,10 +404,8 @@ impl ClusterAdmin {
         self.meta.wait_for_leaders(&state, deadline).await;
         let view = self.meta.view();
         let alive = view.alive();
-        let unreachable = state.map().nodes.keys().filter(|node| !alive.contains(node)).copied().collect();
-        let leader_loads = view.reports().leader_loads(&alive);
-        let policy = Policy { unreachable, leader_loads, ..Policy::default() };
-        let busy: BTreeSet<PartitionId> = state.moving().into_iter().chain(state.reshaping()).collect();
+        let policy = view.observed().policy(state.map());
+        let busy = state.busy_partitions();
         let mut moves = plan(&state.map_without_tests(), &view.reports().groups(&alive).leaders(), &policy);
         moves.retain(|order| !busy.contains(&order.partition()));
         Ok(PlanRebalanceResponse {

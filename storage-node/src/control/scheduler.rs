@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
-use placement::{NodeId, NodeState, PartitionId, Policy, plan};
+use placement::{NodeId, NodeState, PartitionId, plan};
 use proto::v1::change_replicas_request::Step as Asked;
 use proto::v1::meta_command::Command;
 use proto::v1::{
@@ -242,11 +242,9 @@ impl Scheduler {
             return false;
         }
         let alive = view.alive();
-        let unreachable = state.map().nodes.keys().filter(|node| !alive.contains(node)).copied().collect();
-        let leader_loads = view.reports().leader_loads(&alive);
-        let policy = Policy { unreachable, leader_loads, ..Policy::default() };
+        let policy = view.observed().policy(state.map());
         let leaders = view.reports().groups(&alive).leaders();
-        let busy: BTreeSet<PartitionId> = state.moving().into_iter().chain(state.reshaping()).collect();
+        let busy = state.busy_partitions();
         let mut orders = plan(&state.map_without_tests(), &leaders, &policy);
         orders.retain(|order| drain::helps_drain(state, &leaving, order));
         orders.retain(|order| !busy.contains(&order.partition()));

@@ -5,6 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use proto::v1::OperationsReport;
+use state_machine::meta::problems::MIN_OPERATIONS;
 use tokio::time::Instant;
 
 use super::metrics::{Metrics, TableTotals};
@@ -13,7 +14,6 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const SHORT_WINDOW: Duration = Duration::from_secs(10);
 /// The window for tables with fewer than [`MIN_OPERATIONS`] in the short one.
 const LONG_WINDOW: Duration = Duration::from_secs(30);
-const MIN_OPERATIONS: u64 = 20;
 
 /// The totals at the beginning of the windows, oldest first.
 #[derive(Debug, Default)]

@@ -4,12 +4,10 @@
 //! one at a time, and the next one waits until the loads have been measured again.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use placement::load::split_off;
-use placement::{
-    Bucket, BucketRange, Move, NodeId, Partition, PartitionId, ProcessorTime, TableId, Thresholds,
-};
+use placement::{Bucket, Move, NodeId, Partition, ProcessorTime, TableId, Thresholds};
+use proto::convert;
 use proto::v1::{GroupReport, StartMerge, StartSplit};
 
 use super::capacity::is_on_any;
@@ -27,7 +25,7 @@ const QUIET_BEFORE_MERGE_MS: u64 = 30 * 60 * 1_000;
 pub fn automatic_splits(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<StartSplit> {
     let alive = observed.alive();
     let groups = observed.reports.groups(&alive);
-    let (busy, full) = (busy_partitions(state), state.full_nodes());
+    let (busy, full) = (state.busy_partitions(), state.full_nodes());
     let under_way = state.active_splits().count();
     // Both with the most important split first.
     let (mut by_size, mut by_load) = (Vec::new(), Vec::new());
@@ -67,7 +65,7 @@ pub fn automatic_splits(state: &MetaState, observed: &ObservedReports<'_>) -> Ve
 pub fn automatic_merges(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<StartMerge> {
     let alive = observed.alive();
     let groups = observed.reports.groups(&alive);
-    let busy = busy_partitions(state);
+    let busy = state.busy_partitions();
     let mut orders = Vec::new();
     for (table, details) in settled_tables(state) {
         if state.planned_ranges(table).len() <= details.min_partitions as usize {
@@ -117,17 +115,12 @@ fn settled_tables(state: &MetaState) -> impl Iterator<Item = (TableId, &TableDet
     tables.filter(|(_, details)| details.restore.is_none() && details.wanted_partitions == 0)
 }
 
-fn busy_partitions(state: &MetaState) -> BTreeSet<PartitionId> {
-    state.moving().into_iter().chain(state.reshaping()).collect()
-}
-
 /// The report of a partition's leader. None: it is from before the last split or merge.
 fn current_report<'a>(groups: &Groups<'a>, partition: &Partition) -> Option<&'a GroupReport> {
     let group = groups.group(partition.id)?;
     let owned = group.descriptor?;
-    let BucketRange { first, last } = partition.buckets;
-    let is_current = owned.first_bucket == u32::from(first.0) && owned.last_bucket == u32::from(last.0);
-    is_current.then_some(group)
+    let owned = convert::bucket_range(owned.first_bucket, owned.last_bucket);
+    owned.is_ok_and(|owned| owned == partition.buckets).then_some(group)
 }
 
 /// How to split a partition by load, if it should be: its load, and the first bucket of the new

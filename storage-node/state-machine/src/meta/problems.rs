@@ -30,7 +30,7 @@ const TAKEOVER_MS: u64 = 30_000;
 /// A shorter wait of the log for the disk is normal under load.
 const MIN_STALL_MS: u64 = 5 * SECOND;
 /// Fewer operations say nothing about a table.
-const MIN_OPERATIONS: u64 = 20;
+pub const MIN_OPERATIONS: u64 = 20;
 
 const SECOND: u64 = 1_000;
 const MINUTE: u64 = 60 * SECOND;

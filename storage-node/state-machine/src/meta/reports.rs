@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use placement::{LeaderLoads, Leaders, MIN_LEADER_LOAD, NodeId, Partition, PartitionId};
+use placement::{
+    LeaderLoads, Leaders, MIN_LEADER_LOAD, NodeId, Partition, PartitionId, PartitionMap, Policy,
+};
 use proto::v1::{GroupReport, OperationsReport, ReportRequest, RestoreProgress};
 
 use super::load::NodeMeasurement;
@@ -14,8 +16,9 @@ use super::load::NodeMeasurement;
 pub struct Reports {
     /// When the collection started. Before that, no node could report.
     started_at_ms: u64,
-    nodes: BTreeMap<NodeId, NodeReport>,
-    /// The measured load of each node. Shared, because reports are cloned for each decision.
+    /// Shared, because reports are cloned for each decision.
+    nodes: BTreeMap<NodeId, Arc<NodeReport>>,
+    /// The measured load of each node.
     loads: BTreeMap<NodeId, Arc<NodeMeasurement>>,
     /// The last restarts of each node, at most [`FREQUENT_RESTARTS`].
     restarts: BTreeMap<NodeId, VecDeque<u64>>,
@@ -94,7 +97,7 @@ impl Reports {
                 restarts.pop_front();
             }
         }
-        self.nodes.insert(node, NodeReport { report, received_at_ms: now_ms });
+        self.nodes.insert(node, Arc::new(NodeReport { report, received_at_ms: now_ms }));
     }
 
     /// Removes a node that was removed from the cluster.
@@ -156,7 +159,7 @@ impl Reports {
 
     /// The last report of a node.
     pub fn last_report(&self, node: NodeId) -> Option<&NodeReport> {
-        self.nodes.get(&node)
+        self.nodes.get(&node).map(|last| &**last)
     }
 
     /// The progress of a partition's restore on a node; none: the node does not restore it.
@@ -233,6 +236,13 @@ impl ObservedReports<'_> {
     /// The nodes that are alive.
     pub fn alive(&self) -> BTreeSet<NodeId> {
         self.reports.alive(self.now_ms, self.alive_within_ms)
+    }
+
+    /// What the planner must know besides the map and the leaders.
+    pub fn policy(&self, map: &PartitionMap) -> Policy {
+        let alive = self.alive();
+        let unreachable = map.nodes.keys().filter(|node| !alive.contains(node)).copied().collect();
+        Policy { unreachable, leader_loads: self.reports.leader_loads(&alive), ..Policy::default() }
     }
 }
 

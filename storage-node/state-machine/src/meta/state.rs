@@ -368,6 +368,11 @@ impl MetaState {
         split.chain(merged).chain(recovered).collect()
     }
 
+    /// The partitions that cannot be moved, split or merged now.
+    pub fn busy_partitions(&self) -> BTreeSet<PartitionId> {
+        self.moving().into_iter().chain(self.reshaping()).collect()
+    }
+
     /// The last ended moves, newest first.
     pub fn ended_moves(&self) -> impl Iterator<Item = &MoveRecord> {
         self.ended.values().rev().filter_map(|id| self.moves.get(id))

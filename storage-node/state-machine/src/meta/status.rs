@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use placement::{NodeId, NodeState, Partition, PartitionId, Policy, TableName, describe, plan};
+use placement::{NodeId, NodeState, Partition, PartitionId, TableName, describe, plan};
 use proto::convert;
 use proto::v1::{
     IndexReport, IndexSettings, IndexStatus, MoveStatus, NodeStatus, PartitionStatus, Problem,
@@ -59,10 +59,7 @@ pub fn status(
     let groups = observed.reports.groups(&alive);
     let counts = count_partitions(state, &groups, &alive, observed.max_lag);
     let moves = state.active_moves().count() as u64;
-    let unreachable =
-        state.map().nodes.keys().filter(|node| !alive.contains(node)).copied().collect::<BTreeSet<_>>();
-    let leader_loads = observed.reports.leader_loads(&alive);
-    let policy = Policy { unreachable, leader_loads, ..Policy::default() };
+    let policy = observed.policy(state.map());
     let map = state.map_without_tests();
     let balanced = moves == 0 && plan(&map, &groups.leaders(), &policy).is_empty();
     let bytes = |id: [u8; 16]| bytes::Bytes::copy_from_slice(&id);

@@ -1,7 +1,8 @@
 //! Applies all decisions to a cluster whose nodes serve a given load, for hours of its time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use placement::PartitionId;
 use proto::v1::meta_command::Command;
 use proto::v1::pending_merge::Stage;
 use proto::v1::{AdvanceMerge, AlterTable, Descriptor, NodeLoad, RecordSplit, ReportRequest};
