@@ -223,6 +223,8 @@ async fn an_import_survives_a_killed_leader(
         "items are missing after --resume"
     );
     key_count::check(&client.admin(), "again", LARGE_LINE_COUNT as usize).await?;
+    let described = trilith(&cluster.endpoints(), &["table", "describe", "again"]).await?.success()?;
+    ensure!(described.contains("keys: about "), "the estimate is not marked:\n{described}");
     Ok(())
 }
 

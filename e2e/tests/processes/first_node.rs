@@ -9,8 +9,8 @@ use e2e::commands::{run, trilith};
 use e2e::curl::curl;
 use e2e::{Cluster, ClusterOptions, Scenario, until};
 use proto::v1::DescribeTableRequest;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::UnixStream;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpStream, UnixListener, UnixStream};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a new node may take until it serves its table.
@@ -24,6 +24,11 @@ async fn a_cluster_grows_from_one_node() -> anyhow::Result<()> {
     let mut cluster = start_first_node(&scenario).await?;
     let endpoint = cluster.endpoint(0)?;
     trilith(&endpoint, &["put", "a", "1"]).await?.success()?;
+    let mut text = BufReader::new(TcpStream::connect(cluster.text_address(0)?).await?);
+    text.write_all(b"GET|a\n").await?;
+    let mut line = String::new();
+    text.read_line(&mut line).await?;
+    ensure!(line.trim_end() == "OK|1", "the text protocol returns {line:?}");
     let log = cluster.log_of(0)?;
     ensure!(log.contains("--listen-grpc IP:") && log.contains("--listen-peer IP:"), "{log}");
 
@@ -123,5 +128,14 @@ async fn a_cluster_is_created_only_on_purpose() -> anyhow::Result<()> {
     let log = cluster.log_of(node)?;
     ensure!(log.matches("the node starts without a socket").count() == 2, "{log}");
     scenario.log("a node whose folder has a long path starts without sockets, and says so");
+
+    let busy = folder.path().join("busy.sock");
+    let _other_program = UnixListener::bind(&busy)?;
+    let busy = busy.display().to_string();
+    let node = cluster.start_node(None, &["--create", "--redis-socket", &busy]).await?;
+    trilith(&cluster.endpoint(node)?, &["put", "a", "1"]).await?.success()?;
+    let log = cluster.log_of(node)?;
+    ensure!(log.contains("another process listens on it"), "{log}");
+    scenario.log("a node does not take the socket of another program, and says so");
     cluster.finish()
 }

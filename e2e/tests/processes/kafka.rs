@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{PutOptions, Table};
+use client::{Error, PutOptions, Table, WatchOptions};
+use e2e::commands::trilith;
 use e2e::process::Process;
 use e2e::{Cluster, ClusterOptions, Scenario, network, until};
 use tempfile::TempDir;
@@ -74,7 +75,30 @@ async fn each_change_is_in_the_topic_once() -> anyhow::Result<()> {
     expected.sort_unstable();
     ensure!(found == expected, "the topic has\n{}", found.join("\n"));
     ensure!(example.exit_status()?.is_none(), "{}", example.log_tail());
+
+    // A broker that is away for longer than the table keeps its history has the same effect.
+    example.kill9()?;
+    expire_history(&cluster, &table).await?;
+    example = start_example()?;
+    let (status, log) = (example.await_end(TIMEOUT).await?, example.log_tail());
+    ensure!(status.code() == Some(1) && log.contains("keep a longer history"), "{status}: {log}");
+    ensure!(records.read()?.len() == expected.len(), "the program has skipped changes");
+    scenario.log("the program stops if the table no longer has the next change");
     cluster.finish()
+}
+
+/// Writes until the table no longer has the changes that follow the current position.
+async fn expire_history(cluster: &Cluster, table: &Table) -> anyhow::Result<()> {
+    let token = table.watch(WatchOptions::default()).next().await?.token;
+    trilith(&cluster.endpoints(), &["table", "alter", "default", "--history", "1s"]).await?.success()?;
+    until("the history has expired", TIMEOUT, async || {
+        table.put("late", "1", PutOptions::default()).await?;
+        let resumed =
+            table.watch(WatchOptions { token: token.clone(), ..WatchOptions::default() }).next().await;
+        ensure!(matches!(resumed, Err(Error::Compacted { .. })), "the watch can still be resumed");
+        Ok(())
+    })
+    .await
 }
 
 /// Writes an item for each number, and returns the expected records.

@@ -305,6 +305,13 @@ async fn administration(one: &HttpApi, two: &HttpApi) -> anyhow::Result<()> {
     one.get("/api/v1/kv/o1").await?.problem(404, "no-such-key")?;
     let stats = two.get("/api/v1/tables/orders/kv/stats?exact=true").await?.json(200)?;
     same(member(&stats, "keys")?, "count", 1)?;
+    same(member(&stats, "keys")?, "exact", true)?;
+    until("the operations of the table are counted", Duration::from_secs(20), async || {
+        let stats = two.get("/api/v1/tables/orders/kv/stats").await?.json(200)?;
+        ensure!(member(&stats, "operations")?.as_u64() >= Some(2), "{stats}");
+        Ok(())
+    })
+    .await?;
     let partitions = member(&stats, "partitions")?.as_array().context("no partitions")?;
     ensure!(partitions.len() == 4, "{stats}");
     let altered = two.send("PATCH", "/api/v1/tables/orders", r#"{"ttl": 0}"#, &[]).await?.json(200)?;

@@ -1,6 +1,7 @@
 //! Revokes a user with open connections, looks for secrets in logs and files, and recovers a cluster
 //! without users and valid certificates.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -8,6 +9,7 @@ use e2e::cluster::security::{Certificates, User, replace};
 use e2e::programs::{self, run_to_end};
 use e2e::redis::Reply;
 use e2e::{Cluster, ClusterOptions, Scenario, until};
+use proto::v1::ListSlowOperationsRequest;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -42,6 +44,8 @@ async fn access_can_be_revoked_and_recovered() -> anyhow::Result<()> {
     sessions_are_safe(&cluster, &certificates, &ann).await?;
     sessions_are_safe(&cluster, &certificates, &bob).await?;
     scenario.log("a browser can log in, and other pages cannot use its session");
+    slow_operations_show_only_readable_keys(&cluster, &certificates).await?;
+    scenario.log("slow operations have keys only for users who may read them");
     let session = log_in(&cluster, &certificates, &ann).await?;
     a_dropped_user_has_no_access(&cluster, &ann).await?;
     let status = status_with_session(&cluster, &certificates, &session, &[]).await?;
@@ -74,6 +78,29 @@ async fn read_with_tls(cluster: &Cluster, certificates: &Certificates, user: &Us
     let item = client.table("default").with_deadline(Duration::from_secs(2)).get("k").await?;
     ensure!(item.is_some_and(|item| item.value == "1"), "the item is missing");
     Ok(())
+}
+
+async fn slow_operations_show_only_readable_keys(
+    cluster: &Cluster,
+    certificates: &Certificates,
+) -> anyhow::Result<()> {
+    let user = cluster.create_user("dan", &["--grant", "default:public/=read"]).await?;
+    let admin = cluster.client_with(user.options(&certificates.client_ca()))?.admin();
+    cluster.trilith_as_owner(&["config", "set", "slow_operation", "1ms"]).await?.exited_with(0)?;
+    let value = "x".repeat(100_000);
+    until("both writes are slow operations", TIMEOUT, async || {
+        for key in ["public/a", "private/a"] {
+            cluster.trilith_as_owner(&["put", key, &value]).await?.exited_with(0)?;
+        }
+        let all = cluster.trilith_as_owner(&["cluster", "slow"]).await?.success()?;
+        ensure!(all.contains("public/a") && all.contains("private/a"), "{all}");
+        Ok(())
+    })
+    .await?;
+    let listed = admin.list_slow_operations(ListSlowOperationsRequest::default()).await?.operations;
+    let keys: BTreeSet<_> = listed.iter().map(|operation| operation.key.as_deref()).collect();
+    ensure!(keys == BTreeSet::from([None, Some(b"public/a".as_slice())]), "the user sees {keys:?}");
+    cluster.trilith_as_owner(&["user", "drop", "dan"]).await?.exited_with(0)
 }
 
 async fn create_user_with_password(cluster: &Cluster) -> anyhow::Result<User> {
