@@ -49,6 +49,7 @@ mod or_off;
 mod otlp_endpoint;
 pub mod processor_limit;
 mod ratio;
+mod renamed;
 mod settings;
 mod switch;
 mod time_span;
@@ -63,8 +64,6 @@ mod tests;
 pub const ADMIN_SOCKET: &str = "admin.sock";
 /// The socket in the data folder for Redis clients.
 pub const REDIS_SOCKET: &str = "redis.sock";
-/// The former name of `TRILITH_REDIS_SOCKET`.
-const RESP_SOCKET_VARIABLE: &str = "TRILITH_RESP_SOCKET";
 
 /// A storage node of a Trilith cluster.
 ///
@@ -354,6 +353,14 @@ pub enum ConfigError {
         /// The most similar known name.
         nearest: Option<String>,
     },
+    /// A flag or an environment variable has a former name.
+    #[error("{old} was renamed: use {new}")]
+    Renamed {
+        /// The former name.
+        old: String,
+        /// The new name.
+        new: String,
+    },
     /// No data folder is configured.
     #[error(
         "no data folder is configured: use --data DIR, TRILITH_DATA, or `data:` in the configuration file"
@@ -376,11 +383,15 @@ impl CommandLine {
     /// Parses the command line and the environment variables of this process. Exits the process for
     /// `--help`, `--version` and usage errors.
     pub fn from_process() -> Self {
+        let arguments: Vec<_> = std::env::args_os().filter_map(|word| word.into_string().ok()).collect();
+        if let Err(error) = renamed::check(&arguments, |name| std::env::var_os(name).is_some()) {
+            command().error(clap::error::ErrorKind::UnknownArgument, error).exit();
+        }
         let matches = command().get_matches();
         let mut line = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
         let socket = line.settings.redis_socket.take();
         line.settings.redis_socket =
-            socket.or_else(|| std::env::var_os(RESP_SOCKET_VARIABLE).map(PathBuf::from));
+            socket.or_else(|| std::env::var_os(renamed::RESP_SOCKET_VARIABLE).map(PathBuf::from));
         line
     }
 
