@@ -1,13 +1,13 @@
 //! Checkpoint files: small JSON files beside an export or import, which record where to resume it.
 
-use std::ffi::OsString;
-use std::fs;
-use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::{fs, io};
 
 use anyhow::Context as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use crate::atomic_file;
 
 /// The version of the file format. It is checked before anything else is parsed.
 const FORMAT_VERSION: u32 = 1;
@@ -25,24 +25,10 @@ struct FormatField {
     format: u32,
 }
 
-/// Appends a suffix to the name of a file.
-pub fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
-    let mut name = OsString::from(file);
-    name.push(suffix);
-    name.into()
-}
-
 /// Writes a checkpoint file atomically.
 pub fn save<T: Serialize>(path: &Path, state: &T) -> anyhow::Result<()> {
-    let temporary = with_suffix(path, ".new");
-    let write = || {
-        let mut file = fs::File::create(&temporary)?;
-        serde_json::to_writer(&mut file, &CheckpointFile { format: FORMAT_VERSION, state })?;
-        file.write_all(b"\n")?;
-        file.sync_data()?;
-        fs::rename(&temporary, path)
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
+    let text = serde_json::to_string(&CheckpointFile { format: FORMAT_VERSION, state })?;
+    atomic_file::write(path, &format!("{text}\n"))
 }
 
 /// Reads a checkpoint file. Returns `None` if it does not exist.
@@ -86,8 +72,7 @@ mod tests {
     #[test]
     fn a_saved_checkpoint_is_loaded() {
         let folder = tempfile::tempdir().unwrap();
-        let path = with_suffix(&folder.path().join("items.csv"), ".import");
-        assert!(path.ends_with("items.csv.import"));
+        let path = folder.path().join("items.csv.import");
         assert_eq!(load::<State>(&path).unwrap(), None);
         save(&path, &State { offset: 7 }).unwrap();
         save(&path, &State { offset: 8 }).unwrap();

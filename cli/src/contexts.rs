@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::private_file;
+use crate::atomic_file;
 
 /// The environment variable with the path of the file.
 const PATH_VARIABLE: &str = "TRILITH_CONTEXTS";
@@ -91,7 +91,7 @@ impl Contexts {
 
     /// Writes the file. Only its owner can read it.
     pub fn save(&self, path: &Path) -> anyhow::Result<()> {
-        private_file::write(path, &serde_yaml::to_string(self)?)
+        atomic_file::write_private(path, &serde_yaml::to_string(self)?)
     }
 
     /// The context with this name, or the current one. None: the user has not logged in.
@@ -145,7 +145,7 @@ mod tests {
         assert!(text.contains("ann") && !text.contains("marked"), "{text}");
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("contexts.yaml");
-        private_file::write(&path, "current: a\ncontexts: marked\n").unwrap();
+        atomic_file::write_private(&path, "current: a\ncontexts: marked\n").unwrap();
         let error = format!("{:?}", Contexts::load(&path).unwrap_err());
         assert!(error.contains("is invalid at line") && !error.contains("marked"), "{error}");
     }

@@ -14,6 +14,7 @@ use clap::CommandFactory as _;
 use crate::commands::Arguments;
 
 mod arguments;
+mod atomic_file;
 mod checkpoint_file;
 mod cluster_selection;
 mod columns;
@@ -27,7 +28,6 @@ pub mod item_file;
 mod json;
 mod kubectl;
 mod output;
-mod private_file;
 mod progress;
 mod quantity;
 mod secret_input;

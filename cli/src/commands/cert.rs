@@ -20,9 +20,9 @@ use rcgen::{
     KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
 };
 
+use crate::atomic_file;
 use crate::exit::Exit;
 use crate::output::note;
-use crate::private_file;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -149,8 +149,8 @@ pub fn create_authorities(folder: &Path) -> anyhow::Result<()> {
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate = parameters.self_signed(&key)?;
         let folder = folder.join(kind);
-        private_file::write(&folder.join("ca.crt"), &certificate.pem())?;
-        private_file::write(&folder.join("ca.key"), &key.serialize_pem())?;
+        atomic_file::write_private(&folder.join("ca.crt"), &certificate.pem())?;
+        atomic_file::write_private(&folder.join("ca.key"), &key.serialize_pem())?;
     }
     Ok(())
 }
@@ -165,7 +165,7 @@ pub fn create_node_certificates(authorities: &Path, hosts: Vec<String>, out: &Pa
         issue(&authorities.join(kind), names, usages, &out.join(kind))?;
     }
     let users = fs::read_to_string(clients_authority(authorities))?;
-    private_file::write(&out.join(CLIENTS).join("users.crt"), &users)
+    atomic_file::write_private(&out.join(CLIENTS).join("users.crt"), &users)
 }
 
 /// Creates or replaces a certificate.
@@ -189,9 +189,9 @@ fn issue(
     parameters.extended_key_usages = usages;
     parameters.use_authority_key_identifier_extension = true;
     let certificate = parameters.signed_by(&key, &issuer)?;
-    private_file::write(&out.join("ca.crt"), &authority)?;
-    private_file::write(&out.join("tls.key"), &key.serialize_pem())?;
-    private_file::write(&out.join("tls.crt"), &certificate.pem())
+    atomic_file::write_private(&out.join("ca.crt"), &authority)?;
+    atomic_file::write_private(&out.join("tls.key"), &key.serialize_pem())?;
+    atomic_file::write_private(&out.join("tls.crt"), &certificate.pem())
 }
 
 fn parameters(name: &str, validity: Duration) -> anyhow::Result<CertificateParams> {

@@ -181,11 +181,11 @@ impl State {
 }
 
 fn partial_path(path: &Path) -> PathBuf {
-    checkpoint_file::with_suffix(path, ".partial")
+    path.with_added_extension("partial")
 }
 
 fn checkpoint_path(path: &Path) -> PathBuf {
-    checkpoint_file::with_suffix(path, ".progress")
+    path.with_added_extension("progress")
 }
 
 #[cfg(test)]

@@ -35,12 +35,7 @@ struct State {
 impl Checkpoint {
     /// Creates a checkpoint for an import of a file into a table. Nothing is written yet.
     pub fn new(path: &Path, file: File, table: &str) -> Self {
-        Self {
-            path: checkpoint_file::with_suffix(path, ".import"),
-            file,
-            table: table.to_owned(),
-            saved: None,
-        }
+        Self { path: path.with_added_extension("import"), file, table: table.to_owned(), saved: None }
     }
 
     /// The path of the checkpoint file.
