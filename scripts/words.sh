@@ -17,6 +17,9 @@ broken off|called off=aborted, cancelled
 taken back=undone, undrained
 let go=released
 patience=timeout
+lanes?=connection, worker
+outbox=send queue
+troubles?=problem, failure
 wild clocks?=clock skew, wrong clock
 keeps the map=has a metadata replica'
 

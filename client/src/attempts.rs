@@ -109,10 +109,10 @@ impl Attempts {
 
     /// Handles a failed attempt. Returns when it is time for the next one, or the error if there
     /// will be none.
-    pub(crate) async fn after_failure(&mut self, trouble: &AttemptFailure) -> Result<(), Error> {
-        self.history.record(trouble);
-        self.learn(trouble).await;
-        let delay = match retry::decide(self.effect, &self.history, trouble) {
+    pub(crate) async fn after_failure(&mut self, failure: &AttemptFailure) -> Result<(), Error> {
+        self.history.record(failure);
+        self.learn(failure).await;
+        let delay = match retry::decide(self.effect, &self.history, failure) {
             Decision::GiveUp(error) => return Err(error),
             Decision::Retry(delay) => delay,
         };
@@ -123,7 +123,7 @@ impl Attempts {
             Delay::AtLeast(least) => least.max(backoff),
         };
         if Instant::now() + delay >= self.deadline {
-            return Err(retry::final_error(self.effect, &self.history, trouble));
+            return Err(retry::final_error(self.effect, &self.history, failure));
         }
         tokio::time::sleep(delay).await;
         Ok(())
@@ -151,12 +151,12 @@ impl Attempts {
         })
     }
 
-    async fn learn(&mut self, trouble: &AttemptFailure) {
-        if let Some(node) = self.last_node.as_ref().filter(|_| trouble.is_without_result()) {
+    async fn learn(&mut self, failure: &AttemptFailure) {
+        if let Some(node) = self.last_node.as_ref().filter(|_| failure.is_without_result()) {
             self.core.channels.suspect(node);
         }
         self.busy = false;
-        let AttemptFailure::Rejected(failure) = trouble else { return };
+        let AttemptFailure::Rejected(failure) = failure else { return };
         // The rights of a Unix socket do not apply to the nodes' own addresses.
         let uses_socket = self.last_node.as_deref().is_some_and(|address| socket_path(address).is_some());
         if uses_socket || self.core.options.is_local_only() {
@@ -197,7 +197,7 @@ where
                 attempts.succeeded();
                 return Ok(response);
             }
-            Err(trouble) => attempts.after_failure(&trouble).await?,
+            Err(failure) => attempts.after_failure(&failure).await?,
         }
     }
 }

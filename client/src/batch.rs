@@ -25,7 +25,7 @@ const MAX_OPERATIONS: usize = 1000;
 /// request does not delay the others on its connection for long.
 const MAX_BYTES: usize = 4 * 1024 * 1024;
 /// The number of requests of one batch that are in flight at the same time.
-const CONCURRENT: usize = 16;
+const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// The result of a batch.
 #[derive(Debug, Clone, PartialEq)]
@@ -65,7 +65,7 @@ pub(crate) async fn independent(
         done
     });
     let mut results: Vec<Option<Result<OperationResult, Error>>> = vec![None; total];
-    let mut finished = work.buffer_unordered(CONCURRENT);
+    let mut finished = work.buffer_unordered(MAX_CONCURRENT_REQUESTS);
     while let Some(done) = finished.next().await {
         for (index, result) in done {
             if let Some(slot) = results.get_mut(index) {
@@ -158,7 +158,7 @@ async fn run_request(
             let message = request(table, progress.to_wire(), false, attempt.retry.clone());
             async move { kv_client(attempt.channel.clone()).batch(attempt.request(message)).await }
         };
-        let trouble = match attempt_once(attempt, &send).await {
+        let failure = match attempt_once(attempt, &send).await {
             Ok(response) if response.results.len() != operations.len() => {
                 AttemptFailure::Rejected(mismatched_result())
             }
@@ -169,14 +169,14 @@ async fn run_request(
                 }
                 Some(failure) => AttemptFailure::Rejected(failure),
             },
-            Err(trouble) => {
-                if trouble.is_ambiguous() {
+            Err(failure) => {
+                if failure.is_ambiguous() {
                     progress.mark_ambiguous();
                 }
-                trouble
+                failure
             }
         };
-        if let Err(error) = attempts.after_failure(&trouble).await {
+        if let Err(error) = attempts.after_failure(&failure).await {
             return progress.finish_with(&error);
         }
     }

@@ -24,7 +24,7 @@ fn failure(status: &Value) -> Failure {
 }
 
 /// The failure of an attempt.
-fn trouble(row: &Value) -> AttemptFailure {
+fn attempt_failure(row: &Value) -> AttemptFailure {
     match row.as_str() {
         Some("not_sent") => AttemptFailure::NotSent("refused".into()),
         Some("no_response") => AttemptFailure::NoResponse("reset".into()),
@@ -47,9 +47,13 @@ fn the_decisions_are_those_of_the_contract() {
             "not_idempotent" => Effect::NotIdempotent,
             other => panic!("{other} is not an effect"),
         };
-        let last = trouble(&row["failure"]);
+        let last = attempt_failure(&row["failure"]);
         let mut history = AttemptHistory::default();
-        row["earlier"].as_array().unwrap().iter().for_each(|earlier| history.record(&trouble(earlier)));
+        row["earlier"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .for_each(|earlier| history.record(&attempt_failure(earlier)));
         history.record(&last);
         let decision = if row["at_deadline"] == true {
             name(&final_error(effect, &history, &last))

@@ -132,9 +132,9 @@ impl Operation {
 
     /// The approximate size in a request.
     pub fn size(&self) -> usize {
-        const AROUND: usize = 64;
+        const OVERHEAD_BYTES: usize = 64;
         let value = if let Self::Put { value, .. } = self { value.len() } else { 0 };
-        self.key().len() + value + AROUND
+        self.key().len() + value + OVERHEAD_BYTES
     }
 
     /// Converts to the protocol message. In a batch or a transaction, `table` and `retry` belong to

@@ -121,7 +121,7 @@ impl<R: Paged> Pages<R> {
             if let Some((address, pages)) = &mut self.open {
                 let timeout =
                     if self.is_single { attempts.remaining() } else { core.options.attempt_timeout };
-                let trouble = match tokio::time::timeout(timeout, pages.message()).await {
+                let failure = match tokio::time::timeout(timeout, pages.message()).await {
                     Ok(Ok(Some(response))) => {
                         self.received_any = true;
                         return Ok(Some(response));
@@ -136,11 +136,11 @@ impl<R: Paged> Pages<R> {
                     Ok(Err(status)) => AttemptFailure::of(&status),
                     Err(_) => timed_out(address, timeout),
                 };
-                if !matches!(trouble, AttemptFailure::Rejected(_)) {
+                if !matches!(failure, AttemptFailure::Rejected(_)) {
                     core.channels.suspect(address);
                 }
                 self.open = None;
-                attempts.after_failure(&trouble).await?;
+                attempts.after_failure(&failure).await?;
             }
             let attempt = attempts.next()?;
             let address = Address::clone(&attempt.address);
@@ -159,7 +159,7 @@ impl<R: Paged> Pages<R> {
                     self.open = Some((address, pages));
                     self.received_any = false;
                 }
-                Err(trouble) => attempts.after_failure(&trouble).await?,
+                Err(failure) => attempts.after_failure(&failure).await?,
             }
         }
     }

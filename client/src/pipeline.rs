@@ -82,14 +82,14 @@ impl Pipeline {
         let mut attempt_sent = shared.send(&operation, attempts.next()?, permit);
         let outcome = async move {
             loop {
-                let trouble = match shared.outcome(attempt_sent).await {
+                let failure = match shared.outcome(attempt_sent).await {
                     Ok(answer) => {
                         attempts.succeeded();
                         return Ok(answer);
                     }
-                    Err(trouble) => trouble,
+                    Err(failure) => failure,
                 };
-                attempts.after_failure(&trouble).await?;
+                attempts.after_failure(&failure).await?;
                 attempt_sent = shared.send(&operation, attempts.next()?, None);
             }
         };
@@ -109,10 +109,10 @@ impl Shared {
         let wire = operation.to_wire(&self.table, attempt.retry.clone());
         let mut queued = Queued { operation: wire, size: operation.size(), reply };
         let address = Address::clone(&attempt.address);
-        let mut lanes = self.streams.lock();
+        let mut streams = self.streams.lock();
         // A stream that has ended is replaced by a new one.
         for _ in 0..2 {
-            let stream = lanes
+            let stream = streams
                 .entry(Address::clone(&address))
                 .or_insert_with(|| Arc::new(NodeStream::open(attempt.channel.clone())));
             match stream.push(queued) {
@@ -122,7 +122,7 @@ impl Shared {
                 }
                 Err(rejected) => queued = rejected,
             }
-            lanes.remove(&address);
+            streams.remove(&address);
         }
         // Dropping the operation tells the receiver that it was not sent.
         drop(queued);
@@ -133,7 +133,7 @@ impl Shared {
         let SentAttempt { stream, address, timeout, result: response } = sent;
         match tokio::time::timeout(timeout, response).await {
             Ok(Ok(Ok(result))) => result_of(result).map_err(AttemptFailure::Rejected),
-            Ok(Ok(Err(trouble))) => Err(trouble),
+            Ok(Ok(Err(failure))) => Err(failure),
             Ok(Err(_)) => Err(AttemptFailure::NotSent(format!(
                 "the stream to {address} ended before the operation was sent"
             ))),
@@ -150,9 +150,9 @@ impl Shared {
     /// late one are better retried on another stream.
     fn close_stream(&self, address: &Address, stream: &Arc<NodeStream>) {
         stream.close();
-        let mut lanes = self.streams.lock();
-        if lanes.get(address).is_some_and(|current| Arc::ptr_eq(current, stream)) {
-            lanes.remove(address);
+        let mut streams = self.streams.lock();
+        if streams.get(address).is_some_and(|current| Arc::ptr_eq(current, stream)) {
+            streams.remove(address);
         }
     }
 }

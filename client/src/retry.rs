@@ -108,11 +108,11 @@ impl AttemptHistory {
     }
 
     /// Records a failed attempt.
-    pub fn record(&mut self, trouble: &AttemptFailure) {
+    pub fn record(&mut self, failure: &AttemptFailure) {
         self.failed += 1;
-        self.ambiguous += u32::from(trouble.is_ambiguous());
-        if let AttemptFailure::Rejected(failure) = trouble {
-            match failure.reason() {
+        self.ambiguous += u32::from(failure.is_ambiguous());
+        if let AttemptFailure::Rejected(rejection) = failure {
+            match rejection.reason() {
                 Some(Detail::NotLeader(_) | Detail::WrongEpoch(_)) => self.redirects += 1,
                 Some(Detail::UnknownTable(_)) => self.unknown_table += 1,
                 _ => {}
@@ -224,15 +224,15 @@ impl AttemptFailure {
 }
 
 /// Decides what to do after a failed attempt. `history` includes it.
-pub fn decide(effect: Effect, history: &AttemptHistory, trouble: &AttemptFailure) -> Decision {
-    match trouble.verdict() {
-        Verdict::Invalid => Decision::GiveUp(trouble.error()),
+pub fn decide(effect: Effect, history: &AttemptHistory, failure: &AttemptFailure) -> Decision {
+    match failure.verdict() {
+        Verdict::Invalid => Decision::GiveUp(failure.error()),
         Verdict::Retryable(Delay::None) if history.redirects > MAX_IMMEDIATE_REDIRECTS => {
             Decision::Retry(Delay::Backoff)
         }
         // Another endpoint may accept the connection.
         Verdict::Retryable(Delay::Backoff)
-            if history.failed == 1 && matches!(trouble, AttemptFailure::NotSent(_)) =>
+            if history.failed == 1 && matches!(failure, AttemptFailure::NotSent(_)) =>
         {
             Decision::Retry(Delay::None)
         }
@@ -240,12 +240,12 @@ pub fn decide(effect: Effect, history: &AttemptHistory, trouble: &AttemptFailure
         Verdict::UnknownTable if history.unknown_table <= MAX_UNKNOWN_TABLE_RETRIES => {
             Decision::Retry(Delay::Backoff)
         }
-        Verdict::Rejected | Verdict::UnknownTable => Decision::GiveUp(final_error(effect, history, trouble)),
+        Verdict::Rejected | Verdict::UnknownTable => Decision::GiveUp(final_error(effect, history, failure)),
         Verdict::Ambiguous if effect == Effect::NotIdempotent => {
-            Decision::GiveUp(final_error(effect, history, trouble))
+            Decision::GiveUp(final_error(effect, history, failure))
         }
         Verdict::Failed if effect != Effect::Sequenced => {
-            Decision::GiveUp(final_error(effect, history, trouble))
+            Decision::GiveUp(final_error(effect, history, failure))
         }
         Verdict::Ambiguous | Verdict::Failed => Decision::Retry(Delay::Backoff),
     }
@@ -253,29 +253,29 @@ pub fn decide(effect: Effect, history: &AttemptHistory, trouble: &AttemptFailure
 
 /// The error for the caller if there is no time for another attempt. `history` includes the last
 /// one.
-pub fn final_error(effect: Effect, history: &AttemptHistory, trouble: &AttemptFailure) -> Error {
+pub fn final_error(effect: Effect, history: &AttemptHistory, failure: &AttemptFailure) -> Error {
     let is_answer = match effect {
         Effect::ReadOnly => true,
         // If a repeated idempotent call is rejected, its effect has certainly not been reached.
         Effect::Idempotent => {
             matches!(
-                trouble.verdict(),
+                failure.verdict(),
                 Verdict::Invalid | Verdict::Rejected | Verdict::UnknownTable | Verdict::Failed
             )
         }
-        Effect::Sequenced | Effect::NotIdempotent => trouble.verdict() == Verdict::Invalid,
+        Effect::Sequenced | Effect::NotIdempotent => failure.verdict() == Verdict::Invalid,
     };
     if history.is_ambiguous() && !is_answer {
-        return Error::OutcomeUnknown(trouble.message().to_owned());
+        return Error::OutcomeUnknown(failure.message().to_owned());
     }
-    match trouble {
+    match failure {
         AttemptFailure::NoResponse(why) => Error::DeadlineExceeded(why.clone()),
         // An operation without side effects has no unknown outcome.
-        AttemptFailure::Rejected(_) => match trouble.error() {
+        AttemptFailure::Rejected(_) => match failure.error() {
             Error::OutcomeUnknown(why) => Error::Unavailable(why),
             error => error,
         },
-        AttemptFailure::NotSent(_) => trouble.error(),
+        AttemptFailure::NotSent(_) => failure.error(),
     }
 }
 

@@ -186,7 +186,7 @@ impl Watch {
                 continue;
             };
             let timeout = self.options.progress * 2 + core.options.attempt_timeout;
-            let trouble = match tokio::time::timeout(timeout, open.responses.message()).await {
+            let failure = match tokio::time::timeout(timeout, open.responses.message()).await {
                 Ok(Ok(Some(response))) => {
                     attempts.succeeded();
                     return Ok(self.take(response));
@@ -195,12 +195,12 @@ impl Watch {
                 Ok(Err(status)) => AttemptFailure::of(&status),
                 Err(_) => timed_out(&open.address, timeout),
             };
-            if trouble.is_without_result() {
+            if failure.is_without_result() {
                 core.channels.suspect(&open.address);
             }
             self.open = None;
-            if !self.restart_after(&trouble)? {
-                attempts.after_failure(&trouble).await?;
+            if !self.restart_after(&failure)? {
+                attempts.after_failure(&failure).await?;
             }
         }
     }
@@ -241,9 +241,9 @@ impl Watch {
     /// Restarts the watch if its position is lost: if only a part of the initial items was
     /// received, or if the changes after the position are no longer available. Returns whether the
     /// next attempt can follow immediately.
-    fn restart_after(&mut self, trouble: &AttemptFailure) -> Result<bool, Error> {
-        if let AttemptFailure::Rejected(failure) = trouble
-            && let error @ Error::Compacted { .. } = Error::from_failure(failure)
+    fn restart_after(&mut self, failure: &AttemptFailure) -> Result<bool, Error> {
+        if let AttemptFailure::Rejected(rejection) = failure
+            && let error @ Error::Compacted { .. } = Error::from_failure(rejection)
         {
             if !self.options.restart_if_compacted {
                 return Err(error);
@@ -286,11 +286,11 @@ impl Watch {
                 self.open = Some(Open { address, responses, requests: asks });
                 Ok(())
             }
-            Err(trouble) => {
-                if self.restart_after(&trouble)? {
+            Err(failure) => {
+                if self.restart_after(&failure)? {
                     Ok(())
                 } else {
-                    attempts.after_failure(&trouble).await
+                    attempts.after_failure(&failure).await
                 }
             }
         }

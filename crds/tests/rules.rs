@@ -380,9 +380,9 @@ fn encryption_is_chosen_when_a_cluster_is_created() {
 
 #[test]
 fn a_schema_requires_json_values() {
-    let table = |demand, schema: Option<&str>| {
+    let table = |constraint, schema: Option<&str>| {
         let mut table = KVTable::new("orders", KVTableSpec::of_cluster("kv"));
-        table.spec.values = Values { constraint: demand, schema: schema.map(str::to_owned) };
+        table.spec.values = Values { constraint, schema: schema.map(str::to_owned) };
         table_errors(&table, None)
     };
     assert_eq!(table(ValueConstraint::Any, None), "");

@@ -202,10 +202,10 @@ impl Lease {
 
     /// `Group::lease_term`.
     fn lease_term(self, replica: &Replica) -> Option<u8> {
-        let Role::Leader { handed_over, acknowledged: contacts, .. } = replica.role else { return None };
+        let Role::Leader { handed_over, acknowledged, .. } = replica.role else { return None };
         let given_up = handed_over && self.keeps(Rule::NoLeaseAfterTransfer);
         // The leader and one follower are a majority.
-        let is_confirmed = contacts.iter().any(|left| *left > 0);
+        let is_confirmed = acknowledged.iter().any(|left| *left > 0);
         self.serving_term(replica).filter(|_| is_confirmed && !given_up)
     }
 }
@@ -217,11 +217,11 @@ impl Model for Lease {
     fn init_states(&self) -> Vec<Group> {
         let follower =
             Replica { term: 1, committed: true, abstains_for: ELECTION_TIMEOUT, ..Replica::default() };
-        let contacts = [0, self.lease(), self.lease()];
+        let acknowledged = [0, self.lease(), self.lease()];
         let role = Role::Leader {
             serves: true,
             handed_over: false,
-            acknowledged: contacts,
+            acknowledged,
             in_flight: [false; REPLICAS],
         };
         let leader = Replica { abstains_for: 0, role, ..follower };
@@ -287,8 +287,8 @@ impl Model for Lease {
                 heard
             }
             Step::LateAcknowledgement { of, to } => match &mut group.replicas[to].role {
-                Role::Leader { acknowledged: contacts, in_flight: answering, .. } if answering[of] => {
-                    (contacts[of], answering[of]) = (self.lease(), false);
+                Role::Leader { acknowledged, in_flight, .. } if in_flight[of] => {
+                    (acknowledged[of], in_flight[of]) = (self.lease(), false);
                     true
                 }
                 _ => false,

@@ -60,7 +60,7 @@ pub enum Fault {
         rather: NodeId,
     },
     /// The partition would have more replicas than the table's replication factor.
-    #[error("the partition has {have} of {wanted} replicas: it needs no further one")]
+    #[error("the partition has {have} of {wanted} replicas: no replica can be added")]
     TooManyReplicas {
         /// The current number of replicas.
         have: usize,

@@ -59,17 +59,17 @@ pub fn merges(ranges: &[BucketRange], wanted: usize, distance: impl Fn(usize) ->
     };
     let mut pairs: Vec<_> = ranges.windows(2).enumerate().map(pair).collect();
     pairs.sort_unstable();
-    let mut joined: Vec<usize> = Vec::new();
+    let mut merged: Vec<usize> = Vec::new();
     // Longer pairs are left to the next call, when the lengths of the merged ranges are known.
     let shortest = pairs.first().map_or(0, |(together, ..)| *together);
     for (together, _, at) in pairs {
-        let free = joined.iter().all(|other| other.abs_diff(at) > 1);
-        if free && together == shortest && ranges.len() - joined.len() > wanted.max(1) {
-            joined.push(at);
+        let free = merged.iter().all(|other| other.abs_diff(at) > 1);
+        if free && together == shortest && ranges.len() - merged.len() > wanted.max(1) {
+            merged.push(at);
         }
     }
-    joined.sort_unstable();
-    joined
+    merged.sort_unstable();
+    merged
 }
 
 fn length(run: BucketRange) -> u16 {
@@ -102,11 +102,11 @@ mod tests {
     /// Merges until no merge is left.
     fn unite(mut runs: Vec<BucketRange>, wanted: usize) -> Vec<BucketRange> {
         loop {
-            let joins = merges(&runs, wanted, |_| 0);
-            if joins.is_empty() {
+            let pairs = merges(&runs, wanted, |_| 0);
+            if pairs.is_empty() {
                 return runs;
             }
-            for at in joins.into_iter().rev() {
+            for at in pairs.into_iter().rev() {
                 let upper = runs.remove(at + 1);
                 runs[at].last = upper.last;
             }

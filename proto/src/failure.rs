@@ -248,7 +248,7 @@ pub fn snapshot_expired(covered_up_to: Option<Bucket>) -> Failure {
 
 /// A node holds the maximum number of read snapshots.
 pub fn too_many_snapshots(limit: usize) -> Failure {
-    retry_after(format!("a node already holds read snapshots for {limit} scans and queries, its limit"), 1000)
+    retry_after(format!("a node has reached its limit of {limit} read snapshots"), 1000)
 }
 
 /// The cursor is invalid or does not belong to this request.

@@ -94,12 +94,13 @@ pub fn plan(
 ) -> Vec<ScheduledFault> {
     let mut all = schedule(random, within, |random| of_network(random, nodes));
     all.extend(schedule(random, within, |random| node_fault(random, nodes)));
-    let mut related: Vec<_> = all.iter().flat_map(|trouble| related_faults(random, nodes, trouble)).collect();
+    let mut related: Vec<_> =
+        all.iter().flat_map(|scheduled| related_faults(random, nodes, scheduled)).collect();
     // A node that starts with a wrong clock compares it with the other nodes. If these have just
     // started too and some are unreachable, no node can tell which clock is wrong.
-    related.retain(|crash| !all.iter().any(|trouble| trouble.is_clock_of(crash)));
+    related.retain(|crash| !all.iter().any(|scheduled| scheduled.is_clock_of(crash)));
     all.extend(related);
-    all.sort_by_key(|trouble| trouble.from);
+    all.sort_by_key(|scheduled| scheduled.from);
     all
 }
 
@@ -110,21 +111,21 @@ pub fn plan(
 /// - With an isolated leader: a restart of all other nodes but one, so that they forget that they
 ///   acknowledged the leader's lease. The remaining node was disconnected from the leader before,
 ///   so its election timeout is about to expire.
-fn related_faults(random: &mut StdRng, nodes: usize, trouble: &ScheduledFault) -> Vec<ScheduledFault> {
-    let (disconnected, crashed, max_delay_ms) = match trouble.fault {
+fn related_faults(random: &mut StdRng, nodes: usize, scheduled: &ScheduledFault) -> Vec<ScheduledFault> {
+    let (disconnected, crashed, max_delay_ms) = match scheduled.fault {
         Fault::SlowDisk(node, _) | Fault::Clock(node, _) => (None, vec![node], 3_000),
         Fault::Isolated(node) => {
             let other = (node + random.random_range(1..nodes)) % nodes;
-            let since = trouble.from.saturating_sub(Duration::from_millis(random.random_range(300..1_500)));
+            let since = scheduled.from.saturating_sub(Duration::from_millis(random.random_range(300..1_500)));
             let disconnected =
-                ScheduledFault { from: since, to: trouble.from, fault: Fault::Cut(node, other) };
+                ScheduledFault { from: since, to: scheduled.from, fault: Fault::Cut(node, other) };
             (Some(disconnected), (0..nodes).filter(|one| ![node, other].contains(one)).collect(), 100)
         }
         _ => return Vec::new(),
     };
-    let from = trouble.from + Duration::from_millis(random.random_range(0..max_delay_ms));
+    let from = scheduled.from + Duration::from_millis(random.random_range(0..max_delay_ms));
     let to = from + Duration::from_millis(random.random_range(1..50));
-    if to >= trouble.to || random.random() {
+    if to >= scheduled.to || random.random() {
         return Vec::new();
     }
     disconnected.into_iter().chain([ScheduledFault { from, to, fault: Fault::Crash(crashed) }]).collect()
@@ -135,15 +136,15 @@ fn schedule(
     within: Duration,
     mut draw: impl FnMut(&mut StdRng) -> Fault,
 ) -> Vec<ScheduledFault> {
-    let mut troubles = Vec::new();
+    let mut faults = Vec::new();
     let mut at = Duration::ZERO;
     loop {
         let from = at + Duration::from_millis(random.random_range(100..2_500));
         let to = from + Duration::from_millis(random.random_range(50..3_500));
         if to > within {
-            return troubles;
+            return faults;
         }
-        troubles.push(ScheduledFault { from, to, fault: draw(random) });
+        faults.push(ScheduledFault { from, to, fault: draw(random) });
         at = to;
     }
 }
@@ -200,9 +201,9 @@ mod tests {
         assert_eq!(drawn(1), drawn(1));
         assert_ne!(drawn(1), drawn(2));
         for seed in 0..50 {
-            let troubles = drawn(seed);
-            assert!(!troubles.is_empty());
-            assert!(troubles.iter().all(|trouble| trouble.from < trouble.to && trouble.to <= within));
+            let faults = drawn(seed);
+            assert!(!faults.is_empty());
+            assert!(faults.iter().all(|scheduled| scheduled.from < scheduled.to && scheduled.to <= within));
         }
     }
 }

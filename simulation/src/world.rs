@@ -152,13 +152,13 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
         Some(Bug::MissingVoteGuard) => |random, nodes| Fault::Isolated(random.random_range(0..nodes)),
         _ => faults::network_fault,
     };
-    let mut troubles = faults::plan(&mut random, nodes, FAULT_DURATION, of_network);
+    let mut plan = faults::plan(&mut random, nodes, FAULT_DURATION, of_network);
     if has_backups {
-        troubles.extend(faults::plan_for_store(&mut random, FAULT_DURATION));
+        plan.extend(faults::plan_for_store(&mut random, FAULT_DURATION));
     }
     let checks = Checks::default();
     let mut world = World { sim, sites, backup_store, trace: Rc::clone(trace), checks, steps: 0 };
-    world.run_workload(&clients, &troubles)?;
+    world.run_workload(&clients, &plan)?;
     world.settle()?;
     let history = clients.history.borrow();
     history.lines().iter().for_each(|line| trace.note(line));
@@ -179,10 +179,12 @@ struct World<'a> {
 
 impl World<'_> {
     /// Runs until the clients are done, and applies the scheduled faults.
-    fn run_workload(&mut self, clients: &Clients, troubles: &[ScheduledFault]) -> anyhow::Result<()> {
-        let mut changes: Vec<_> = troubles
+    fn run_workload(&mut self, clients: &Clients, plan: &[ScheduledFault]) -> anyhow::Result<()> {
+        let mut changes: Vec<_> = plan
             .iter()
-            .flat_map(|trouble| [(trouble.from, true, &trouble.fault), (trouble.to, false, &trouble.fault)])
+            .flat_map(|scheduled| {
+                [(scheduled.from, true, &scheduled.fault), (scheduled.to, false, &scheduled.fault)]
+            })
             .collect();
         changes.sort_by_key(|(at, begins, _)| (*at, *begins));
         let mut changes = changes.into_iter().peekable();

@@ -186,12 +186,12 @@ fn append(number: usize) -> Message {
 
 fn frame_out() {
     let bounds = QueueLimits { bytes: 1 << 30, messages: 1 << 20 };
-    let (outbox, mut frames) = SendQueue::new(bounds, None, Arc::default());
-    outbox.open();
+    let (send_queue, mut frames) = SendQueue::new(bounds, None, Arc::default());
+    send_queue.open();
     let messages: Vec<_> = (0..OPERATIONS as usize).map(append).collect();
     gathered(|turn| {
         for message in &messages[..TOGETHER] {
-            outbox.push(message.clone()).expect("the queue has room");
+            send_queue.push(message.clone()).expect("the queue has room");
         }
         let frame = frames.next().now_or_never().flatten().expect("a frame is ready");
         black_box((turn, frame.encode_to_vec()));

@@ -82,7 +82,7 @@ pub struct Now {
     no_wait: bool,
 }
 
-/// Give the present moment of all tables with continuous backup a name.
+/// Create a named restore point for all tables with continuous backup.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Mark {

@@ -255,13 +255,13 @@ mod tests {
         std::fs::write(&path, "one\ntwo\n").unwrap();
         let checkpoint = Checkpoint::new(&path, File::open(&path).unwrap(), "t");
         let mut known = SourceFile { checkpoint, is_resumable: true };
-        let ledger = Tracker::new(SourceKind::Items(FileFormat::Jsonl), Position::FIRST);
-        let chunk = ledger.open_chunk(Position::FIRST);
-        known.save_checkpoint(&ledger);
+        let tracker = Tracker::new(SourceKind::Items(FileFormat::Jsonl), Position::FIRST);
+        let chunk = tracker.open_chunk(Position::FIRST);
+        known.save_checkpoint(&tracker);
         assert!(!known.checkpoint.exists());
-        ledger.read_to(Position { offset: 4, number: 2 });
-        ledger.close_chunk(chunk, Counts { imported: 1, ..Counts::default() }, None);
-        known.save_checkpoint(&ledger);
+        tracker.read_to(Position { offset: 4, number: 2 });
+        tracker.close_chunk(chunk, Counts { imported: 1, ..Counts::default() }, None);
+        known.save_checkpoint(&tracker);
         assert_eq!(known.checkpoint.load().unwrap(), Position { offset: 4, number: 2 });
     }
 }

@@ -4,10 +4,10 @@
 //!   push ──▶ queue ──▶ Frames (tonic polls it when it can send) ──▶ the node
 //!                         │ in order                                   │
 //!                         ▼                                            ▼
-//!                      Unanswered ◀────────── results, in order ───────┘
+//!                        InFlight ◀────────── results, in order ───────┘
 //! ```
 //!
-//! An operation in the queue has certainly not been sent. An operation in `Unanswered` may have
+//! An operation in the queue has certainly not been sent. An operation in `InFlight` may have
 //! been applied. This distinction decides what happens when the stream fails.
 
 use std::collections::VecDeque;
@@ -59,7 +59,7 @@ pub(super) struct NodeStream {
 /// The operations that were sent and have no result yet, in order. Closed when the stream has
 /// failed: nothing may be sent after that.
 #[derive(Debug, Default)]
-struct Unanswered {
+struct InFlight {
     replies: VecDeque<Reply>,
     closed: bool,
 }
@@ -67,12 +67,12 @@ struct Unanswered {
 /// The frames of a stream.
 struct Frames {
     queue: mpsc::UnboundedReceiver<Queued>,
-    unanswered: Arc<Mutex<Unanswered>>,
+    in_flight: Arc<Mutex<InFlight>>,
 }
 
 /// Reads the results. When it ends, for whatever reason, it fails the operations without a result.
 struct Reader {
-    unanswered: Arc<Mutex<Unanswered>>,
+    in_flight: Arc<Mutex<InFlight>>,
     why: AttemptFailure,
 }
 
@@ -80,10 +80,10 @@ impl NodeStream {
     /// Opens a stream.
     pub(super) fn open(channel: Connection) -> Self {
         let (queue, queued) = mpsc::unbounded_channel();
-        let unanswered = Arc::new(Mutex::new(Unanswered::default()));
-        let frames = Frames { queue: queued, unanswered: Arc::clone(&unanswered) };
+        let in_flight = Arc::new(Mutex::new(InFlight::default()));
+        let frames = Frames { queue: queued, in_flight: Arc::clone(&in_flight) };
         let why = AttemptFailure::NoResponse("the stream ended".to_owned());
-        let reader = tokio::spawn(Reader { unanswered, why }.run(channel, frames)).abort_handle();
+        let reader = tokio::spawn(Reader { in_flight, why }.run(channel, frames)).abort_handle();
         Self { queue, reader }
     }
 
@@ -103,8 +103,8 @@ impl Stream for Frames {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<StreamRequest>> {
         let this = &mut *self;
-        let mut unanswered = this.unanswered.lock();
-        if unanswered.closed {
+        let mut in_flight = this.in_flight.lock();
+        if in_flight.closed {
             return Poll::Ready(None);
         }
         let mut operations = Vec::new();
@@ -116,7 +116,7 @@ impl Stream for Frames {
                 Poll::Ready(Some(queued)) => {
                     bytes += queued.size;
                     operations.push(queued.operation);
-                    unanswered.replies.push_back(queued.reply);
+                    in_flight.replies.push_back(queued.reply);
                 }
                 Poll::Ready(None) if operations.is_empty() => return Poll::Ready(None),
                 Poll::Pending if operations.is_empty() => return Poll::Pending,
@@ -129,8 +129,8 @@ impl Stream for Frames {
 
 impl Reader {
     async fn run(mut self, channel: Connection, frames: Frames) {
-        if let Err(trouble) = self.read(channel, frames).await {
-            self.why = trouble;
+        if let Err(failure) = self.read(channel, frames).await {
+            self.why = failure;
         }
     }
 
@@ -139,7 +139,7 @@ impl Reader {
         let mut responses = opened.map_err(|status| AttemptFailure::of(&status))?.into_inner();
         while let Some(response) = responses.message().await.map_err(|status| AttemptFailure::of(&status))? {
             for result in response.results {
-                let reply = self.unanswered.lock().replies.pop_front();
+                let reply = self.in_flight.lock().replies.pop_front();
                 match reply {
                     // The caller may have given up. The result is then dropped.
                     Some(reply) => drop(reply.to.send(Ok(result))),
@@ -158,17 +158,17 @@ impl Reader {
 impl Drop for Reader {
     fn drop(&mut self) {
         let replies = {
-            let mut unanswered = self.unanswered.lock();
-            unanswered.closed = true;
-            std::mem::take(&mut unanswered.replies)
+            let mut in_flight = self.in_flight.lock();
+            in_flight.closed = true;
+            std::mem::take(&mut in_flight.replies)
         };
         // A node that rejects the stream may have applied some of its operations before.
-        let trouble = match &self.why {
+        let failure = match &self.why {
             AttemptFailure::Rejected(failure) => AttemptFailure::NoResponse(failure.message.clone()),
             other => other.clone(),
         };
         for reply in replies {
-            drop(reply.to.send(Err(trouble.clone())));
+            drop(reply.to.send(Err(failure.clone())));
         }
     }
 }

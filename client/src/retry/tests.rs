@@ -19,10 +19,10 @@ fn broken() -> AttemptFailure {
 
 #[test]
 fn the_error_names_the_cause() {
-    let after = |effect, trouble: AttemptFailure| {
+    let after = |effect, failure: AttemptFailure| {
         let mut history = AttemptHistory::default();
-        history.record(&trouble);
-        final_error(effect, &history, &trouble)
+        history.record(&failure);
+        final_error(effect, &history, &failure)
     };
     assert_eq!(after(Effect::ReadOnly, broken()), Error::DeadlineExceeded("reset".into()));
     assert_eq!(after(Effect::Sequenced, broken()), Error::OutcomeUnknown("reset".into()));
@@ -35,8 +35,8 @@ fn only_attempts_that_may_have_been_applied_count_as_ambiguous() {
     let mut history = AttemptHistory::default();
     let redirect = NotLeader { leader_address: "b:1".into(), ..NotLeader::default() };
     let redirected = rejected(Code::Unavailable, Detail::NotLeader(redirect));
-    for trouble in [redirected, AttemptFailure::NotSent(String::new()), broken(), outcome_unknown()] {
-        history.record(&trouble);
+    for failure in [redirected, AttemptFailure::NotSent(String::new()), broken(), outcome_unknown()] {
+        history.record(&failure);
     }
     assert_eq!((history.ambiguous, history.failed, history.redirects), (2, 4, 1));
 }

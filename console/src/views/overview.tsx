@@ -57,7 +57,7 @@ function Health({ status }: { status: Schemas['Status'] }) {
     <section class={`health ${health}`} aria-label="Health">
       {/* The summary repeats the problems, which the list shows with links. */}
       <p role="status">{health === 'healthy' ? summary : count(problems.length, 'problem')}</p>
-      {local && <p>{thisNode?.name ?? 'This node'} does not reach the metadata leader, and shows what it sees itself.</p>}
+      {local && <p>{thisNode?.name ?? 'This node'} cannot reach the metadata leader, and shows its local view.</p>}
       {problems.length > 0 && <ProblemList problems={problems} />}
     </section>
   );

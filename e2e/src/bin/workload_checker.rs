@@ -25,12 +25,12 @@ async fn main() -> anyhow::Result<ExitCode> {
     let listener = TcpListener::bind(settings.http).await.context("cannot bind the HTTP address")?;
     let mut terminate = signal(SignalKind::terminate())?;
     if settings.isolated {
-        let lonely = IsolatedReader::new(&settings)?;
-        tokio::spawn(Arc::clone(&lonely).read());
+        let reader = IsolatedReader::new(&settings)?;
+        tokio::spawn(Arc::clone(&reader).read());
         let ended = async move {
             terminate.recv().await;
         };
-        axum::serve(listener, server::isolated_reader_routes(lonely)).with_graceful_shutdown(ended).await?;
+        axum::serve(listener, server::isolated_reader_routes(reader)).with_graceful_shutdown(ended).await?;
         return Ok(ExitCode::SUCCESS);
     }
     let work = Checker::new(&settings)?;

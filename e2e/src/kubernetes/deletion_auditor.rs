@@ -39,13 +39,13 @@ pub struct DeletionAuditor {
 
 impl DeletionAuditor {
     /// Starts to watch the storage pods and the claims of a cluster.
-    pub fn start(client: &Client, namespace: &str, cluster: &str, witness: &WorkloadChecker) -> Self {
+    pub fn start(client: &Client, namespace: &str, cluster: &str, checker: &WorkloadChecker) -> Self {
         let deletions = Arc::new(Unpoisoned::default());
         let mut tasks = JoinSet::new();
         let round = Audit {
             cluster: cluster.to_owned(),
             stateful_sets: Api::namespaced(client.clone(), namespace),
-            witness: witness.clone(),
+            checker: checker.clone(),
             deletions: Arc::clone(&deletions),
         };
         let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
@@ -73,7 +73,7 @@ impl DeletionAuditor {
 struct Audit {
     cluster: String,
     stateful_sets: Api<StatefulSet>,
-    witness: WorkloadChecker,
+    checker: WorkloadChecker,
     deletions: Arc<Unpoisoned<Deletions>>,
 }
 
@@ -130,7 +130,7 @@ impl Audit {
             anyhow::ensure!(unready.is_empty(), "while {} were not ready", unready.join(", "));
             return Ok(());
         }
-        let cluster = self.witness.cluster().await.context("cannot tell whether its node was removed")?;
+        let cluster = self.checker.cluster().await.context("cannot tell whether its node was removed")?;
         let state = cluster.node(name).map_or("REMOVED", |node| node.state.as_str());
         anyhow::ensure!(state == "REMOVED", "it will not be recreated, and its node is {state}");
         Ok(())
@@ -147,7 +147,7 @@ impl Audit {
     /// Checks whether a claim may be deleted now.
     async fn check_claim(&self, claim: &PersistentVolumeClaim) -> anyhow::Result<()> {
         let node = claim.labels().get(NODE_ID).context("it has no label with its node")?;
-        let cluster = self.witness.cluster().await.context("cannot tell whether its node was removed")?;
+        let cluster = self.checker.cluster().await.context("cannot tell whether its node was removed")?;
         let holder = cluster.nodes.iter().find(|other| other.id == *node);
         let state = holder.map_or("REMOVED", |node| node.state.as_str());
         anyhow::ensure!(state == "REMOVED", "its node {node} is {state}");

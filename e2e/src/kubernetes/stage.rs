@@ -227,11 +227,11 @@ impl Stage {
         self.declare(cluster).await?;
         self.declare(table).await?;
         let (cluster, table) = (cluster.name_any(), table.name_any());
-        let witness = self.start_checker(&cluster, &table).await?;
+        let checker = self.start_checker(&cluster, &table).await?;
         self.await_ready(&cluster, &table, timeout).await?;
         self.await_settled(&cluster, timeout).await?;
-        witness.await_first_write(timeout).await?;
-        Ok(witness)
+        checker.await_first_write(timeout).await?;
+        Ok(checker)
     }
 
     /// Waits until a cluster and a table are ready.
@@ -366,14 +366,14 @@ impl Stage {
             .create(&PostParams::default(), &pod)
             .await
             .with_context(|| format!("cannot create pod {name}"))?;
-        let witness = WorkloadChecker::new(self.kube.client.clone(), &self.namespace, name);
-        witness.await_pod(CHECKER_START_TIMEOUT).await?;
-        Ok(witness)
+        let checker = WorkloadChecker::new(self.kube.client.clone(), &self.namespace, name);
+        checker.await_pod(CHECKER_START_TIMEOUT).await?;
+        Ok(checker)
     }
 
     /// Starts to check that no pod or claim of a cluster is deleted too early.
-    pub fn start_auditor(&self, cluster: &str, witness: &WorkloadChecker) -> DeletionAuditor {
-        DeletionAuditor::start(&self.kube.client, &self.namespace, cluster, witness)
+    pub fn start_auditor(&self, cluster: &str, checker: &WorkloadChecker) -> DeletionAuditor {
+        DeletionAuditor::start(&self.kube.client, &self.namespace, cluster, checker)
     }
 
     /// Deletes the namespace.

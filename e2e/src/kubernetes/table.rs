@@ -59,10 +59,15 @@ impl fmt::Display for ResultTable {
         writeln!(f, "| {head:width$} | seconds | result   | measurements |")?;
         writeln!(f, "|{:-<width$}--|--------:|----------|--------------|", "")?;
         for row in &self.rows {
-            let figures: Vec<String> =
+            let measurements: Vec<String> =
                 row.measurements.iter().map(|(name, value)| format!("{name} {value}")).collect();
             let (seconds, word) = (row.duration.as_secs_f64(), row.outcome.word());
-            writeln!(f, "| {:width$} | {seconds:7.1} | {word:8} | {} |", row.scenario, figures.join(", "))?;
+            writeln!(
+                f,
+                "| {:width$} | {seconds:7.1} | {word:8} | {} |",
+                row.scenario,
+                measurements.join(", ")
+            )?;
         }
         for row in self.rows.iter().filter(|row| row.outcome != Outcome::Passed) {
             writeln!(f, "\n{} {}", row.scenario.trim_start(), row.outcome)?;

@@ -34,11 +34,11 @@ const MAX_REPORTED: usize = 20;
 /// The timeout of the final scan.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The key of a counter. A single writer increments it, and readers on other machines read it.
-pub const COUNTER_KEY: &str = "witness/counter";
+pub const COUNTER_KEY: &str = "checker/counter";
 /// The key of the first write.
-const FIRST_KEY: &str = "witness/first";
+const FIRST_KEY: &str = "checker/first";
 /// The key of the writes over HTTP, percent-encoded.
-const HTTP_KEY: &str = "witness%2Fhttp";
+const HTTP_KEY: &str = "checker%2Fhttp";
 
 /// A running workload checker.
 pub struct Checker {
@@ -210,7 +210,7 @@ impl Checker {
         while let Some(item) = items.next().await {
             let item = item.context("the final scan failed")?;
             let key = String::from_utf8_lossy(&item.key).into_owned();
-            if !key.starts_with("witness/") {
+            if !key.starts_with("checker/") {
                 found.insert(key, (String::from_utf8_lossy(&item.value).into_owned(), item.version));
             }
         }

@@ -56,9 +56,9 @@ pub fn checker_routes(state: ServerState) -> Router {
 }
 
 /// The routes of the isolated reader.
-pub fn isolated_reader_routes(lonely: Arc<IsolatedReader>) -> Router {
-    let sights = async |State(lonely): State<Arc<IsolatedReader>>| json(&lonely.report());
-    Router::new().route("/observations", get(sights)).with_state(lonely)
+pub fn isolated_reader_routes(reader: Arc<IsolatedReader>) -> Router {
+    let observations = async |State(reader): State<Arc<IsolatedReader>>| json(&reader.report());
+    Router::new().route("/observations", get(observations)).with_state(reader)
 }
 
 async fn get_cluster(State(state): State<ServerState>) -> Response {
@@ -70,9 +70,9 @@ async fn get_forecast(State(state): State<ServerState>) -> Response {
 }
 
 async fn find_stale(State(state): State<ServerState>, body: Bytes) -> Response {
-    let sights: Vec<CounterValue> =
+    let observations: Vec<CounterValue> =
         serde_json::from_slice(&body).map_err(|error| unavailable(error.into()))?;
-    json(&state.checker.find_stale(&sights))
+    json(&state.checker.find_stale(&observations))
 }
 
 async fn load_items(State(state): State<ServerState>, body: Bytes) -> Response {

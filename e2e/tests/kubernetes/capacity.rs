@@ -34,12 +34,12 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 
     apply(stage, "large", PARTITIONS).await?;
     let (ready, blocked) = await_all(stage, "large").await?;
-    let (name, figures) = blocked.first().context("all large tables were created")?;
-    let limit = figures.split("holds at most ").nth(1).and_then(|rest| rest.split(',').next());
-    let limit: usize = limit.with_context(|| format!("no limit in {figures:?}"))?.parse()?;
+    let (name, message) = blocked.first().context("all large tables were created")?;
+    let limit = message.split("holds at most ").nth(1).and_then(|rest| rest.split(',').next());
+    let limit: usize = limit.with_context(|| format!("no limit in {message:?}"))?.parse()?;
     // The workload checker's table has eight partitions too.
     let room = (limit - TABLES) / PARTITIONS as usize - 1;
-    ensure!(ready.len() == room, "{} large tables are ready, and {room} fit: {figures}", ready.len());
+    ensure!(ready.len() == room, "{} large tables are ready, and {room} fit: {message}", ready.len());
     stage.record("tables with 8 partitions", format!("{} ready, {} blocked", ready.len(), blocked.len()));
     stage.await_event(name, "Blocked", TIMEOUT).await?;
 

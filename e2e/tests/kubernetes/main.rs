@@ -278,17 +278,17 @@ impl Scenario {
 
 async fn run_scenario(kube: &Kubernetes, scenario: &Scenario) -> ScenarioResult {
     let began = Instant::now();
-    let mut figures = Vec::new();
+    let mut measurements = Vec::new();
     let outcome = match Stage::start(kube.clone(), scenario.name).await {
         Ok(mut stage) => {
             let outcome = run_in_stage(kube, scenario, &mut stage).await;
-            figures.append(&mut stage.measurements);
+            measurements.append(&mut stage.measurements);
             outcome
         }
         Err(error) => Err(error),
     };
     let outcome = outcome.map_or_else(|why| Outcome::Failed(format!("{why:#}")), |()| Outcome::Passed);
-    let row = ScenarioResult { measurements: figures, ..scenario.row(began.elapsed(), outcome) };
+    let row = ScenarioResult { measurements, ..scenario.row(began.elapsed(), outcome) };
     eprintln!("{} {:.1} s: {}\n", row.scenario, row.duration.as_secs_f64(), row.outcome);
     row
 }

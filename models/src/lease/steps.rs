@@ -38,15 +38,15 @@ impl Lease {
         if !group.replicas[by].accept_leader(term) {
             return false;
         }
-        if let Role::Leader { acknowledged: contacts, in_flight: answering, .. } =
+        if let Role::Leader { acknowledged, in_flight, .. } =
             &mut group.replicas[from].role
         {
             if self.keeps(Rule::CountedFromSending) {
                 // The acknowledgement counts from the time of sending, so it can arrive
                 // immediately.
-                contacts[by] = self.lease();
+                acknowledged[by] = self.lease();
             } else {
-                answering[by] = true;
+                in_flight[by] = true;
             }
         }
         true
@@ -90,10 +90,10 @@ impl Lease {
             role: Role::Follower,
             ..voter
         };
-        let (contacts, answering) = ([0; REPLICAS], [false; REPLICAS]);
+        let (acknowledged, in_flight) = ([0; REPLICAS], [false; REPLICAS]);
         group.replicas[to].committed = true;
         group.replicas[to].role =
-            Role::Leader { serves: false, handed_over: false, acknowledged: contacts, in_flight: answering };
+            Role::Leader { serves: false, handed_over: false, acknowledged, in_flight };
         true
     }
 
@@ -136,8 +136,8 @@ impl Group {
         for replica in &mut self.replicas {
             replica.vote_guard = replica.vote_guard.saturating_sub(1);
             replica.abstains_for = replica.abstains_for.saturating_sub(1);
-            if let Role::Leader { acknowledged: contacts, .. } = &mut replica.role {
-                contacts.iter_mut().for_each(|left| *left = left.saturating_sub(1));
+            if let Role::Leader { acknowledged, .. } = &mut replica.role {
+                acknowledged.iter_mut().for_each(|left| *left = left.saturating_sub(1));
             }
         }
         self.replicas != before

@@ -557,7 +557,7 @@ fn claim_of(
         class,
         requested: requested.and_then(|size| ByteQuantity::new(&size.0).bytes().ok()).unwrap_or_default(),
         growable: known.map(|class| class.allow_volume_expansion == Some(true)),
-        resize_problem: resize_trouble(claim),
+        resize_problem: resize_problem(claim),
         machines: None,
         temporary: label(TEMPORARY_CLAIM).is_some_and(|value| value == "true"),
         deleting: claim.metadata.deletion_timestamp.is_some(),
@@ -577,7 +577,7 @@ fn is_restored(claim: &core::PersistentVolumeClaim) -> bool {
     has_source || claim.labels().contains_key(NODE_ID) || !claim.labels().contains_key(CLUSTER_ID)
 }
 
-fn resize_trouble(claim: &core::PersistentVolumeClaim) -> String {
+fn resize_problem(claim: &core::PersistentVolumeClaim) -> String {
     let conditions = claim.status.as_ref().and_then(|status| status.conditions.as_ref());
     let failed = conditions.and_then(|all| {
         all.iter().find(|one| {

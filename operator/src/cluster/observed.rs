@@ -112,7 +112,7 @@ pub struct Pod {
     pub never_ran: bool,
     /// The current run of the container. None: it does not run.
     pub running: Option<Running>,
-    /// How long the container ran before its last crash, in seconds, if it crashes again and again.
+    /// How long the container ran before its last crash, in seconds, if it is in a crash loop.
     pub crashed_after: Option<i64>,
     /// The problem that Kubernetes reports, or an empty string.
     pub problem: String,

@@ -55,7 +55,7 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
         });
     let nodes = nodes(before, found, fresh);
     // Unchanged metrics do not update the time, since that would be another write.
-    let figures_at = if fresh && (nodes != before.nodes || before.metrics_updated_at.is_none()) {
+    let metrics_updated_at = if fresh && (nodes != before.nodes || before.metrics_updated_at.is_none()) {
         Some(Time(now))
     } else {
         before.metrics_updated_at.clone()
@@ -92,7 +92,7 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
         operation: operation(before, plan, found, now),
         proposed_plan: proposed(intent, found),
         rolled_back: rolled_back(before, facts),
-        metrics_updated_at: figures_at,
+        metrics_updated_at,
     }
 }
 
@@ -338,7 +338,7 @@ fn rolled_back(before: &KVClusterStatus, facts: Facts<'_>) -> Option<RolledBack>
         pod: pod.map(|pod| pod.name.clone()).or_else(|| old.map(|old| old.pod.clone())).unwrap_or_default(),
         message: pod
             .map(|pod| pod.problem.clone())
-            .filter(|trouble| !trouble.is_empty())
+            .filter(|problem| !problem.is_empty())
             .or_else(|| old.map(|old| old.message.clone()))
             .unwrap_or_else(|| "it did not become ready in time".to_owned()),
     })

@@ -57,7 +57,7 @@ impl Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
-            // The message has the figures.
+            // The message has the numbers.
             Error::ResourceExhausted(message) => Self { reason: Reason::Blocked, message },
             other => Self::rejected(stable_message(&other)),
         }

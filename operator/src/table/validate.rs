@@ -139,7 +139,7 @@ pub fn validate(table: &KVTable) -> Result<ValidTable, Invalid> {
 
 /// Converts the constraints on values. The cluster checks whether the schema is valid.
 fn values(declared: &Values, problems: &mut Vec<String>) -> ValueSettings {
-    let demand = match declared.constraint {
+    let constraint = match declared.constraint {
         ValueConstraint::Any => value_settings::Constraint::Any,
         ValueConstraint::Json => value_settings::Constraint::JsonOnly,
     };
@@ -147,7 +147,7 @@ fn values(declared: &Values, problems: &mut Vec<String>) -> ValueSettings {
         problems.push("spec.values.schema: requires constraint: Json".to_owned());
     }
     let schema = declared.schema.clone().unwrap_or_default();
-    ValueSettings { constraint: demand.into(), schema: schema.into() }
+    ValueSettings { constraint: constraint.into(), schema: schema.into() }
 }
 
 /// Converts the limits of the change history.

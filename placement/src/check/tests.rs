@@ -131,7 +131,7 @@ fn a_violation_names_the_move_and_the_reason() {
         violations.first().map(ToString::to_string).as_deref(),
         Some(
             "partition 1: add a replica on 00000000-0000-0000-0000-000000000002: \
-             the partition has 3 of 3 replicas: it needs no further one"
+             the partition has 3 of 3 replicas: no replica can be added"
         )
     );
 }

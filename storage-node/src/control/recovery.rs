@@ -42,7 +42,7 @@ impl ClusterAdmin {
             let empty = partitions.iter().filter(|plan| plan.replica == 0).count();
             if empty > 0 && !request.accept_empty {
                 return Err(rejected(format!(
-                    "{empty} partitions have no surviving replica: accept that they begin empty (--accept-empty)"
+                    "{empty} partitions have no surviving replica: use --accept-empty to recreate them empty"
                 )));
             }
             let start = StartRecovery {
@@ -131,7 +131,7 @@ fn check_responses(state: &MetaState, view: &ClusterView, lost: &BTreeSet<NodeId
     let alive = view.alive();
     if let Some(node) = lost.iter().find(|node| alive.contains(node) && !is_removed(state, **node)) {
         return Err(rejected(format!(
-            "{} has responded in the last seconds: only nodes that are lost for good can be given up",
+            "{} has responded in the last seconds: only permanently lost nodes can be declared lost",
             state.name_of(*node)
         )));
     }

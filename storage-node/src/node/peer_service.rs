@@ -204,9 +204,9 @@ impl Peer for PeerService {
         let request = request.into_inner();
         let member = self.member_of(&request.cluster)?;
         let signal = Arc::new(Signal::default());
-        let leg =
+        let partition_watch =
             PartitionWatch::for_remote(&member.router, &request, &signal).map_err(Failure::into_status)?;
-        let responses = remote::serve(leg, signal).map(Ok);
+        let responses = remote::serve(partition_watch, signal).map(Ok);
         Ok(Response::new(responses.take_until(member.closing().cancelled_owned()).boxed()))
     }
 

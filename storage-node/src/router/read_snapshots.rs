@@ -166,7 +166,7 @@ impl SnapshotHandle {
 pub(super) fn check_snapshot_ttl(ttl_ms: u64) -> Result<(), Failure> {
     let max_ttl_ms = u64::try_from(MAX_SNAPSHOT_TTL.as_millis()).unwrap_or(u64::MAX);
     if ttl_ms > max_ttl_ms {
-        return Err(failure::over_limit("time to hold a snapshot, in milliseconds", max_ttl_ms, ttl_ms));
+        return Err(failure::over_limit("snapshot TTL in milliseconds", max_ttl_ms, ttl_ms));
     }
     Ok(())
 }

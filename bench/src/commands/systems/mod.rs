@@ -195,7 +195,7 @@ impl Files {
                 .with_context(|| format!("cannot read {}: run without --add to start over", file.display()))
         };
         let machine: Machine = serde_json::from_str(&read("machine.json")?)?;
-        let records = record::from_csv(&read("figures.csv")?)?;
+        let records = record::from_csv(&read("loads.csv")?)?;
         let outages = killed::from_csv(&read("outages.csv")?)?;
         let same = machine.processor == here.processor && machine.cores == here.cores;
         ensure!(same, "the existing results are from another machine: run without --add to start over");
@@ -205,7 +205,7 @@ impl Files {
     fn write(&self, results: &Results) -> anyhow::Result<()> {
         let folder = self.folder();
         write(&folder.join("machine.json"), &(serde_json::to_string_pretty(&results.machine)? + "\n"))?;
-        write(&folder.join("figures.csv"), &record::to_csv(&results.records))?;
+        write(&folder.join("loads.csv"), &record::to_csv(&results.records))?;
         write(&folder.join("outages.csv"), &killed::to_csv(&results.outages))?;
         let name = folder.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         for (file, plot) in results.plots() {

@@ -63,7 +63,7 @@ impl Results {
         lines.push(String::new());
         lines.extend(self.machine.to_string().lines().map(|line| format!("- {line}")));
         lines.push(format!(
-            "- Raw results of all rounds: [loads]({folder}/figures.csv), [outages]({folder}/outages.csv)"
+            "- Raw results of all rounds: [loads]({folder}/loads.csv), [outages]({folder}/outages.csv)"
         ));
         lines.join("\n") + "\n"
     }
@@ -238,7 +238,7 @@ mod tests {
         for (file, _) in results.plots() {
             assert!(page.contains(&format!("(compare/{file})")), "{file}");
         }
-        assert!(page.contains("compare/figures.csv"));
+        assert!(page.contains("compare/loads.csv"));
     }
 
     #[test]

@@ -60,7 +60,7 @@ pub fn partitions_from_map(
         let voters = entry.replicas.iter().filter(|replica| replica.role() == ReplicaRole::Voter);
         let (voters, reachable) =
             voters.fold((0, 0), |(all, some), voter| (all + 1, some + u32::from(is_reachable(&voter.node))));
-        let trouble = match reachable {
+        let problem = match reachable {
             all if all == voters => String::new(),
             most if most * 2 > voters => format!("{most} of {voters} replicas reachable"),
             few => format!("{few} of {voters} replicas reachable: no majority"),
@@ -71,7 +71,7 @@ pub fn partitions_from_map(
         PartitionStatus {
             table_name: name(&entry),
             entry: Some(entry),
-            problem: trouble,
+            problem,
             ..PartitionStatus::default()
         }
     };

@@ -22,7 +22,7 @@ const QUEUE_CHUNKS: usize = 2;
 /// Reads items and distributes them to workers.
 pub struct Dispatcher {
     reader: Box<dyn ItemReader>,
-    ledger: Arc<Tracker>,
+    tracker: Arc<Tracker>,
     stop: watch::Receiver<bool>,
     options: ImportOptions,
     queues: Vec<mpsc::Sender<Chunk>>,
@@ -57,15 +57,15 @@ impl Dispatcher {
     /// Creates a dispatcher for a number of workers, and returns the receivers of their queues.
     pub fn new(
         reader: Box<dyn ItemReader>,
-        ledger: Arc<Tracker>,
+        tracker: Arc<Tracker>,
         stop: watch::Receiver<bool>,
         options: ImportOptions,
         workers: usize,
     ) -> (Self, Vec<mpsc::Receiver<Chunk>>) {
-        let (lanes, ends): (Vec<_>, Vec<_>) = (0..workers).map(|_| mpsc::channel(QUEUE_CHUNKS)).unzip();
-        let filling = lanes.iter().map(|_| PartialChunk::default()).collect();
+        let (queues, ends): (Vec<_>, Vec<_>) = (0..workers).map(|_| mpsc::channel(QUEUE_CHUNKS)).unzip();
+        let chunks = queues.iter().map(|_| PartialChunk::default()).collect();
         let room = Arc::new(Semaphore::new(MAX_IN_FLIGHT_KIB as usize));
-        (Self { reader, ledger, stop, options, queues: lanes, chunks: filling, permits: room }, ends)
+        (Self { reader, tracker, stop, options, queues, chunks, permits: room }, ends)
     }
 
     /// Starts the thread. It is never joined, because it may be blocked on an idle pipe when the
@@ -77,7 +77,7 @@ impl Dispatcher {
 
     fn read(mut self, runtime: &Handle) {
         if let Err(fault) = self.reader.skip_to_line(self.options.from_line) {
-            return self.ledger.fail(self.reader.position(), ImportError::File(fault));
+            return self.tracker.fail(self.reader.position(), ImportError::File(fault));
         }
         while !*self.stop.borrow() {
             let before = self.reader.position();
@@ -85,25 +85,25 @@ impl Dispatcher {
                 Ok(Some((place, item))) => self.add(item, place, runtime),
                 Ok(None) => {
                     if self.send_all(runtime).is_ok() {
-                        self.ledger.read_to(before);
-                        self.ledger.finish_reading();
+                        self.tracker.read_to(before);
+                        self.tracker.finish_reading();
                     }
                     return;
                 }
                 Err(ReadError::Item { at, why }) if self.options.skip_bad => {
                     note(format_args!("skipped {at}: {why}"));
-                    self.ledger.skip();
+                    self.tracker.skip();
                     Ok(())
                 }
                 Err(ReadError::LeftOut { key, why }) => {
-                    self.ledger.leave_out(&key, why);
+                    self.tracker.leave_out(&key, why);
                     Ok(())
                 }
                 Err(fault) => {
                     if self.send_all(runtime).is_ok() {
-                        self.ledger.read_to(before);
+                        self.tracker.read_to(before);
                     }
-                    self.ledger.fail(before, ImportError::File(fault));
+                    self.tracker.fail(before, ImportError::File(fault));
                     return;
                 }
             };
@@ -114,33 +114,33 @@ impl Dispatcher {
     }
 
     fn add(&mut self, item: FileItem, place: Position, runtime: &Handle) -> Result<(), WorkersEnded> {
-        let lane = worker_of(&item.key, self.queues.len());
-        let Some(filling) = self.chunks.get_mut(lane) else { return Err(WorkersEnded) };
-        if filling.operations.is_empty() {
-            filling.number = self.ledger.open_chunk(place);
+        let worker = worker_of(&item.key, self.queues.len());
+        let Some(chunk) = self.chunks.get_mut(worker) else { return Err(WorkersEnded) };
+        if chunk.operations.is_empty() {
+            chunk.number = self.tracker.open_chunk(place);
         }
         let operation = item.into_put(self.options.condition);
-        filling.bytes += operation.size();
-        filling.places.push(place);
-        filling.operations.push(operation);
-        if filling.operations.len() >= CHUNK_ITEMS || filling.bytes >= CHUNK_BYTES {
-            return self.send(lane, runtime);
+        chunk.bytes += operation.size();
+        chunk.places.push(place);
+        chunk.operations.push(operation);
+        if chunk.operations.len() >= CHUNK_ITEMS || chunk.bytes >= CHUNK_BYTES {
+            return self.send(worker, runtime);
         }
         Ok(())
     }
 
     fn send_all(&mut self, runtime: &Handle) -> Result<(), WorkersEnded> {
-        (0..self.queues.len()).try_for_each(|lane| self.send(lane, runtime))
+        (0..self.queues.len()).try_for_each(|worker| self.send(worker, runtime))
     }
 
     fn send(&mut self, worker: usize, runtime: &Handle) -> Result<(), WorkersEnded> {
-        let (Some(filling), Some(to)) = (self.chunks.get_mut(worker), self.queues.get(worker)) else {
+        let (Some(chunk), Some(to)) = (self.chunks.get_mut(worker), self.queues.get(worker)) else {
             return Err(WorkersEnded);
         };
-        if filling.operations.is_empty() {
+        if chunk.operations.is_empty() {
             return Ok(());
         }
-        let PartialChunk { number, places, operations, bytes } = std::mem::take(filling);
+        let PartialChunk { number, places, operations, bytes } = std::mem::take(chunk);
         // An item that is larger than the limit takes all permits.
         let permits = u32::try_from(bytes >> 10).unwrap_or(u32::MAX).clamp(1, MAX_IN_FLIGHT_KIB);
         let room = runtime.block_on(Arc::clone(&self.permits).acquire_many_owned(permits)).ok();
@@ -158,12 +158,12 @@ mod tests {
     async fn an_item_after_an_empty_line_has_its_own_line_number() {
         let text: &[u8] = b"{\"key\":\"a\",\"value\":\"1\"}\n\n{\"key\":\"b\",\"value\":\"2\"}\n";
         let reader = FileFormat::Jsonl.read_stream(text, None).unwrap();
-        let ledger = Arc::new(Tracker::new(SourceKind::Items(FileFormat::Jsonl), Position::FIRST));
+        let tracker = Arc::new(Tracker::new(SourceKind::Items(FileFormat::Jsonl), Position::FIRST));
         let options = ImportOptions { condition: None, skip_bad: false, from_line: 2 };
         let (_stop, stopped) = watch::channel(false);
-        let (feed, mut lanes) = Dispatcher::new(reader, ledger, stopped, options, 1);
+        let (feed, mut queues) = Dispatcher::new(reader, tracker, stopped, options, 1);
         feed.start(Handle::current()).unwrap();
-        let chunk = lanes[0].recv().await.unwrap();
+        let chunk = queues[0].recv().await.unwrap();
         let keys: Vec<_> = chunk.operations.iter().map(|operation| operation.key().clone()).collect();
         assert_eq!(keys, ["b"]);
         assert_eq!(chunk.places.iter().map(|place| place.number).collect::<Vec<_>>(), [3]);

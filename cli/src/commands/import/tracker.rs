@@ -151,15 +151,15 @@ impl Tracker {
 
     /// Records an error. If there are several, the first in the file is kept. An unknown outcome
     /// takes precedence over all others.
-    pub fn fail(&self, place: Position, trouble: ImportError) {
+    pub fn fail(&self, place: Position, error: ImportError) {
         let mut state = self.state();
-        let rank = |place: Position, trouble: &ImportError| (!trouble.is_unknown(), place);
+        let rank = |place: Position, error: &ImportError| (!error.is_unknown(), place);
         let takes_precedence = match &state.error {
-            Some((position, recorded)) => rank(place, &trouble) < rank(*position, recorded),
+            Some((position, recorded)) => rank(place, &error) < rank(*position, recorded),
             None => true,
         };
         if takes_precedence {
-            state.error = Some((place, trouble));
+            state.error = Some((place, error));
         }
     }
 
@@ -183,7 +183,7 @@ impl Tracker {
 
     /// Takes the error that stopped the import.
     pub fn take_error(&self) -> Option<ImportError> {
-        self.state().error.take().map(|(_, trouble)| trouble)
+        self.state().error.take().map(|(_, error)| error)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -227,38 +227,38 @@ mod tests {
 
     #[test]
     fn the_resume_position_is_before_the_first_unacknowledged_item() {
-        let ledger = Tracker::new(JSON_LINES, Position::FIRST);
-        let first = ledger.open_chunk(at(1));
-        let second = ledger.open_chunk(at(5));
-        ledger.read_to(at(9));
+        let tracker = Tracker::new(JSON_LINES, Position::FIRST);
+        let first = tracker.open_chunk(at(1));
+        let second = tracker.open_chunk(at(5));
+        tracker.read_to(at(9));
         let some = Counts { imported: 4, bytes: 40, ..Counts::default() };
-        ledger.close_chunk(second, some, None);
-        assert_eq!(ledger.resume_position(), at(1));
-        ledger.close_chunk(first, some, None);
-        assert_eq!(ledger.resume_position(), at(9));
-        assert_eq!(ledger.counts(), Counts { imported: 8, bytes: 80, ..Counts::default() });
-        assert!(!ledger.is_complete());
-        ledger.finish_reading();
-        assert!(ledger.is_complete());
+        tracker.close_chunk(second, some, None);
+        assert_eq!(tracker.resume_position(), at(1));
+        tracker.close_chunk(first, some, None);
+        assert_eq!(tracker.resume_position(), at(9));
+        assert_eq!(tracker.counts(), Counts { imported: 8, bytes: 80, ..Counts::default() });
+        assert!(!tracker.is_complete());
+        tracker.finish_reading();
+        assert!(tracker.is_complete());
     }
 
     #[test]
     fn a_failed_item_is_the_resume_position() {
-        let ledger = Tracker::new(JSON_LINES, Position::FIRST);
-        let first = ledger.open_chunk(at(1));
-        let second = ledger.open_chunk(at(2));
-        ledger.close_chunk(first, Counts::default(), Some(at(7)));
-        assert_eq!(ledger.resume_position(), at(2));
-        ledger.close_chunk(second, Counts::default(), None);
-        assert_eq!(ledger.resume_position(), at(7));
+        let tracker = Tracker::new(JSON_LINES, Position::FIRST);
+        let first = tracker.open_chunk(at(1));
+        let second = tracker.open_chunk(at(2));
+        tracker.close_chunk(first, Counts::default(), Some(at(7)));
+        assert_eq!(tracker.resume_position(), at(2));
+        tracker.close_chunk(second, Counts::default(), None);
+        assert_eq!(tracker.resume_position(), at(7));
     }
 
     #[test]
     fn an_unknown_outcome_takes_precedence_over_a_failure() {
-        let ledger = Tracker::new(JSON_LINES, Position::FIRST);
-        ledger.fail(at(5), ImportError::Cluster(Error::Unavailable("x".into())));
-        ledger.fail(at(9), ImportError::Cluster(Error::OutcomeUnknown("y".into())));
-        ledger.fail(at(2), ImportError::Cluster(Error::Unavailable("z".into())));
-        assert!(ledger.take_error().is_some_and(|trouble| trouble.is_unknown()));
+        let tracker = Tracker::new(JSON_LINES, Position::FIRST);
+        tracker.fail(at(5), ImportError::Cluster(Error::Unavailable("x".into())));
+        tracker.fail(at(9), ImportError::Cluster(Error::OutcomeUnknown("y".into())));
+        tracker.fail(at(2), ImportError::Cluster(Error::Unavailable("z".into())));
+        assert!(tracker.take_error().is_some_and(|error| error.is_unknown()));
     }
 }

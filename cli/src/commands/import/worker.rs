@@ -87,7 +87,7 @@ impl Worker {
                 }
                 Err(error) => {
                     let name = || self.tracker.item_name(*place, operation.key());
-                    let trouble = match is_rejection(&error) {
+                    let failure = match is_rejection(&error) {
                         true if self.skip_bad => {
                             note(format_args!("skipped {}: {error}", name()));
                             counts.skipped += 1;
@@ -96,9 +96,9 @@ impl Worker {
                         true => ImportError::Item(name(), error),
                         false => ImportError::Cluster(error),
                     };
-                    counts.unknown += u64::from(trouble.is_unknown());
+                    counts.unknown += u64::from(failure.is_unknown());
                     left.get_or_insert(*place);
-                    self.tracker.fail(*place, trouble);
+                    self.tracker.fail(*place, failure);
                 }
             }
         }

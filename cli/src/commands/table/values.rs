@@ -41,8 +41,9 @@ impl ValueFlags {
                 Err(UsageError("--schema requires --values json".to_owned()))
             }
             Some(kind) => {
-                let demand = if kind == AllowedValues::Json { Constraint::JsonOnly } else { Constraint::Any };
-                Ok(Some(ValueSettings { constraint: demand.into(), schema: schema.into() }))
+                let constraint =
+                    if kind == AllowedValues::Json { Constraint::JsonOnly } else { Constraint::Any };
+                Ok(Some(ValueSettings { constraint: constraint.into(), schema: schema.into() }))
             }
         }
     }

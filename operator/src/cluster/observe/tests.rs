@@ -18,7 +18,7 @@ fn pod(state: &Value, last: &Value, restarts: i32) -> Pod {
     pod_of("kv", &serde_json::from_value(pod).unwrap()).unwrap()
 }
 
-fn trouble(state: &Value, last: &Value, restarts: i32) -> (bool, String) {
+fn pod_problem(state: &Value, last: &Value, restarts: i32) -> (bool, String) {
     let pod = pod(state, last, restarts);
     (pod.never_ran, pod.problem)
 }
@@ -28,9 +28,9 @@ fn the_message_does_not_change_while_the_problem_is_the_same() {
     let waiting =
         |reason: &str, message: &str| json!({ "waiting": { "reason": reason, "message": message } });
     let cause = "rpc error: code = NotFound desc = no such image";
-    let first = trouble(&waiting("ErrImagePull", cause), &json!({}), 0);
+    let first = pod_problem(&waiting("ErrImagePull", cause), &json!({}), 0);
     let detail = format!("Back-off pulling image \"x\": ErrImagePull: {cause}");
-    assert_eq!(trouble(&waiting("ImagePullBackOff", &detail), &json!({}), 0), first);
+    assert_eq!(pod_problem(&waiting("ImagePullBackOff", &detail), &json!({}), 0), first);
     assert_eq!(first, (true, format!("ImagePullBackOff: {cause}")));
 
     let ended = |time: &str| {
@@ -40,11 +40,11 @@ fn the_message_does_not_change_while_the_problem_is_the_same() {
     };
     let problem = "CrashLoopBackOff: it exited with status 1: cannot start: no file; trilith-node: no file";
     let crashed = (false, problem.to_owned());
-    assert_eq!(trouble(&waiting("CrashLoopBackOff", "back-off 10s"), &ended("1"), 3), crashed);
-    assert_eq!(trouble(&waiting("CrashLoopBackOff", "back-off 20s"), &ended("2"), 4), crashed);
+    assert_eq!(pod_problem(&waiting("CrashLoopBackOff", "back-off 10s"), &ended("1"), 3), crashed);
+    assert_eq!(pod_problem(&waiting("CrashLoopBackOff", "back-off 20s"), &ended("2"), 4), crashed);
     let running = json!({ "running": {} });
-    assert_eq!(trouble(&running, &ended("3"), 4), crashed);
-    let once = trouble(&running, &ended("3"), 1);
+    assert_eq!(pod_problem(&running, &ended("3"), 4), crashed);
+    let once = pod_problem(&running, &ended("3"), 1);
     assert_eq!(once, (false, String::new()), "it restarted once and may be healthy");
 }
 
@@ -59,7 +59,7 @@ fn out_of_memory(until: &str) -> Value {
 #[test]
 fn too_little_memory_is_named_with_the_limit() {
     let waiting = json!({ "waiting": { "reason": "CrashLoopBackOff" } });
-    let (_, problem) = trouble(&waiting, &out_of_memory("2026-01-01T00:01:00Z"), 2);
+    let (_, problem) = pod_problem(&waiting, &out_of_memory("2026-01-01T00:01:00Z"), 2);
     assert!(problem.starts_with("OOMKilled: it needs more than its memory limit of 768Mi"), "{problem}");
 }
 
@@ -138,8 +138,8 @@ fn a_missing_storage_class_or_zone_is_named() {
 #[test]
 fn a_starting_pod_never_ran_but_a_restarting_pod_did() {
     let creating = json!({ "waiting": { "reason": "ContainerCreating" } });
-    assert_eq!(trouble(&creating, &json!({}), 0), (true, String::new()));
-    assert_eq!(trouble(&creating, &json!({}), 1), (false, String::new()));
+    assert_eq!(pod_problem(&creating, &json!({}), 0), (true, String::new()));
+    assert_eq!(pod_problem(&creating, &json!({}), 1), (false, String::new()));
 }
 
 #[test]

@@ -369,8 +369,8 @@ fn wait_for_changed_pods(intent: &Intent, observed: &Observed, view: &ClusterVie
     }
     let is_current = |pod: &&Pod| !is_restart_requested(intent, observed, pod);
     let pod = updated(intent, observed).filter(is_current).filter(awaited).find(|pod| !pod.ready)?;
-    let trouble = if pod.problem.is_empty() { String::new() } else { format!(" ({})", pod.problem) };
-    Some(format!("{} is not ready yet{trouble}", pod.name))
+    let problem = if pod.problem.is_empty() { String::new() } else { format!(" ({})", pod.problem) };
+    Some(format!("{} is not ready yet{problem}", pod.name))
 }
 
 /// A restarted node has no leaders. It gets some back before the next pod restarts. Otherwise the

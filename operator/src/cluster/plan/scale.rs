@@ -70,7 +70,7 @@ fn pending_node(intent: &Intent, observed: &Observed, view: &ClusterView) -> Pen
         }
         let (reason, message) = match pod.problem.as_str() {
             "" => (Reason::NodesNotReady, format!("{name} has not joined yet")),
-            trouble => (Reason::PodFailing, format!("{name} does not start: {trouble}")),
+            problem => (Reason::PodFailing, format!("{name} does not start: {problem}")),
         };
         if !pod.is_overdue(observed.now, intent.update.timeout) {
             return PendingNode::Expected(message);

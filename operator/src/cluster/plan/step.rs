@@ -452,7 +452,7 @@ impl fmt::Display for Gate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NeverRan => f.write_str("it never started"),
-            Self::Crashing => f.write_str("it crashes again and again"),
+            Self::Crashing => f.write_str("it is in a crash loop"),
             Self::NotInCluster => f.write_str("it belongs to no cluster"),
             Self::Fenced => f.write_str("it does not run"),
             Self::Forced => f.write_str("it is forced"),

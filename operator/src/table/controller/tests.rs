@@ -208,8 +208,8 @@ async fn a_rejected_table_is_reported_once_and_retried_with_backoff() {
 async fn a_table_without_room_is_blocked_until_there_is_room() {
     let (server, admin) = (ApiServer::default(), FakeAdmin::default());
     let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
-    let figures = "table orders needs 24 more replicas, and the nodes have room for 6";
-    admin.script.lock().create_table_error = Some(Status::resource_exhausted(figures));
+    let message = "table orders needs 24 more replicas, and the nodes have room for 6";
+    admin.script.lock().create_table_error = Some(Status::resource_exhausted(message));
     let mut delays = Vec::new();
     for _ in 0..5 {
         delays.push(reconcile_at(&declared(&server), &context, now()).await.unwrap());
@@ -217,7 +217,7 @@ async fn a_table_without_room_is_blocked_until_there_is_room() {
     assert_eq!(delays, [30, 60, 120, 240, 300].map(|seconds| Action::requeue(Duration::from_secs(seconds))));
     assert_eq!(server.take_requests().matches("event Blocked").count(), 1);
     assert_eq!(condition(&server, "Ready"), ("False".to_owned(), "Blocked".to_owned()));
-    assert!(server.object(PATH).unwrap()["status"].to_string().contains(figures));
+    assert!(server.object(PATH).unwrap()["status"].to_string().contains(message));
 
     admin.script.lock().create_table_error = None;
     for _ in 0..2 {

@@ -12,7 +12,7 @@ use crate::control::meta_leader::MetaLeader;
 use crate::control::node_calls::NodeCalls;
 
 /// How long writes are held for a moment.
-const HOLD: Duration = Duration::from_millis(100);
+const WRITE_HOLD_DURATION: Duration = Duration::from_millis(100);
 const HOLD_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// Holds the writes to all partitions, and pins the state of all nodes, if the writes to enough buckets are
@@ -23,7 +23,7 @@ pub async fn take(
     moment: &Bytes,
     is_enough: impl Fn(&[BucketRun]) -> bool,
 ) -> Option<Vec<BucketRun>> {
-    let hold_ms = HOLD.as_millis() as u32;
+    let hold_ms = WRITE_HOLD_DURATION.as_millis() as u32;
     let request = HoldWritesRequest { moment: moment.clone(), hold_ms };
     let alive = meta.view().alive();
     let responses = call_all::<HoldWritesResponse>(node_calls, alive, "HoldWrites", &request).await;

@@ -25,7 +25,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A shared folder may show new files late. After this time, a missing file is lost.
 const LOST_FILE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Buckets that no node reports in two successive rounds are pinned again.
-const ROUND: Duration = Duration::from_millis(500);
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A running backup.
 pub struct Backup {
@@ -252,7 +252,7 @@ impl Backup {
 
     /// Finds the buckets that no node has pinned any more. Leaves out dropped tables among them.
     fn end_round(&mut self, state: &MetaState, pending: &[BucketRun]) {
-        if self.last_round.elapsed() < ROUND {
+        if self.last_round.elapsed() < ROUND_INTERVAL {
             return;
         }
         self.last_round = clock::now();

@@ -58,34 +58,34 @@ impl Scheduler {
         let alive = view.alive();
         let known = view.reports().groups(&alive);
         let now = clock::now();
-        let mut joins = Vec::new();
+        let mut merges = Vec::new();
         let mut freezing = HashMap::new();
         let recovering: BTreeSet<PartitionId> =
             state.active_recoveries().map(|(partition, _)| partition.id).collect();
-        for (upper, join) in state.active_merges() {
-            if recovering.contains(&upper.id) || recovering.contains(&join.into) {
+        for (upper, merge) in state.active_merges() {
+            if recovering.contains(&upper.id) || recovering.contains(&merge.into) {
                 continue;
             }
-            let Some(lower) = state.map().partitions.get(&join.into) else { continue };
+            let Some(lower) = state.map().partitions.get(&merge.into) else { continue };
             let mut late = false;
-            if join.stage == Stage::Freezing {
+            if merge.stage == Stage::Freezing {
                 let since = self.merges.freezing.get(&upper.id).copied().unwrap_or(now);
                 freezing.insert(upper.id, since);
                 late = now.duration_since(since) >= FREEZE_TIMEOUT;
             }
-            joins.push(Merge {
+            merges.push(Merge {
                 state,
                 known: &known,
                 alive: &alive,
                 lower,
                 upper,
-                stage: join.stage,
+                stage: merge.stage,
                 timed_out: late,
             });
         }
         self.merges.freezing = freezing;
-        let any_active = !joins.is_empty();
-        let steps: Vec<_> = joins.iter().map(|join| self.advance_merge(join)).collect();
+        let any_active = !merges.is_empty();
+        let steps: Vec<_> = merges.iter().map(|merge| self.advance_merge(merge)).collect();
         let thawed: Vec<bool> = stream::iter(steps).buffer_unordered(MAX_CONCURRENT_STEPS).collect().await;
         if thawed.contains(&true) {
             self.merges.paused_until = Some(clock::now() + MERGE_BACKOFF);
@@ -104,12 +104,12 @@ impl Scheduler {
 
     /// Advances a merge as far as possible in one pass, because operations on its keys are waiting.
     /// Returns whether it was aborted after the freeze.
-    async fn advance_merge(&self, join: &Merge<'_>) -> bool {
-        let mut stage = join.stage;
-        while let Some((to, since)) = self.next_stage(join, stage).await {
-            let (upper, lower) = (join.upper.id, join.lower.id);
+    async fn advance_merge(&self, merge: &Merge<'_>) -> bool {
+        let mut stage = merge.stage;
+        while let Some((to, since)) = self.next_stage(merge, stage).await {
+            let (upper, lower) = (merge.upper.id, merge.lower.id);
             tracing::info!(partition = %upper, into = %lower, stage = to.as_str_name(), "advancing a merge");
-            let epoch = join.state.next_epoch(upper).0;
+            let epoch = merge.state.next_epoch(upper).0;
             let advance =
                 AdvanceMerge { source: upper.0, from: stage.into(), to: to.into(), log_index: since, epoch };
             let command = MetaCommand { command: Some(Command::AdvanceMerge(advance)) };
@@ -128,25 +128,25 @@ impl Scheduler {
     /// Executes the current stage. Returns the next stage, and the index of the log entry that
     /// absorbed or thawed the upper partition. None: the stage is not complete yet, or the merge
     /// has ended.
-    async fn next_stage(&self, join: &Merge<'_>, stage: Stage) -> Option<(Stage, u64)> {
+    async fn next_stage(&self, merge: &Merge<'_>, stage: Stage) -> Option<(Stage, u64)> {
         match stage {
-            Stage::Gathering => Some((self.gather(join).await?, 0)),
-            Stage::Freezing => Some((self.freeze(join).await?, 0)),
-            Stage::Absorbing => Some((Stage::Merged, self.absorb(join).await?)),
-            Stage::Thawing => Some((Stage::Aborted, self.thaw(join).await?)),
+            Stage::Gathering => Some((self.gather(merge).await?, 0)),
+            Stage::Freezing => Some((self.freeze(merge).await?, 0)),
+            Stage::Absorbing => Some((Stage::Merged, self.absorb(merge).await?)),
+            Stage::Thawing => Some((Stage::Aborted, self.thaw(merge).await?)),
             Stage::Merged | Stage::Aborted => None,
         }
     }
 
     /// Moves the replicas of both partitions to the same nodes.
-    async fn gather(&self, join: &Merge<'_>) -> Option<Stage> {
-        let observe = async |partition: &Partition| match join.known.leader(partition.id) {
+    async fn gather(&self, merge: &Merge<'_>) -> Option<Stage> {
+        let observe = async |partition: &Partition| match merge.known.leader(partition.id) {
             Some(leader) => self.link.observe(leader, partition.id).await,
             None => None,
         };
-        let (lower, upper) = tokio::join!(observe(join.lower), observe(join.upper));
-        let pair = Pair { lower: (join.lower, lower.as_ref()), upper: (join.upper, upper.as_ref()) };
-        match gather(join.state, pair, join.alive, MAX_LAG) {
+        let (lower, upper) = tokio::join!(observe(merge.lower), observe(merge.upper));
+        let pair = Pair { lower: (merge.lower, lower.as_ref()), upper: (merge.upper, upper.as_ref()) };
+        match gather(merge.state, pair, merge.alive, MAX_LAG) {
             Gathering::Move(order) => {
                 let moves = vec![(&order).into()];
                 self.propose(Command::StartMoves(StartMoves { moves, expected_revision: 0 })).await;
@@ -155,25 +155,25 @@ impl Scheduler {
             Gathering::Ready => {
                 // After a flush, the freeze has little left to write while operations wait. It also
                 // detects a node that has just failed.
-                self.flush_replicas(join.upper, join.alive).await.then_some(Stage::Freezing)
+                self.flush_replicas(merge.upper, merge.alive).await.then_some(Stage::Freezing)
             }
             Gathering::Wait(why) => {
-                tracing::debug!(partition = %join.upper.id, why, "a merge is waiting");
+                tracing::debug!(partition = %merge.upper.id, why, "a merge is waiting");
                 None
             }
             Gathering::Abort(why) => {
-                tracing::info!(partition = %join.upper.id, why, "a merge is aborted");
+                tracing::info!(partition = %merge.upper.id, why, "a merge is aborted");
                 Some(Stage::Aborted)
             }
         }
     }
 
     /// Freezes the upper partition on all its replicas.
-    async fn freeze(&self, join: &Merge<'_>) -> Option<Stage> {
-        let upper = join.upper;
-        let freeze = Freeze { into: join.lower.id.0, epoch: join.state.next_epoch(upper.id).0 };
+    async fn freeze(&self, merge: &Merge<'_>) -> Option<Stage> {
+        let upper = merge.upper;
+        let freeze = Freeze { into: merge.lower.id.0, epoch: merge.state.next_epoch(upper.id).0 };
         let frozen = async {
-            self.request_leader(join.known, upper.id, Asked::Freeze(freeze)).await?;
+            self.request_leader(merge.known, upper.id, Asked::Freeze(freeze)).await?;
             let each = upper.replicas.iter().map(|replica| {
                 let step = Some(Asked::AwaitFrozen(freeze));
                 self.request_change(
@@ -186,27 +186,27 @@ impl Scheduler {
         };
         match tokio::time::timeout(FREEZE_TIMEOUT, frozen).await {
             Ok(Some(())) => Some(Stage::Absorbing),
-            _ => join.timed_out.then_some(Stage::Thawing),
+            _ => merge.timed_out.then_some(Stage::Thawing),
         }
     }
 
     /// Lets the lower partition absorb the upper one. Returns the index of the log entry.
-    async fn absorb(&self, join: &Merge<'_>) -> Option<u64> {
-        let (lower, upper) = (join.lower, join.upper);
+    async fn absorb(&self, merge: &Merge<'_>) -> Option<u64> {
+        let (lower, upper) = (merge.lower, merge.upper);
         let absorb = Absorb {
             source: upper.id.0,
             first_bucket: upper.buckets.first.0.into(),
             last_bucket: upper.buckets.last.0.into(),
-            epoch: join.state.next_epoch(lower.id).0,
+            epoch: merge.state.next_epoch(lower.id).0,
         };
-        let response = self.request_leader(join.known, lower.id, Asked::Absorb(absorb)).await?;
+        let response = self.request_leader(merge.known, lower.id, Asked::Absorb(absorb)).await?;
         Some(response.group?.descriptor?.reshaped_at)
     }
 
     /// Thaws the upper partition. Returns the index of the log entry.
-    async fn thaw(&self, join: &Merge<'_>) -> Option<u64> {
-        let thaw = Thaw { epoch: join.state.epoch_once_thawed(join.upper.id).0 };
-        let response = self.request_leader(join.known, join.upper.id, Asked::Thaw(thaw)).await?;
+    async fn thaw(&self, merge: &Merge<'_>) -> Option<u64> {
+        let thaw = Thaw { epoch: merge.state.epoch_once_thawed(merge.upper.id).0 };
+        let response = self.request_leader(merge.known, merge.upper.id, Asked::Thaw(thaw)).await?;
         Some(response.group?.descriptor?.reshaped_at)
     }
 

@@ -261,7 +261,7 @@ impl Hibernation {
                 Ok(Ok(Body::HibernateResponse(answer))) if answer.hibernating
             )
         });
-        join_all(requests).await.into_iter().all(|asleep| asleep)
+        join_all(requests).await.into_iter().all(|hibernating| hibernating)
             && self.start(Role::Leader { unresponsive, renewal_due: false })
             // `touch` first counts and then checks whether the replica hibernates. This is the opposite
             // order, so one of them always notices the other.
@@ -337,7 +337,7 @@ impl Hibernation {
     /// Whether vote requests are rejected: the leader sends no heartbeats because it hibernates,
     /// but its node responds.
     fn rejects_votes(&self) -> bool {
-        match self.state.lock().as_ref().map(|asleep| &asleep.role) {
+        match self.state.lock().as_ref().map(|hibernating| &hibernating.role) {
             Some(Role::Follower { leader, process }) => self.alive(*leader) == Some(*process),
             Some(Role::Leader { .. }) => true,
             None => false,

@@ -171,9 +171,9 @@ mod tests {
         clients[MAX_SILENT_CONNECTIONS].write_all(&GREETING).await.unwrap();
         let (take, mut taken) = mpsc::unbounded_channel();
         let incoming = stream::iter(accepted.into_iter().map(Ok)).chain(stream::pending());
-        let arrivals = accept(incoming, move |link| take.send(link).unwrap());
+        let accepted = accept(incoming, move |link| take.send(link).unwrap());
         let began = clock::now();
-        tokio::spawn(arrivals.for_each(|_| ready(())));
+        tokio::spawn(accepted.for_each(|_| ready(())));
 
         let _newest = taken.recv().await.unwrap();
         assert_eq!(clients[0].read(&mut [0]).await.unwrap(), 0, "the oldest is closed");

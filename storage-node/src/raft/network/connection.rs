@@ -168,9 +168,9 @@ impl PeerConnection {
             from_node: node.to_bytes().to_vec().into(),
             to_node: self.dialer.to.to_bytes().to_vec().into(),
         };
-        let (outbox, frames) =
+        let (send_queue, frames) =
             SendQueue::new(self.kind.queue_limits(), Some(hello), Arc::clone(&self.dialer.counters));
-        let stream = Arc::new(PeerStream::new(outbox));
+        let stream = Arc::new(PeerStream::new(send_queue));
         let run = run(Arc::downgrade(self), self.dialer.clone(), Arc::clone(&stream), frames);
         let task = tokio::spawn(run).abort_handle();
         state.live = Some(ActiveStream { stream: Arc::clone(&stream), task });
@@ -234,12 +234,12 @@ pub fn backoff(failures: u32) -> Duration {
 }
 
 /// Runs one stream. The weak reference lets the stream end when the connection is dropped.
-async fn run(lane: Weak<PeerConnection>, dialer: Dialer, stream: Arc<PeerStream>, frames: Frames) {
+async fn run(connection: Weak<PeerConnection>, dialer: Dialer, stream: Arc<PeerStream>, frames: Frames) {
     let ended = exchange(&dialer, &stream, frames).await;
     // The connection first. A caller that fails with the stream and retries at once must find the
     // backoff, not this stream.
-    if let Some(lane) = lane.upgrade() {
-        lane.stream_ended(&stream, &ended);
+    if let Some(connection) = connection.upgrade() {
+        connection.stream_ended(&stream, &ended);
     }
     stream.fail_all(&ended.why);
 }

@@ -80,7 +80,7 @@ impl Inbound {
     ) -> Self {
         let (identity, settings) = (peers.shared.identity, peers.shared.settings);
         let disk = Arc::clone(peers.shared.scratch.disk());
-        let turns = SnapshotAdmission::new(
+        let admission = SnapshotAdmission::new(
             settings.max_concurrent_snapshots,
             settings.snapshot_timeout,
             Arc::clone(&disk),
@@ -91,7 +91,7 @@ impl Inbound {
             settings,
             scratch: Arc::clone(&peers.shared.scratch),
             counters: Arc::clone(&counters),
-            admission: Arc::clone(&turns),
+            admission: Arc::clone(&admission),
             removed_nodes: Arc::clone(&peers.shared.removed_nodes),
         };
         let shared = Shared {
@@ -101,7 +101,7 @@ impl Inbound {
             liveness: Arc::clone(peers.liveness()),
             removed_nodes: Arc::clone(&peers.shared.removed_nodes),
             counters,
-            snapshot_admission: turns,
+            snapshot_admission: admission,
             disk,
             lease_ms: u32::try_from(settings.lease_duration.as_millis()).unwrap_or(u32::MAX),
             closing: CancellationToken::new(),
@@ -208,13 +208,13 @@ struct OpenPipeline {
 impl Exchange {
     /// Also returns the frames with responses, which start with the hello.
     fn begin(shared: &Arc<Shared>, peer: NodeId, hello: Hello) -> (Self, Frames) {
-        let (outbox, answers) =
+        let (send_queue, answers) =
             SendQueue::new(RESPONSE_QUEUE_LIMITS, Some(hello), Arc::clone(&shared.counters));
-        outbox.open();
+        send_queue.open();
         let exchange = Self {
             shared: Arc::clone(shared),
             peer,
-            send_queue: outbox,
+            send_queue,
             ended: shared.closing.child_token(),
             calls: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
             pipelines: HashMap::new(),
@@ -305,11 +305,11 @@ impl Exchange {
         id: u64,
         answer: impl Future<Output = Body> + Send + 'static,
     ) {
-        let outbox = self.send_queue.clone();
+        let send_queue = self.send_queue.clone();
         let ended = self.ended.clone();
         tokio::spawn(async move {
             if let Some(body) = ended.run_until_cancelled(answer).await {
-                let _ = outbox.push_response(route.response(id, body));
+                let _ = send_queue.push_response(route.response(id, body));
             }
             drop(permit);
         });
@@ -356,7 +356,7 @@ impl Exchange {
         let (appends, input) = mpsc::channel(MAX_APPENDS_IN_FLIGHT);
         self.pipelines.insert(pipeline, OpenPipeline { route, next_sequence: 0, appends });
         let results = endpoint.append_stream(ReceiverStream::new(input).boxed());
-        let outbox = self.send_queue.clone();
+        let send_queue = self.send_queue.clone();
         let ended = self.ended.clone();
         let lease_ms = self.shared.lease_ms;
         tokio::spawn(async move {
@@ -365,7 +365,7 @@ impl Exchange {
                     let answer = wire::encode_append_result(pipeline, result);
                     let answer = Body::AppendResponse(AppendResponse { lease_ms, ..answer });
                     // This fails only if the stream has ended, which also stops this task.
-                    let _ = outbox.push_response(route.response(place as u64, answer));
+                    let _ = send_queue.push_response(route.response(place as u64, answer));
                     std::future::ready(())
                 }))
                 .await;
@@ -411,8 +411,8 @@ async fn process_request(endpoint: &dyn Endpoint, route: Route, body: Body) -> R
             let vote = wire::decode_vote(request.vote).map_err(text)?;
             let last = request.last.ok_or("the hibernation request has no last log id")?;
             check_sender(&vote, route)?;
-            let asleep = endpoint.hibernate(vote, wire::decode_log_id(last)).await?;
-            Body::HibernateResponse(HibernateResponse { hibernating: asleep })
+            let hibernating = endpoint.hibernate(vote, wire::decode_log_id(last)).await?;
+            Body::HibernateResponse(HibernateResponse { hibernating })
         }
         _ => return Err("the message is not a request".to_owned()),
     })

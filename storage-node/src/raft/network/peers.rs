@@ -142,8 +142,8 @@ impl Peers {
         replica: ReplicaId,
         applied_up_to: AppliedUpTo,
     ) -> NetworkFactory {
-        let contacts = Arc::new(LeaderLease::new(applied_up_to));
-        NetworkFactory::new(Arc::clone(self), group.0, replica.0, contacts)
+        let lease = Arc::new(LeaderLease::new(applied_up_to));
+        NetworkFactory::new(Arc::clone(self), group.0, replica.0, lease)
     }
 
     /// The peer for a node. It stays the same until it is removed.
@@ -218,12 +218,12 @@ pub struct Peer {
 
 impl Peer {
     fn new(node: NodeId, shared: &Arc<Shared>) -> Self {
-        let lane = |kind| PeerConnection::new(kind, shared.dialer(node));
+        let connection = |kind| PeerConnection::new(kind, shared.dialer(node));
         Self {
             node,
-            log: lane(ConnectionKind::Log),
-            control: lane(ConnectionKind::Control),
-            operations: lane(ConnectionKind::Operations),
+            log: connection(ConnectionKind::Log),
+            control: connection(ConnectionKind::Control),
+            operations: connection(ConnectionKind::Operations),
             shared: Arc::clone(shared),
         }
     }
@@ -249,11 +249,11 @@ impl Peer {
 
     /// Ends the backoff of all connections, because the node responds again.
     pub(super) fn end_backoff(&self) {
-        [&self.log, &self.control, &self.operations].iter().for_each(|lane| lane.end_backoff());
+        [&self.log, &self.control, &self.operations].iter().for_each(|connection| connection.end_backoff());
     }
 
     fn close(&self) {
-        [&self.log, &self.control, &self.operations].iter().for_each(|lane| lane.close());
+        [&self.log, &self.control, &self.operations].iter().for_each(|connection| connection.close());
     }
 }
 

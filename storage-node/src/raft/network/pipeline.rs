@@ -102,14 +102,14 @@ where
 {
     /// Opens a pipeline over a connection. Returns the input if the connection rejects it.
     pub fn open(
-        lane: &Arc<PeerConnection>,
+        connection: &Arc<PeerConnection>,
         route: Route,
         input: S,
         timeout: Duration,
         lease: Arc<LeaderLease>,
     ) -> Result<Self, (S, CallError)> {
-        let id = lane.next_id();
-        let opened = lane.stream().and_then(|stream| {
+        let id = connection.next_id();
+        let opened = connection.stream().and_then(|stream| {
             let responses = stream.open_pipeline(id, MAX_APPENDS_IN_FLIGHT)?;
             Ok((stream, responses))
         });

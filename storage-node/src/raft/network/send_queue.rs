@@ -207,20 +207,20 @@ mod tests {
         Message { id, body: Some(Body::Append(append)), ..Default::default() }
     }
 
-    fn outbox(bounds: QueueLimits) -> (SendQueue, Frames, Arc<Counters>) {
+    fn new_queue(bounds: QueueLimits) -> (SendQueue, Frames, Arc<Counters>) {
         let counters = Arc::new(Counters::default());
-        let (outbox, frames) = SendQueue::new(bounds, None, Arc::clone(&counters));
-        (outbox, frames, counters)
+        let (queue, frames) = SendQueue::new(bounds, None, Arc::clone(&counters));
+        (queue, frames, counters)
     }
 
     const ROOMY: QueueLimits = QueueLimits { bytes: 64 << 20, messages: 10_000 };
 
     #[tokio::test]
     async fn queued_messages_are_sent_in_one_frame() {
-        let (outbox, mut frames, counters) = outbox(ROOMY);
-        outbox.open();
+        let (queue, mut frames, counters) = new_queue(ROOMY);
+        queue.open();
         for id in 0..100 {
-            outbox.push(message(id, 10)).unwrap();
+            queue.push(message(id, 10)).unwrap();
         }
         let frame = frames.next().await.unwrap();
         let ids: Vec<_> = frame.messages.iter().map(|message| message.id).collect();
@@ -231,11 +231,11 @@ mod tests {
 
     #[tokio::test]
     async fn frames_are_limited_but_a_larger_message_is_still_sent() {
-        let (outbox, mut frames, _) = outbox(ROOMY);
-        outbox.open();
-        outbox.push(message(0, MAX_FRAME_BYTES + 1)).unwrap();
-        outbox.push(message(1, MAX_FRAME_BYTES / 2)).unwrap();
-        outbox.push(message(2, MAX_FRAME_BYTES / 2)).unwrap();
+        let (queue, mut frames, _) = new_queue(ROOMY);
+        queue.open();
+        queue.push(message(0, MAX_FRAME_BYTES + 1)).unwrap();
+        queue.push(message(1, MAX_FRAME_BYTES / 2)).unwrap();
+        queue.push(message(2, MAX_FRAME_BYTES / 2)).unwrap();
         for expected in 0..3 {
             let frame = frames.next().await.unwrap();
             assert_eq!(frame.messages.iter().map(|message| message.id).collect::<Vec<_>>(), [expected]);
@@ -244,33 +244,33 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_hello_is_sent_before_the_queue_is_open() {
-        let (outbox, mut frames) = SendQueue::new(ROOMY, Some(Hello::default()), Arc::default());
-        outbox.push(message(7, 1)).unwrap();
+        let (queue, mut frames) = SendQueue::new(ROOMY, Some(Hello::default()), Arc::default());
+        queue.push(message(7, 1)).unwrap();
         assert!(frames.next().await.unwrap().hello.is_some());
         assert!(frames.next().now_or_never().is_none());
-        outbox.open();
+        queue.open();
         assert_eq!(frames.next().await.unwrap().messages.len(), 1);
     }
 
     #[tokio::test]
     async fn a_full_queue_rejects_messages_at_once() {
-        let (outbox, mut frames, _) = outbox(QueueLimits { bytes: 1000, messages: 3 });
-        outbox.open();
-        outbox.push(message(0, 5000)).unwrap();
-        assert_eq!(outbox.push(message(1, 10)), Err(PushError::Full));
+        let (queue, mut frames, _) = new_queue(QueueLimits { bytes: 1000, messages: 3 });
+        queue.open();
+        queue.push(message(0, 5000)).unwrap();
+        assert_eq!(queue.push(message(1, 10)), Err(PushError::Full));
         frames.next().await.unwrap();
         for id in 0..3 {
-            outbox.push(message(id, 1)).unwrap();
+            queue.push(message(id, 1)).unwrap();
         }
-        assert_eq!(outbox.push(message(3, 1)), Err(PushError::Full));
+        assert_eq!(queue.push(message(3, 1)), Err(PushError::Full));
     }
 
     #[tokio::test]
     async fn messages_that_were_not_sent_are_returned() {
-        let (outbox, frames, _) = outbox(ROOMY);
-        outbox.push(message(3, 1)).unwrap();
+        let (queue, frames, _) = new_queue(ROOMY);
+        queue.push(message(3, 1)).unwrap();
         drop(frames);
-        assert_eq!(outbox.push(message(4, 1)), Err(PushError::Closed));
-        assert_eq!(outbox.close().len(), 1);
+        assert_eq!(queue.push(message(4, 1)), Err(PushError::Closed));
+        assert_eq!(queue.close().len(), 1);
     }
 }

@@ -141,7 +141,7 @@ mod tests {
 
     const KEPT: Duration = Duration::from_secs(10);
 
-    fn turns() -> Arc<SnapshotAdmission> {
+    fn new_admission() -> Arc<SnapshotAdmission> {
         SnapshotAdmission::new(2, KEPT, Arc::new(DiskMonitor::new(&std::env::temp_dir(), 0).unwrap()))
     }
 
@@ -151,50 +151,50 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_admission_lasts_while_the_files_are_created_and_sent() {
-        let turns = turns();
-        turns.reserve(route(1), 10).unwrap();
-        turns.reserve(route(2), 10).unwrap();
-        assert_eq!(turns.reserve(route(3), 10), Err(AdmissionError::LimitReached));
-        assert_eq!(turns.begin(route(3)).err(), Some(AdmissionError::LimitReached));
+        let admission = new_admission();
+        admission.reserve(route(1), 10).unwrap();
+        admission.reserve(route(2), 10).unwrap();
+        assert_eq!(admission.reserve(route(3), 10), Err(AdmissionError::LimitReached));
+        assert_eq!(admission.begin(route(3)).err(), Some(AdmissionError::LimitReached));
 
         tokio::time::advance(KEPT * 2 / 3).await;
-        turns.reserve(route(1), 10).unwrap();
+        admission.reserve(route(1), 10).unwrap();
         tokio::time::advance(KEPT * 2 / 3).await;
-        let third = turns.begin(route(3)).unwrap();
-        let first = turns.begin(route(1)).unwrap();
-        assert_eq!(turns.begin(route(1)).err(), Some(AdmissionError::AlreadyReceiving));
-        assert_eq!(turns.reserve(route(1), 10), Err(AdmissionError::AlreadyReceiving));
+        let third = admission.begin(route(3)).unwrap();
+        let first = admission.begin(route(1)).unwrap();
+        assert_eq!(admission.begin(route(1)).err(), Some(AdmissionError::AlreadyReceiving));
+        assert_eq!(admission.reserve(route(1), 10), Err(AdmissionError::AlreadyReceiving));
         tokio::time::advance(KEPT * 2).await;
         assert_eq!(
-            turns.reserve(route(2), 10),
+            admission.reserve(route(2), 10),
             Err(AdmissionError::LimitReached),
             "a snapshot that is being received does not expire"
         );
         drop(third);
-        turns.reserve(route(2), 10).unwrap();
-        turns.cancel(route(2));
-        turns.cancel(route(1));
-        turns.reserve(route(3), 10).unwrap();
+        admission.reserve(route(2), 10).unwrap();
+        admission.cancel(route(2));
+        admission.cancel(route(1));
+        admission.reserve(route(3), 10).unwrap();
         assert_eq!(
-            turns.reserve(route(2), 10),
+            admission.reserve(route(2), 10),
             Err(AdmissionError::LimitReached),
             "a snapshot that is being received cannot be cancelled"
         );
         drop(first);
-        turns.reserve(route(2), 10).unwrap();
+        admission.reserve(route(2), 10).unwrap();
     }
 
     #[tokio::test]
     async fn snapshots_do_not_use_the_reserve_of_the_disk() {
-        let turns = turns();
-        let free = turns.disk.free_bytes();
-        assert_eq!(turns.reserve(route(1), free), Err(AdmissionError::NoSpace));
-        turns.reserve(route(1), free / 2).unwrap();
+        let admission = new_admission();
+        let free = admission.disk.free_bytes();
+        assert_eq!(admission.reserve(route(1), free), Err(AdmissionError::NoSpace));
+        admission.reserve(route(1), free / 2).unwrap();
         assert_eq!(
-            turns.reserve(route(2), free / 2),
+            admission.reserve(route(2), free / 2),
             Err(AdmissionError::NoSpace),
             "the space of the first one is reserved"
         );
-        turns.reserve(route(2), 0).unwrap();
+        admission.reserve(route(2), 0).unwrap();
     }
 }

@@ -66,8 +66,8 @@ impl SnapshotReceiver {
         let endpoint = self.replicas.endpoint(group, to_replica).ok_or_else(|| {
             Status::failed_precondition(format!("replica {to_replica} of group {group} is not on this node"))
         })?;
-        let turn = self.admission.begin(Route { group, from: from_replica, to: to_replica });
-        let _turn = turn.map_err(|none| Status::resource_exhausted(none.to_string()))?;
+        let permit = self.admission.begin(Route { group, from: from_replica, to: to_replica });
+        let _permit = permit.map_err(|none| Status::resource_exhausted(none.to_string()))?;
         let files = self.files(&mut pieces).await?;
         // The node may have been removed during the transfer.
         self.check_sender(&from_node)?;

@@ -282,12 +282,12 @@ mod tests {
     #[tokio::test]
     async fn frames_arrive_complete_and_in_order_through_a_small_buffer() {
         let (mut one, mut other) = links(1000);
-        let (outbox, frames) = SendQueue::new(ROOMY, Some(Hello::default()), Arc::default());
+        let (send_queue, frames) = SendQueue::new(ROOMY, Some(Hello::default()), Arc::default());
         one.send_all(frames);
         assert!(next(&mut other, &mut one).await.hello.is_some());
-        outbox.open();
+        send_queue.open();
         for (id, bytes) in [(1, 10), (2, 3 << 20), (3, 0)] {
-            outbox.push(message(id, bytes)).unwrap();
+            send_queue.push(message(id, bytes)).unwrap();
             assert_eq!(next(&mut other, &mut one).await.messages, [message(id, bytes)]);
         }
     }

@@ -103,8 +103,8 @@ const RULES: [Rule; 19] = [
     Rule {
         kind: Kind::FrequentRestarts,
         severities: &[(0, Severity::Warning)],
-        one: "NAME restarts again and again",
-        several: "nodes restart again and again",
+        one: "NAME is in a crash loop",
+        several: "nodes are in a crash loop",
         advice: "See the end of its log. If it has no error, the process may be out of memory.",
     },
     Rule {
@@ -147,12 +147,12 @@ const RULES: [Rule; 19] = [
         severities: &[(0, Severity::Warning)],
         one: "the last backup has failed",
         several: "",
-        advice: "Solve the cause, and run `trilith backup now`.",
+        advice: "Fix the cause, and run `trilith backup now`.",
     },
     Rule {
         kind: Kind::BackupOverdue,
         severities: &[(0, Severity::Warning)],
-        one: "there is no backup as new as the schedule requires",
+        one: "the scheduled backup is overdue",
         several: "",
         advice: "`trilith backup now` starts one, or says why the running one is stuck.",
     },
@@ -166,7 +166,7 @@ const RULES: [Rule; 19] = [
     Rule {
         kind: Kind::RestoreTestOverdue,
         severities: &[(0, Severity::Warning)],
-        one: "there is no successful restore test as new as the schedule requires",
+        one: "the scheduled restore test is overdue",
         several: "",
         advice: "`trilith backup test` starts one, or says why the running one is stuck.",
     },

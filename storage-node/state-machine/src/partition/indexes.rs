@@ -556,9 +556,8 @@ impl IndexViolation {
                 Failure::new(Code::InvalidArgument, message, Some(Detail::OverLimit(limit)))
             }
             Self::TooLong => {
-                let message = format!(
-                    "index {name} is unique and takes no value of more than {MAX_STRING_BYTES} bytes"
-                );
+                let message =
+                    format!("values of the unique index {name} are limited to {MAX_STRING_BYTES} bytes");
                 Failure::new(Code::InvalidArgument, message, None)
             }
             Self::Clash(key) => {

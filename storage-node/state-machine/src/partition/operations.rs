@@ -170,7 +170,7 @@ impl Evaluation<'_> {
         }
         if bytes > *self.entry_read_budget {
             let detail = Detail::RetryAfter(RetryAfter { milliseconds: 50 });
-            let message = "too many bytes are read at once in this partition: retry later";
+            let message = "concurrent reads exceed the byte limit of this partition: retry later";
             return Err(Failure::new(Code::ResourceExhausted, message, Some(detail)));
         }
         self.read_budget -= bytes;

@@ -94,7 +94,7 @@ impl PartitionState {
             None => None,
         };
         let history = History::load(group, settings.as_ref(), state)?;
-        let demand = ValueConstraint::of(settings.as_ref());
+        let constraint = ValueConstraint::of(settings.as_ref());
         let indexes = Indexes::load(group, settings.as_ref(), state)?;
         let mut sessions = Sessions::from_watermark(progress.session_watermark_ms);
         let mut walk = state.iterate(&keys::sessions_of(group), false)?;
@@ -109,7 +109,7 @@ impl PartitionState {
             descriptor,
             progress,
             settings,
-            constraint: demand,
+            constraint,
             history,
             indexes,
             sessions,

@@ -224,7 +224,7 @@ fn the_next_crashing_pod_is_replaced_once_the_last_one_has_outlived_its_crash() 
     assert!(world.plan().is_empty(), "{}", world.plan());
     world.pod_mut("kv-a-0").running = run(61);
     let next = world.plan().to_string();
-    assert!(next.contains("restart kv-a-1: it crashes again and again"), "{next}");
+    assert!(next.contains("restart kv-a-1: it is in a crash loop"), "{next}");
     // A container that runs between two crashes has not outlived the last one.
     world.pod_mut("kv-a-1").running = run(60);
     assert!(world.plan().to_string().contains("restart kv-a-1"), "{}", world.plan());

@@ -121,7 +121,7 @@ fn a_crashing_node_is_fenced_without_a_majority() {
     assert_eq!(world.observed.data, DataPlane::Unknown);
     world.intent.fence = Fence::from("kv-a-1");
     let plan = world.plan().to_string();
-    assert!(plan.contains("stop the process of kv-a-1: it crashes again and again"), "{plan}");
+    assert!(plan.contains("stop the process of kv-a-1: it is in a crash loop"), "{plan}");
 }
 
 #[test]

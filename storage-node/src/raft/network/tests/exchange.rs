@@ -77,15 +77,15 @@ impl Endpoint for Recorder {
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, String>> {
-        let (turns, told) = (Arc::clone(&self.permits), Arc::clone(&self.commit_indexes));
+        let (permits, told) = (Arc::clone(&self.permits), Arc::clone(&self.commit_indexes));
         let counted = CountedWhenDropped(Arc::clone(&self.streams_ended));
         input
             .then(move |append| {
                 let CountedWhenDropped(_) = &counted;
-                let turns = Arc::clone(&turns);
+                let permits = Arc::clone(&permits);
                 told.lock().push(append.leader_commit.map(|id| id.index()));
                 async move {
-                    turns.acquire().await.map_err(|error| error.to_string())?.forget();
+                    permits.acquire().await.map_err(|error| error.to_string())?.forget();
                     Ok(flushed(&append))
                 }
             })

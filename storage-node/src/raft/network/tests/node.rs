@@ -117,11 +117,11 @@ impl Node {
         let server = rpc::server().add_service(service);
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         let takes = Arc::clone(&inbound);
-        let arrivals = accept(incoming, move |link| {
+        let accepted = accept(incoming, move |link| {
             let takes = Arc::clone(&takes);
             tokio::spawn(async move { takes.serve(link).await });
         });
-        let server = tokio::spawn(server.serve_with_incoming(arrivals).map(|ended| ended.unwrap()));
+        let server = tokio::spawn(server.serve_with_incoming(accepted).map(|ended| ended.unwrap()));
         Self { id: identity.node, peers, inbound, replicas: holds, throttle, received, server, folder }
     }
 

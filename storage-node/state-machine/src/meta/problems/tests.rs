@@ -140,7 +140,7 @@ fn a_failed_backup_is_a_problem_with_its_reason_and_so_is_a_missing_one() {
         problems.collect::<Vec<_>>(),
         [
             ("the last backup has failed: the disk of node-1 is nearly full", 0),
-            ("there is no backup as new as the schedule requires", HOUR),
+            ("the scheduled backup is overdue", HOUR),
         ]
     );
 }

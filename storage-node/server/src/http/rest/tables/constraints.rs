@@ -58,11 +58,11 @@ impl ConstraintView {
 impl ConstraintInput {
     /// Converts to the settings of the `Admin` service.
     pub fn settings(self) -> ValueSettings {
-        let demand = match (self.values, &self.schema) {
+        let constraint = match (self.values, &self.schema) {
             (Some(AllowedValues::Json), _) | (None, Some(_)) => Constraint::JsonOnly,
             (Some(AllowedValues::Any) | None, _) => Constraint::Any,
         };
         let schema = self.schema.map(|schema| schema.get().to_owned()).unwrap_or_default();
-        ValueSettings { constraint: demand.into(), schema: schema.into() }
+        ValueSettings { constraint: constraint.into(), schema: schema.into() }
     }
 }
