@@ -164,6 +164,8 @@ test('generate mock data and run a load test', async ({ page }) => {
 
 test('all views are accessible and fit the screen', async ({ page }) => {
   test.slow();
+  // The two sizes of the screen also test the two themes.
+  if (test.info().project.name === 'narrow') await page.emulateMedia({ colorScheme: 'dark' });
   const table = await createTable(page);
   await put(page, table, 'a', { b: 1 });
   const views = ['/', '/events', '/slow', '/partitions', '/nodes', '/nodes/node-1', '/tables', '/rebalancing', '/backups', '/settings'];

@@ -1,5 +1,7 @@
 // Tests of the data explorer and the item editor.
 
+import { statSync } from 'node:fs';
+
 import { expect, type Page, type Route, test } from '@playwright/test';
 
 import { urlOf } from './cluster';
@@ -61,9 +63,9 @@ test('indexes can be searched with all operators, and counted', async ({ page })
   await expect(page.getByText('2 results', { exact: true })).toBeVisible();
 });
 
-test('a long key takes one line', async ({ page }) => {
+test('a key of 4 KiB takes one line', async ({ page }) => {
   const table = await createTable(page);
-  const key = `begin${'x'.repeat(3_000)}end`;
+  const key = `${'begin'.padEnd(4_093, 'x')}end`;
   await put(page, table, key, 1);
   await open(page, `/tables/${table}/data`);
   const row = page.getByRole('row', { name: /begin.*…x*end/ });
@@ -71,6 +73,18 @@ test('a long key takes one line', async ({ page }) => {
   await row.getByRole('button').click();
   await page.getByText('Whole key').click();
   await expect(page.getByText(key, { exact: true })).toBeVisible();
+});
+
+test('a value of 8 MiB has a preview, and can be downloaded', async ({ page }) => {
+  const table = await createTable(page);
+  // As JSON, it has two quotation marks.
+  await put(page, table, 'large', 'x'.repeat((8 << 20) - 2));
+  await open(page, `/tables/${table}/data`);
+  await page.getByRole('button', { name: 'large' }).click();
+  await expect(page.getByText(/Too large to edit \(8(\.0)? MiB\)/)).toBeVisible();
+  const download = page.waitForEvent('download');
+  await page.getByRole('button', { name: 'Download' }).click();
+  expect(statSync(await (await download).path()).size).toBeGreaterThanOrEqual((8 << 20) - 2);
 });
 
 /** Edits an item in the console, without saving, while another client writes it. Returns the table. */

@@ -25,32 +25,47 @@ function partition(number: number) {
   };
 }
 
-async function openPartitions(page: Page) {
-  const partitions = Array.from({ length: PARTITIONS }, (_, number) => partition(number));
-  await page.route('**/api/v1/cluster/partitions*', (route) => route.fulfill({ json: { partitions } }));
-  await open(page, '/partitions');
-  return page.getByRole('region', { name: 'Partitions' });
+/** Responds as a node does. The tests of the node check all orders and filters. Returns the requested limits. */
+async function servePartitions(page: Page) {
+  const byId = Array.from({ length: PARTITIONS }, (_, number) => partition(number));
+  const orders: Record<string, typeof byId> = {
+    partition: byId,
+    '-status': byId.toReversed().toSorted((one, other) => Number(other.problem !== null) - Number(one.problem !== null)),
+  };
+  const limits = new Set<number>();
+  await page.route('**/api/v1/cluster/partitions*', (route) => {
+    const { sort = '', filter = '', offset, limit } = Object.fromEntries(new URL(route.request().url()).searchParams);
+    limits.add(Number(limit));
+    const matching = (orders[sort] ?? []).filter(({ table }) => `${table}/`.includes(filter));
+    const partitions = matching.slice(Number(offset), Number(offset) + Number(limit));
+    return route.fulfill({ json: { partitions, matching: matching.length, total: PARTITIONS } });
+  });
+  return limits;
 }
 
 test('10,000 partitions sort, filter and scroll, with the unhealthy ones first', async ({ page }) => {
-  const list = await openPartitions(page);
-  const first = list.getByRole('rowheader').first();
+  const limits = await servePartitions(page);
+  await open(page, '/partitions');
+  const list = page.getByRole('region', { name: 'Partitions' });
+  const [first, last] = [list.getByRole('rowheader').first(), list.getByRole('rowheader').last()];
   await expect(first).toHaveText('table-27/7777');
   // Only the visible rows are in the document.
   expect(await list.getByRole('row').count()).toBeLessThan(100);
   await list.evaluate((element) => element.scrollTo(0, element.scrollHeight));
-  await expect(list.getByRole('rowheader').last()).toHaveText('table-0/0');
+  await expect(last).toHaveText('table-0/0');
   expect(await list.getByRole('row').count()).toBeLessThan(100);
 
+  // The filtered list ends before the scroll position.
+  await page.getByLabel('Filter Partitions').pressSequentially('table-3/');
+  await expect(page.getByText('200 of 10000')).toBeVisible();
+  await expect(last).toHaveText('table-3/3');
   await list.getByRole('button', { name: 'Partition' }).click();
   await list.evaluate((element) => element.scrollTo(0, 0));
-  await expect(first).toHaveText('table-0/0');
-  await page.getByLabel('Filter Partitions').fill('table-3/ node-53');
-  await expect(first).toHaveText(/^table-3\//);
-  // The partitions of this table have their leaders on two nodes, and node-53 has replicas of one half.
-  await expect(page.getByText('100 of 10000')).toBeVisible();
+  await expect(first).toHaveText('table-3/3');
   await page.reload();
-  await expect(page.getByText('100 of 10000')).toBeVisible();
+  await expect(page.getByText('200 of 10000')).toBeVisible();
+  await expect(first).toHaveText('table-3/3');
+  expect([...limits], 'the page asks only for the rows that it may show').toEqual([100]);
 });
 
 test('100 nodes are listed, with the unreachable one first', async ({ page }) => {

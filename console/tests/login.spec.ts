@@ -1,5 +1,8 @@
 // Tests of the login, on a cluster that requires security.
 
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
+
 import AxeBuilder from '@axe-core/playwright';
 import { expect, type Page, test } from '@playwright/test';
 
@@ -85,4 +88,36 @@ test('a view says which right is missing, and live changes use the session', asy
   const key = `new-${test.info().project.name}`;
   trilith(cluster.data, 'put', key, '7');
   await expect(changes.getByRole('listitem')).toContainText([`put ${key} 7`]);
+});
+
+/** A load balancer, like a Service. `use` closes all connections, and selects the node for new ones; 0: none. */
+async function startBalancer() {
+  const sockets = new Set<Socket>();
+  let node = 1;
+  const server = createServer((client) => {
+    if (node === 0) return void client.destroy();
+    const upstream = connect(Number(new URL(urlOf(node, offset)).port), '127.0.0.1');
+    for (const socket of [client, upstream]) sockets.add(socket.on('error', () => {}));
+    client.pipe(upstream).pipe(client);
+  });
+  await once(server.listen(0, '127.0.0.1').unref(), 'listening');
+  const use = (next: number) => {
+    node = next;
+    sockets.forEach((socket) => socket.destroy());
+  };
+  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, use };
+}
+
+test('behind a load balancer, the page reconnects to another node with the same session', async ({ page }) => {
+  const balancer = await startBalancer();
+  await page.goto(`${balancer.url}/console/nodes`);
+  await logIn(page, secret);
+  await expect(page.getByText(/node-1 · updated/)).toBeVisible();
+  balancer.use(0);
+  await expect(page.getByRole('alert').first()).toContainText('Reconnecting…', { timeout: 5_000 });
+  balancer.use(2);
+  await expect(page.getByText(/node-2 · updated/)).toBeVisible();
+  await expect(page.getByRole('banner')).toContainText('ann');
+  await expect(page.getByRole('heading', { name: 'Nodes' })).toBeVisible();
+  balancer.use(0);
 });

@@ -13,6 +13,17 @@ const named = { timeout: 10_000 };
 
 const problems = (page: Page) => page.getByRole('list', { name: 'Active problems' });
 
+/** Waits until the cluster has recorded an event. */
+async function awaitEvent(page: Page, text: RegExp, after: number) {
+  const events = async () => (await page.request.get(`${urlOf(1)}/api/v1/cluster/events`, { params: { after } })).text();
+  await expect.poll(events, { timeout: 30_000 }).toMatch(text);
+}
+
+async function expectInTimeline(page: Page, name: RegExp) {
+  await open(page, '/events');
+  await expect(page.getByRole('row', { name }).first()).toBeVisible();
+}
+
 // The cluster must recover before each test.
 test.describe.configure({ timeout: 180_000 });
 test.beforeEach(({ page }) => awaitHealthy(page));
@@ -30,6 +41,8 @@ test('the first screen shows a healthy cluster within a second', async ({ page }
 });
 
 test('a killed node is named, leads to its page, and is an event later', async ({ page }) => {
+  await createTable(page, 3);
+  await awaitHealthy(page);
   await open(page, '/');
   await expect(page.getByRole('status')).toContainText('Healthy');
   // Elections that take less than five seconds are no alarm.
@@ -39,6 +52,10 @@ test('a killed node is named, leads to its page, and is an event later', async (
     });
     observer.observe(document.body, { childList: true, subtree: true, characterData: true });
   });
+  const { nodes } = await (await page.request.get(`${urlOf(1)}/api/v1/cluster/status`)).json();
+  const { leaders } = nodes.find(({ name }: { name: string }) => name === 'node-2');
+  expect(leaders, 'the loss of the node causes elections').toBeGreaterThan(0);
+  const since = Date.now();
   // Stop the node before it is killed. Otherwise it restarts before it counts as unreachable.
   process.kill(pidOf(2), 'SIGSTOP');
   await expect(problems(page)).toContainText('node-2 is unreachable', named);
@@ -48,11 +65,11 @@ test('a killed node is named, leads to its page, and is an event later', async (
   await expect(page.getByText(/Unreachable for/)).toBeVisible();
   expect(await page.evaluate(() => document.body.dataset.wasCritical)).toBeUndefined();
 
+  await awaitEvent(page, /node-2 is unreachable/, since);
   // `trilith dev` restarts the node.
   process.kill(pidOf(2), 'SIGKILL');
   await awaitHealthy(page);
-  await open(page, '/events');
-  await expect(page.getByRole('row', { name: /node-2 (is unreachable|has restarted)/ }).first()).toBeVisible();
+  await expectInTimeline(page, /node-2 is unreachable/);
 });
 
 test('a disk that hangs is named', async ({ page }) => {
@@ -60,6 +77,7 @@ test('a disk that hangs is named', async ({ page }) => {
   const { leader } = await (await page.request.get(`${urlOf(1)}/api/v1/cluster/status`)).json();
   const node = leader.name === 'node-3' ? 'node-2' : 'node-3';
   await open(page, '/');
+  const [since, event] = [Date.now(), new RegExp(`disk of ${node} does not complete`, 'i')];
   setDiskHangs(node, true);
   // Writes reach the disks of all nodes. Those that wait for the broken one may fail.
   const write = () => page.request.put(`${urlOf(1)}/api/v1/tables/${table}/kv/a`, { data: { value: 1 }, timeout: 500 }).catch(() => {});
@@ -67,11 +85,15 @@ test('a disk that hangs is named', async ({ page }) => {
   try {
     // It is a problem after five seconds.
     await expect(problems(page)).toContainText(`the disk of ${node} does not complete a write`, { ignoreCase: true, timeout: 15_000 });
-    await expect(problems(page).getByRole('link', { name: node })).toBeVisible();
+    await problems(page).getByRole('link', { name: node }).first().click();
+    await expect(page.getByRole('heading', { name: node, level: 1 })).toBeVisible();
+    await awaitEvent(page, event, since);
   } finally {
     clearInterval(load);
     setDiskHangs(node, false);
   }
+  await awaitHealthy(page);
+  await expectInTimeline(page, event);
 });
 
 test('a slow table is named, and leads to its slow operations', async ({ page }) => {
@@ -90,6 +112,8 @@ test('a slow table is named, and leads to its slow operations', async ({ page })
   await problems(page).getByRole('link', { name: table }).click();
   await expect(page.getByRole('region', { name: 'Slow operations' }).getByRole('row', { name: /put/ }).first()).toBeVisible();
   await takePicture(page, 'slow-table');
+  await awaitHealthy(page);
+  await expectInTimeline(page, new RegExp(`perations on ${table} are slow`));
 });
 
 test('the curves of the last hour are the same after a restart of a node', async ({ page }) => {
@@ -118,7 +142,9 @@ test('the curves of the last hour are the same after a restart of a node', async
   const after = await metrics(until);
   // The first steps are no longer in the last hour.
   const common = after.axis.times.length;
-  expect(after.operations.writesPerSecond).toEqual(before.operations.writesPerSecond.slice(-common));
+  for (const [name, curve] of Object.entries(before.operations)) {
+    if (Array.isArray(curve)) expect(after.operations[name], name).toEqual(curve.slice(-common));
+  }
   await open(page, `/tables/${table}`);
   await expect(page.getByText(/^Throughput: /)).toBeVisible();
 });
@@ -136,4 +162,36 @@ test('the page says that its node is gone, and opens the same view on another on
   } finally {
     process.kill(pidOf(3), 'SIGCONT');
   }
+});
+
+test('without a majority, the page shows the view of its node', async ({ page }) => {
+  await open(page, '/');
+  const others = [pidOf(2), pidOf(3)];
+  others.forEach((pid) => process.kill(pid, 'SIGSTOP'));
+  try {
+    await expect(page.getByText('node-1 cannot reach the metadata leader')).toBeVisible(named);
+    await expect(problems(page)).toContainText('2 nodes are unreachable', named);
+    await expect(problems(page)).toContainText('no metadata leader');
+    await takePicture(page, 'no-majority');
+  } finally {
+    others.forEach((pid) => process.kill(pid, 'SIGCONT'));
+  }
+});
+
+test('a browser that was asleep for a day shows new data, and no lost connection', async ({ page }) => {
+  await page.clock.install();
+  await open(page, '/tables');
+  await expect(page.getByText(/node-1 · updated/)).toBeVisible();
+  const setHidden = (value: boolean) =>
+    page.evaluate((value) => {
+      Object.defineProperty(document, 'hidden', { value, configurable: true });
+      document.dispatchEvent(new Event('visibilitychange'));
+    }, value);
+  await setHidden(true);
+  const table = await createTable(page);
+  await page.clock.fastForward('24:00:00');
+  await setHidden(false);
+  await expect(page.getByText('node-1 · updated now')).toBeVisible({ timeout: 3_000 });
+  await expect(page.getByRole('alert')).toHaveCount(0);
+  await expect(page.getByRole('link', { name: table })).toBeVisible();
 });

@@ -14,72 +14,113 @@ export interface Column<Row> {
   kind?: 'number' | 'text';
 }
 
-interface TableProps<Row> {
+interface CommonProps<Row> {
   label: string;
   rows: Row[];
   /** The first column names the row. */
   columns: Column<Row>[];
   id: (row: Row) => string | number;
+  empty?: string;
+}
+
+interface TableProps<Row> extends CommonProps<Row> {
   /** The initial order: the name of a column, after `-` if it is descending. */
   order?: string;
   /** The prefix of the URL parameters, if a view has several tables. */
   prefix?: string;
-  empty?: string;
 }
 
+interface GridProps<Row> extends CommonProps<Row> {
+  view: TableView;
+  /** Whether the node sorts and filters. Columns then need no `value`. */
+  isRemote?: boolean;
+  /** The position of the first of `rows` among the matching ones. */
+  offset: number;
+  /** The number of rows that match the filter, and of all rows. */
+  matching: number;
+  total: number;
+}
+
+type TableView = ReturnType<typeof useTableView>;
+
 /** Shorter lists are rendered completely, with rows of any height. */
-const MAX_RENDERED = 100;
+export const MAX_RENDERED = 100;
 const ROW_HEIGHT = 32;
 /** The number of rows above and below the visible ones. */
 const MARGIN = 10;
 /** Shorter lists need no filter. */
 const MIN_FILTERED = 8;
 
-export function DataTable<Row>({ label, rows, columns, id, order = '', prefix = '', empty = 'None' }: TableProps<Row>) {
+/** A table that has all its rows. */
+export function DataTable<Row>({ rows, order, prefix, ...common }: TableProps<Row>) {
+  const view = useTableView(order, prefix);
+  const shown = useMemo(() => arrange(rows, common.columns, view.sort, view.filter), [rows, view.sort, view.filter]);
+  return <Grid {...common} view={view} rows={shown} offset={0} matching={shown.length} total={rows.length} />;
+}
+
+/** The order, the filter and the scroll position of a table. */
+export function useTableView(order = '', prefix = '') {
   const [params, setParams] = useSearchParams();
-  const [sortParam, filterParam] = [`${prefix}sort`, `${prefix}filter`];
-  const sort = params.get(sortParam) ?? order;
-  const filter = params.get(filterParam) ?? '';
-  const set = (name: string, value: string) =>
+  const [scroll, setScroll] = useState({ top: 0, height: 800 });
+  const set = (name: 'sort' | 'filter', value: string) =>
     setParams(
       (before) => {
         const next = new URLSearchParams(before);
-        if (value) next.set(name, value);
-        else next.delete(name);
+        if (value) next.set(prefix + name, value);
+        else next.delete(prefix + name);
         return next;
       },
       { replace: true },
     );
-  const shown = useMemo(() => arrange(rows, columns, sort, filter), [rows, sort, filter]);
-  const { first, last, scrolled } = useWindow(shown.length);
-  const isLong = shown.length > MAX_RENDERED;
+  const scrolled = (event: Event) => {
+    const { scrollTop, clientHeight } = event.currentTarget as HTMLElement;
+    setScroll({ top: scrollTop, height: clientHeight });
+  };
+  /** The range of rows to render, of a list with this length. */
+  const rangeOf = (length: number) => {
+    if (length <= MAX_RENDERED) return { first: 0, last: length };
+    const visible = Math.ceil(scroll.height / ROW_HEIGHT);
+    // A filter can make the list shorter than the scroll position.
+    const first = Math.max(0, Math.min(Math.floor(scroll.top / ROW_HEIGHT), length - visible) - MARGIN);
+    return { first, last: Math.min(length, first + visible + 2 * MARGIN) };
+  };
+  return { sort: params.get(`${prefix}sort`) ?? order, filter: params.get(`${prefix}filter`) ?? '', set, scrolled, rangeOf };
+}
+
+/** A table whose rows are already sorted and filtered. It may have only a part of them. */
+export function Grid<Row>({ label, rows, columns, id, empty = 'None', view, isRemote = false, offset, matching, total }: GridProps<Row>) {
+  const { sort, filter, set, scrolled, rangeOf } = view;
+  const range = rangeOf(matching);
+  const first = Math.max(range.first, offset);
+  const shown = rows.slice(first - offset, Math.max(first, range.last) - offset);
+  const isLong = matching > MAX_RENDERED;
   return (
     <>
-      {(rows.length >= MIN_FILTERED || filter) && columns.some(({ value }) => value) && (
+      {(total >= MIN_FILTERED || filter) && (isRemote || columns.some(({ value }) => value)) && (
         <div class="filter">
-          <input
-            type="search"
-            aria-label={`Filter ${label}`}
-            placeholder="Filter"
-            value={filter}
-            onInput={(event) => set(filterParam, event.currentTarget.value)}
-          />
-          <span class="quiet">{shown.length === rows.length ? rows.length : `${shown.length} of ${rows.length}`}</span>
+          <input type="search" aria-label={`Filter ${label}`} placeholder="Filter" value={filter} onInput={(event) => set('filter', event.currentTarget.value)} />
+          <span class="quiet">{matching === total ? total : `${matching} of ${total}`}</span>
         </div>
       )}
       <div class={`grid ${isLong ? 'long' : ''}`} role="region" aria-label={label} tabIndex={0} onScroll={scrolled}>
-        <table aria-rowcount={shown.length + 1}>
+        <table aria-rowcount={matching + 1}>
           <thead>
             <tr>
-              {columns.map((column) => (
-                <Header key={column.name} column={column} sort={sort} setSort={(next) => set(sortParam, next)} />
-              ))}
+              {columns.map((column) =>
+                isRemote || column.value ? (
+                  <SortHeader key={column.name} column={column} sort={sort} setSort={(next) => set('sort', next)} />
+                ) : (
+                  <th key={column.name} class={column.kind}>
+                    {column.name}
+                  </th>
+                ),
+              )}
             </tr>
           </thead>
           <tbody>
             {isLong && <Space rows={first} />}
-            {(isLong ? shown.slice(first, last) : shown).map((row, position) => (
-              <tr key={id(row)} aria-rowindex={(isLong ? first : 0) + position + 2}>
+            {shown.map((row, position) => (
+              <tr key={id(row)} aria-rowindex={first + position + 2}>
                 {columns.map(({ name, cell, kind }, column) =>
                   column === 0 ? (
                     <th key={name} scope="row" class={kind}>
@@ -93,26 +134,13 @@ export function DataTable<Row>({ label, rows, columns, id, order = '', prefix = 
                 )}
               </tr>
             ))}
-            {isLong && <Space rows={shown.length - last} />}
+            {isLong && <Space rows={matching - first - shown.length} />}
           </tbody>
         </table>
-        {shown.length === 0 && <p class="quiet empty">{filter ? 'No matches' : empty}</p>}
+        {matching === 0 && <p class="quiet empty">{filter ? 'No matches' : empty}</p>}
       </div>
     </>
   );
-}
-
-/** The range of rows that are visible in a long list. */
-function useWindow(length: number) {
-  const [view, setView] = useState({ top: 0, height: 800 });
-  const scrolled = (event: Event) => {
-    const { scrollTop, clientHeight } = event.currentTarget as HTMLElement;
-    setView({ top: scrollTop, height: clientHeight });
-  };
-  // A filter can make the list shorter than the scroll position.
-  const first = Math.max(0, Math.min(Math.floor(view.top / ROW_HEIGHT), length - Math.ceil(view.height / ROW_HEIGHT)) - MARGIN);
-  const last = Math.min(length, first + Math.ceil(view.height / ROW_HEIGHT) + 2 * MARGIN);
-  return { first, last, scrolled };
 }
 
 /** Takes the place of rows that are not rendered. */
@@ -120,8 +148,7 @@ function Space({ rows }: { rows: number }) {
   return rows > 0 ? <tr aria-hidden="true" style={{ height: `${rows * ROW_HEIGHT}px` }} /> : null;
 }
 
-function Header<Row>({ column: { name, value, kind }, sort, setSort }: { column: Column<Row>; sort: string; setSort: (sort: string) => void }) {
-  if (!value) return <th class={kind}>{name}</th>;
+function SortHeader<Row>({ column: { name, kind }, sort, setSort }: { column: Column<Row>; sort: string; setSort: (sort: string) => void }) {
   const direction = sort === name ? 'ascending' : sort === `-${name}` ? 'descending' : 'none';
   // Of numbers, the largest matter most.
   const next = direction === 'none' ? (kind === 'number' ? `-${name}` : name) : direction === 'ascending' ? `-${name}` : name;

@@ -1,19 +1,21 @@
-// The partitions of the cluster or of one table: their load over time, and a list with the unhealthy and busy ones first.
+// The partitions of the cluster or of one table: their load over time, and a list with the unhealthy ones first.
 
-import { useEffect, useMemo, useRef } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import { Link, useSearchParams } from 'wouter-preact';
 
 import type { Schemas } from '../api/client';
 import { bytes, rate } from '../format';
-import { get, useGet, useLive } from '../live';
+import { get, useLive } from '../live';
 import { useStatus } from './cluster';
-import { type Column, DataTable } from './data-table';
+import { type Column, Grid, MAX_RENDERED, useTableView } from './data-table';
 import { HeatMap, loadOf, nameOf } from './heat-map';
 import { ChartOptions, MissingNodes, useRange } from './metrics';
 import { Loaded, nodePath } from './view';
 
-/** The list can have megabytes. Changes of its partitions are fetched at once. */
-const LIST_INTERVAL_MS = 60_000;
+/** Changes of the partitions are fetched at once. */
+const LIST_INTERVAL_MS = 30_000;
+/** Scrolling fetches another page after this number of rows. */
+const PAGE_STEP = 25;
 const HEAT_INTERVAL_MS = 60_000;
 const MAX_HOT = 256;
 
@@ -24,26 +26,16 @@ interface Row {
 }
 
 const COLUMNS: Column<Row>[] = [
-  { name: 'Partition', value: ({ partition }) => nameOf(partition), cell: ({ partition }) => nameOf(partition) },
-  {
-    name: 'Status',
-    value: ({ partition }) => partition.problem,
-    cell: ({ partition }) => (partition.problem ? <span class="bad">✖ {partition.problem}</span> : <span class="good">● Healthy</span>),
-  },
-  { name: 'Load', kind: 'number', value: ({ load }) => load, cell: ({ load }) => (load === undefined ? '–' : rate(load)) },
-  { name: 'Size', kind: 'number', value: ({ partition }) => partition.approximateBytes, cell: ({ partition }) => bytes(partition.approximateBytes) },
+  { name: 'Partition', cell: ({ partition }) => nameOf(partition) },
+  { name: 'Status', cell: ({ partition }) => (partition.problem ? <span class="bad">✖ {partition.problem}</span> : <span class="good">● Healthy</span>) },
+  { name: 'Load', kind: 'number', cell: ({ load }) => (load === undefined ? '–' : rate(load)) },
+  { name: 'Size', kind: 'number', cell: ({ partition }) => bytes(partition.approximateBytes) },
   {
     name: 'Leader',
-    value: ({ partition }) => partition.leader?.name,
     cell: ({ partition: { leader } }) => (leader ? <Link href={nodePath(leader.name)}>{leader.name}</Link> : <span class="bad">No leader</span>),
   },
-  { name: 'Replicas', value: ({ partition }) => replicasOf(partition), cell: ({ partition }) => replicasOf(partition) },
-  {
-    name: 'Buckets',
-    kind: 'number',
-    value: ({ partition }) => partition.firstBucket,
-    cell: ({ partition }) => `${partition.firstBucket}–${partition.lastBucket}`,
-  },
+  { name: 'Replicas', cell: ({ partition }) => replicasOf(partition) },
+  { name: 'Buckets', kind: 'number', cell: ({ partition }) => `${partition.firstBucket}–${partition.lastBucket}` },
 ];
 
 const replicasOf = ({ replicas }: Schemas['Partition']) => replicas.map(({ node, voter }) => node.name + (voter ? '' : ' (learner)')).join(', ');
@@ -55,9 +47,6 @@ export function PartitionList({ table }: { table?: string }) {
   // A heat map has no room for steps of ten seconds.
   const query = () => ({ ...of, ...period(), step: String(Math.max(60, step)), limit: MAX_HOT });
   const hot = useLive(() => get('/api/v1/cluster/hot-partitions', { query: query() }), `hot ${table} ${range}`, HEAT_INTERVAL_MS);
-  const all = useGet('/api/v1/cluster/partitions', { query: of }, LIST_INTERVAL_MS);
-  useClusterChanges(() => void all.refresh());
-  const rows = useMemo(() => withLoad(all.value?.partitions ?? [], hot.value), [all.value, hot.value]);
   const choose = (partition: string) => setParams((before) => ({ ...Object.fromEntries(before), filter: partition }), { replace: true });
   return (
     <>
@@ -70,8 +59,28 @@ export function PartitionList({ table }: { table?: string }) {
           </>
         )}
       </Loaded>
-      <Loaded live={all}>{() => <DataTable label="Partitions" rows={rows} columns={COLUMNS} id={({ partition }) => partition.id} order="-Status" />}</Loaded>
+      <PartitionTable key={table} of={of} hot={hot.value} />
     </>
+  );
+}
+
+/** The node sorts and filters, and sends only the rows around the visible ones. */
+function PartitionTable({ of, hot }: { of: { table?: string }; hot: Schemas['HotPartitions'] | undefined }) {
+  const view = useTableView('-Status');
+  // The last page stays until the next one arrives. Otherwise the list would lose its focus and position.
+  const [last, setLast] = useState<Schemas['Partitions'] & { offset: number }>();
+  const { first } = view.rangeOf(last?.matching ?? 0);
+  const query = { ...of, filter: view.filter, sort: view.sort.toLowerCase(), offset: first - (first % PAGE_STEP), limit: MAX_RENDERED };
+  const fetchPage = async () => ({ ...(await get('/api/v1/cluster/partitions', { query })), offset: query.offset });
+  const page = useLive(fetchPage, `partitions ${JSON.stringify(query)}`, LIST_INTERVAL_MS);
+  useClusterChanges(() => void page.refresh());
+  useEffect(() => setLast((before) => page.value ?? before), [page.value]);
+  return (
+    <Loaded live={last ? { value: last, ...page } : page}>
+      {({ partitions, ...part }) => (
+        <Grid label="Partitions" rows={withLoad(partitions, hot)} columns={COLUMNS} id={({ partition }) => partition.id} view={view} isRemote {...part} />
+      )}
+    </Loaded>
   );
 }
 
@@ -86,9 +95,8 @@ function useClusterChanges(changed: () => void) {
   }, [state]);
 }
 
-/** Adds the current load, and sorts by it. */
+/** Adds the current load. */
 function withLoad(partitions: Schemas['Partition'][], hot: Schemas['HotPartitions'] | undefined): Row[] {
   const loads = new Map(hot?.partitions.map((partition) => [partition.id, loadOf(partition, hot.axis.times.length - 1) ?? undefined]));
-  const rows = partitions.map((partition) => ({ partition, load: loads.get(partition.id) }));
-  return rows.toSorted((one, other) => (other.load ?? 0) - (one.load ?? 0) || other.partition.approximateBytes - one.partition.approximateBytes);
+  return partitions.map((partition) => ({ partition, load: loads.get(partition.id) }));
 }

@@ -41,7 +41,7 @@ export function Table({ name, tab }: { name: string; tab: string }) {
 }
 
 function TableOverview({ table }: { table: string }) {
-  const live = useGet('/api/v1/tables/{table}', { path: { table } }, 5_000);
+  const live = useGet('/api/v1/tables/{table}', { path: { table }, query: { partitions: false } }, 5_000);
   const { range, period } = useRange();
   const params = () => ({ path: { table }, query: period() });
   const metrics = useLive(() => get('/api/v1/tables/{table}/metrics', params()), `metrics of ${table} ${range}`, METRICS_INTERVAL_MS);
@@ -88,7 +88,7 @@ function Details({ stats }: { stats: Schemas['Stats'] }) {
 /** The number of keys. Each request counts the keys, so there are few of them. */
 function KeyCount({ table }: { table: string }) {
   const [exact, setExact] = useState(false);
-  const live = useGet('/api/v1/tables/{table}/kv/stats', { path: { table }, query: { exact } }, exact ? 0 : KEY_COUNT_INTERVAL_MS);
+  const live = useGet('/api/v1/tables/{table}/kv/stats', { path: { table }, query: { exact, partitions: false } }, exact ? 0 : KEY_COUNT_INTERVAL_MS);
   return (
     <Loaded live={live}>
       {({ keys }) => (
@@ -120,7 +120,7 @@ function RestoreProgress({ restore }: { restore: Schemas['RestoreProgress'] }) {
 }
 
 function TableSettings({ table: name }: { table: string }) {
-  const live = useGet('/api/v1/tables/{table}', { path: { table: name } });
+  const live = useGet('/api/v1/tables/{table}', { path: { table: name }, query: { partitions: false } });
   return (
     <>
       <Loaded live={live}>{({ table }) => <SettingsForm key={JSON.stringify(table)} table={table} changed={live.refresh} />}</Loaded>

@@ -334,6 +334,11 @@ async fn administration(one: &HttpApi, two: &HttpApi) -> anyhow::Result<()> {
     one.bare("POST", "/api/v1/cluster/nodes/unknown/drain", &[]).await?.problem(404, "not-found")?;
     let listed = two.get("/api/v1/cluster/partitions?table=default").await?.json(200)?;
     ensure!(member(&listed, "partitions")?.as_array().is_some_and(|all| all.len() == 8), "{listed}");
+    let page =
+        two.get("/api/v1/cluster/partitions?table=default&sort=-load&offset=6&limit=5").await?.json(200)?;
+    ensure!(member(&page, "partitions")?.as_array().is_some_and(|rest| rest.len() == 2), "{page}");
+    same(&page, "matching", 8)?;
+    same(&two.get("/api/v1/tables/default?partitions=false").await?.json(200)?, "partitions", json!([]))?;
     let plan = two.get("/api/v1/cluster/rebalance").await?.json(200)?;
     member(&plan, "balanced")?;
     two.bare("POST", "/api/v1/cluster/rebalance", &[]).await?.with_status(202)?;

@@ -1,18 +1,16 @@
-//! The state of the cluster: status, metadata leader and partitions.
+//! The state of the cluster: its status and its metadata leader.
 
 use axum::extract::Request;
 use axum::http::StatusCode;
-use proto::v1::{
-    self, ListPartitionsRequest, ListPartitionsResponse, StatusRequest, StatusResponse, StatusSource,
-};
+use proto::v1::{self, StatusRequest, StatusResponse, StatusSource};
 use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::api_docs::ClusterReadProblems;
 use super::problem::{Kind, Problem};
-use super::stats::{NodeName, NodeNames, PartitionView, partition_view};
+use super::stats::{NodeName, NodeNames};
 use super::url::Query;
 use super::values::seconds;
 use super::{Api, ApiResult, json};
@@ -22,6 +20,7 @@ pub mod events;
 pub mod metrics;
 pub mod moves;
 pub mod nodes;
+pub mod partitions;
 pub mod settings;
 pub mod slow_operations;
 
@@ -131,28 +130,12 @@ impl From<v1::Problem> for ClusterProblemView {
     }
 }
 
-/// A list of partitions.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Partitions {
-    /// The partitions, sorted by ID.
-    pub partitions: Vec<PartitionView>,
-}
-
-/// The parameters for listing partitions.
-#[derive(Debug, IntoParams)]
-#[into_params(parameter_in = Query)]
-pub struct PartitionsParams {
-    /// Return only the partitions of this table.
-    #[param(min_length = 1, max_length = 128)]
-    pub table: Option<String>,
-}
-
 /// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(status))
         .routes(routes!(leader))
-        .routes(routes!(partitions))
+        .merge(partitions::routes())
         .merge(nodes::routes())
         .merge(moves::routes())
         .merge(metrics::routes())
@@ -217,20 +200,4 @@ async fn leader(api: Api, request: Request) -> ApiResult {
         Some(node) => json(StatusCode::OK, &NodeView::from(node.clone())),
         None => Err(Problem::new(Kind::Unavailable, "the cluster has no metadata leader").retry_after(500)),
     }
-}
-
-/// List partitions and their replicas
-#[utoipa::path(
-    get, path = "/cluster/partitions", tag = "cluster", operation_id = "listPartitions",
-    params(PartitionsParams),
-    responses((status = 200, body = Partitions, description = "The partitions"), ClusterReadProblems)
-)]
-async fn partitions(api: Api, request: Request) -> ApiResult {
-    let query = Query::parse(&request.into_parts().0, &["table"])?;
-    let table = query.text("table")?.unwrap_or_default();
-    let listed: ListPartitionsResponse =
-        api.admin("ListPartitions", &ListPartitionsRequest { table }).await?;
-    let names = NodeNames::load(&api)?;
-    let partitions = listed.partitions.iter().map(|status| partition_view(status, &names)).collect();
-    json(StatusCode::OK, &Partitions { partitions })
 }

@@ -121,6 +121,14 @@ pub struct StatsParams {
     pub exact: Option<bool>,
 }
 
+/// The parameters of the description of a table.
+#[derive(Debug, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct DescribeParams {
+    /// `false` leaves out the list of partitions. Default: `true`.
+    pub partitions: Option<bool>,
+}
+
 /// The progress of a restore.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = RestoreProgress)]
@@ -179,18 +187,19 @@ pub fn routes() -> OpenApiRouter<Api> {
 /// Sizes are approximate and about one second old. Keys are counted by the request.
 #[utoipa::path(
     get, path = "/kv/stats", tag = "keys", operation_id = "stats",
-    params(StatsParams),
+    params(StatsParams, DescribeParams),
     responses((status = 200, body = StatsView, description = "The table and its partitions"), ClusterReadProblems)
 )]
 async fn stats(api: Api, request: Request) -> ApiResult {
     let (parts, _) = request.into_parts();
-    let is_exact = Query::parse(&parts, &["exact"])?.flag("exact")?;
-    let counting = if is_exact { KeyCounting::Exact } else { KeyCounting::Quick };
-    describe(&api, url::table_in(url::full_path(&parts))?, counting).await
+    let query = Query::parse(&parts, &["exact", "partitions"])?;
+    let counting = if query.flag("exact")? { KeyCounting::Exact } else { KeyCounting::Quick };
+    describe(&api, url::table_in(url::full_path(&parts))?, counting, &query).await
 }
 
 /// Responds with a table and the statistics of its partitions.
-pub async fn describe(api: &Api, name: String, counting: KeyCounting) -> ApiResult {
+pub async fn describe(api: &Api, name: String, counting: KeyCounting, query: &Query) -> ApiResult {
+    let with_partitions = query.parsed("partitions", "true or false")?.unwrap_or(true);
     let request = DescribeTableRequest { name, count_keys: counting.into() };
     let described = api.member()?.describe_table(&api.context(), &request).await?;
     let names = NodeNames::load(api)?;
@@ -209,7 +218,7 @@ pub async fn describe(api: &Api, name: String, counting: KeyCounting) -> ApiResu
         operations: described.operations,
         partitions_without_leader: partitions.iter().filter(|partition| partition.leader.is_none()).count(),
         leaders,
-        partitions,
+        partitions: if with_partitions { partitions } else { Vec::new() },
         restore: described.restore.map(Into::into),
     };
     json(StatusCode::OK, &shown)

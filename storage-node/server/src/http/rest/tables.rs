@@ -19,7 +19,7 @@ use super::api_docs::{ClusterChangeProblems, ClusterReadProblems};
 use super::body::{self, Media};
 use super::indexes::{IndexDefinition, NamedIndexInput};
 use super::problem::Problem;
-use super::stats::{self, StatsView};
+use super::stats::{self, DescribeParams, StatsView};
 use super::url::{self, Query};
 use super::values::{self, seconds};
 use super::{Api, ApiResult, json};
@@ -248,13 +248,13 @@ async fn create(api: Api, request: Request) -> ApiResult {
 /// Describe a table
 #[utoipa::path(
     get, path = "/tables/{table}", tag = "tables", operation_id = "describeTable",
-    params(TableInPath),
+    params(TableInPath, DescribeParams),
     responses((status = 200, body = StatsView, description = "The table and its partitions"), ClusterReadProblems)
 )]
 async fn describe(api: Api, request: Request) -> ApiResult {
     let (parts, _) = request.into_parts();
-    Query::parse(&parts, &[])?;
-    stats::describe(&api, url::table_in(url::full_path(&parts))?, KeyCounting::NotCounted).await
+    let query = Query::parse(&parts, &["partitions"])?;
+    stats::describe(&api, url::table_in(url::full_path(&parts))?, KeyCounting::NotCounted, &query).await
 }
 
 /// Alter a table

@@ -5,6 +5,7 @@
 //! ```
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -336,9 +337,7 @@ async fn hot_partitions(api: Api, request: Request) -> ApiResult {
     let table = query.text("table")?.map(|name| member.router.find_table(&name)).transpose()?;
     let period = Period::parse(&query, MINUTE_MS, limit, member.service.clocks.wall_ms())?;
 
-    let whole = period.whole();
-    let totals = Sums::of(&member, whole, member.node_ids(), whole.request(Detail::Partitions)).await;
-    let mut found: Vec<_> = totals.steps.into_iter().flat_map(|step| step.sum.partitions).collect();
+    let mut found = partition_totals(&member, period).await;
     found.sort_by_key(|partition| Reverse(partition.reads + partition.writes));
     let map = member.router.map();
     let existing = found.iter().filter_map(|found| map.map().partitions.get(&PartitionId(found.partition)));
@@ -367,6 +366,18 @@ async fn hot_partitions(api: Api, request: Request) -> ApiResult {
         }
     });
     json(StatusCode::OK, &HotPartitions { axis: sums.axis(), partitions: series.collect() })
+}
+
+/// The number of operations on the busiest partitions in the last complete minute, by their IDs.
+pub async fn operations_in_last_minute(member: &Member) -> HashMap<u64, u64> {
+    let totals = partition_totals(member, Period::last_minute(member.service.clocks.wall_ms())).await;
+    totals.into_iter().map(|total| (total.partition, total.reads + total.writes)).collect()
+}
+
+async fn partition_totals(member: &Member, period: Period) -> Vec<PartitionOperations> {
+    let whole = period.whole();
+    let totals = Sums::of(member, whole, member.node_ids(), whole.request(Detail::Partitions)).await;
+    totals.steps.into_iter().flat_map(|step| step.sum.partitions).collect()
 }
 
 fn limit(query: &Query, default: u64, maximum: u64) -> Result<u64, Problem> {

@@ -76,6 +76,12 @@ impl Period {
         Ok(Self { after_ms, step_ms, steps: until_ms.saturating_sub(after_ms) / step_ms })
     }
 
+    /// The last complete minute.
+    pub fn last_minute(now_ms: u64) -> Self {
+        let minutes = now_ms.saturating_sub(RECORDING_DELAY_MS) / MINUTE_MS;
+        Self { after_ms: minutes.saturating_sub(1) * MINUTE_MS, step_ms: MINUTE_MS, steps: 1 }
+    }
+
     /// The same period as one step.
     pub fn whole(self) -> Self {
         Self { step_ms: (self.steps * self.step_ms).max(1), steps: self.steps.min(1), ..self }
