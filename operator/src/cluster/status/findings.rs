@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crds::cluster::{RebalanceMode, SecurityMode};
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason};
+use placement::NodeState;
 use proto::v1::Problem;
 use proto::v1::problem::{Kind, Severity};
 
@@ -15,7 +16,7 @@ use crate::cluster::plan::{
     shared_machine,
 };
 use crate::cluster::validate::Invalid;
-use crate::dataplane::{ClusterView, percent};
+use crate::dataplane::{ClusterView, NodeView, percent};
 
 /// The maximum number of lost machines in a message.
 const MAX_LISTED_MACHINES: usize = 5;
@@ -328,6 +329,11 @@ fn balanced(facts: Facts<'_>) -> Finding {
     if !view.moves.is_empty() {
         let message = format!("{} moves are in progress", view.moves.len());
         return say(ConditionStatus::False, Reason::Rebalancing, message);
+    }
+    // The planner gives a new node replicas only after its first report.
+    let is_new = |node: &&NodeView| node.state == NodeState::Serving && !node.alive && node.replicas == 0;
+    if let Some(node) = view.nodes.values().find(is_new) {
+        return say(ConditionStatus::Unknown, Reason::Unknown, format!("{} has not reported yet", node.name));
     }
     if view.balanced {
         return say(

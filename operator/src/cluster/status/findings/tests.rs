@@ -1,6 +1,6 @@
 use crds::cluster::Pool;
 use crds::{KVCluster, KVClusterSpec};
-use placement::{NodeId, NodeState};
+use placement::NodeId;
 use uuid::Uuid;
 
 use super::*;
@@ -9,7 +9,7 @@ use crate::cluster::intent::Intent;
 use crate::cluster::observe::ClusterState;
 use crate::cluster::observed::{Identity, Machine, Observed, Seat};
 use crate::cluster::validate::{ValidCluster, validate};
-use crate::dataplane::{DataPlane, NodeView, SettingView};
+use crate::dataplane::{DataPlane, SettingView};
 
 const NOW: i64 = 1_000_000;
 
@@ -141,6 +141,16 @@ fn the_conditions_follow_the_problems_that_the_nodes_report() {
         assert_eq!(condition(&report, ConditionType::Degraded), (degraded, reason), "{kind:?}");
         assert_eq!(condition(&report, ConditionType::Ready), (ready, reason), "{kind:?}");
     }
+}
+
+#[test]
+fn the_balance_is_unknown_until_a_new_node_has_reported() {
+    let mut case = Case::healthy();
+    assert_eq!(condition(&case.report(), ConditionType::Balanced).0, ConditionStatus::True);
+    let DataPlane::Known(view) = &mut case.found.observed.data else { panic!("no view") };
+    let id = NodeId(Uuid::from_u128(4));
+    view.nodes.insert(id, NodeView { alive: false, leaders: 0, replicas: 0, ..node(id, 3) });
+    assert_eq!(condition(&case.report(), ConditionType::Balanced).0, ConditionStatus::Unknown);
 }
 
 #[test]
