@@ -72,18 +72,23 @@ clients: ## Build the clients in other languages whose tools are installed
 #     make console-tests ARGS="--project wide"
 .PHONY: console-tests
 console-tests: binaries test-prerequisites ## Test the console in a browser
-	@cd console && if [ -d node_modules ]; then TRILITH_PROGRAMS='$(BINARIES)' npx playwright test $(ARGS); fi
+	@cd console && if [ -d node_modules ]; then TRILITH_PROGRAMS='$(BINARIES)' npx playwright test $(ARGS); \
+		else echo 'skipped: the tests of the console need Node.js' >&2; fi
 
-# Tests that need a Kubernetes cluster are run by `make e2e`. The first 30 seeds are simulated by
-# simulation/tests/runs/hibernation.rs.
+# Tests that need a Kubernetes cluster or a browser are run by `make e2e`. The scenarios wait for
+# timeouts half of the time. Models and simulations do not depend on the clock, so they run meanwhile.
 .PHONY: test
 test: binaries ## Run all tests that need only this machine
 	@cargo test --locked --workspace --doc
 	@cargo test --locked --workspace --exclude fuzz --lib --bins
-	@$(MAKE) models
-	@$(MAKE) simulate SEED=31 RUNS=10
-	@$(MAKE) e2e-processes
-	@$(MAKE) api
+	@cargo test --locked --workspace --test '*' --no-run --quiet
+	@scripts/beside.sh '$(MAKE) e2e-processes api' '$(MAKE) simulation-tests models'
+
+# The first 30 seeds are simulated by simulation/tests/runs/hibernation.rs.
+.PHONY: simulation-tests
+simulation-tests: binaries ## Simulate 40 seeds, and check that the simulation finds injected bugs
+	@cargo test --locked --workspace --test runs
+	@'$(BINARIES)/trilith-simulation' --seed 31 --runs 10
 
 # The argument is the number of examples per operation, for example: make api ARGS=200
 .PHONY: api
@@ -95,7 +100,7 @@ api: binaries test-prerequisites ## Test the REST API with requests generated fr
 .PHONY: e2e-processes
 e2e-processes: binaries test-prerequisites ## Run the scenarios with real nodes as processes on this machine
 	@$(MAKE) clients ARGS=
-	@RUST_TEST_THREADS=3 cargo test --locked --workspace --test '*' -- $(ARGS)
+	@RUST_TEST_THREADS=3 cargo test --locked --workspace --exclude simulation --test '*' -- $(ARGS)
 
 # The seed of `make simulate`, `make torture` and `make torture-kube`. It determines all random
 # decisions.
@@ -119,8 +124,8 @@ torture-kube: binaries ## Inject faults into a cluster on Kubernetes, for exampl
 # The scenarios on Kubernetes take up to 30 minutes on two cores, after everything is built. The
 # arguments select only among them.
 .PHONY: e2e
-e2e: ## Run all scenarios: with processes, then on a real Kubernetes cluster
-	@$(MAKE) e2e-processes ARGS=
+e2e: ## Run all scenarios: with processes, in a browser, and on a real Kubernetes cluster
+	@$(MAKE) e2e-processes console-tests ARGS=
 	@$(MAKE) e2e-kubernetes
 
 .PHONY: e2e-kubernetes
@@ -131,9 +136,10 @@ e2e-kubernetes: binaries ## Run scenarios on Kubernetes, for example: make e2e-k
 e2e-smoke: binaries ## Run the most important scenarios on Kubernetes, in eight minutes
 	@scripts/e2e.sh smoke
 
+# With a target folder of their own, their build does not block other ones.
 .PHONY: models
 models: prerequisites ## Check all reachable states of our own protocols
-	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' cargo test --locked --manifest-path models/Cargo.toml
+	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/../models)' cargo test --locked --manifest-path models/Cargo.toml
 
 # Each seed is a separate cluster with 30 seconds of load in simulated time, which takes one to
 # three seconds of a core.
@@ -167,9 +173,9 @@ fuzz: prerequisites ## Run the fuzz targets of the parsers, for example: make fu
 
 # Instruction counts hardly depend on the load of the machine.
 .PHONY: counts
-counts: prerequisites ## Compare the instruction counts of hot paths with the recorded ones; ARGS=record updates them
+counts: binaries ## Compare the instruction counts of hot paths with the recorded ones; ARGS=record updates them
 	@scripts/prerequisites.sh counts
-	@cargo run --locked --quiet --package counts -- $(ARGS)
+	@'$(BINARIES)/counts' $(ARGS)
 
 .PHONY: fix
 fix: prerequisites ## Format the code and apply clippy's suggestions
