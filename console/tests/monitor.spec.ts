@@ -6,7 +6,7 @@ import { gzipSync } from 'node:zlib';
 import { expect, type Page, test } from '@playwright/test';
 
 import { pidOf, setDiskHangs, urlOf } from './cluster';
-import { awaitHealthy, createTable, open, put, takePicture } from './page';
+import { awaitHealthy, createTable, open, put } from './page';
 
 /** The first screen must name a problem within this time. */
 const named = { timeout: 10_000 };
@@ -59,7 +59,6 @@ test('a killed node is named, leads to its page, and is an event later', async (
   // Stop the node before it is killed. Otherwise it restarts before it counts as unreachable.
   process.kill(pidOf(2), 'SIGSTOP');
   await expect(problems(page)).toContainText('node-2 is unreachable', named);
-  await takePicture(page, 'overview');
   await problems(page).getByRole('link', { name: 'node-2' }).click();
   await expect(page.getByRole('heading', { name: 'node-2', level: 1 })).toBeVisible();
   await expect(page.getByText(/Unreachable for/)).toBeVisible();
@@ -69,7 +68,9 @@ test('a killed node is named, leads to its page, and is an event later', async (
   // `trilith dev` restarts the node.
   process.kill(pidOf(2), 'SIGKILL');
   await awaitHealthy(page);
-  await expectInTimeline(page, /node-2 is unreachable/);
+  // It is among the newest events, also if it repeats one of an earlier test.
+  await open(page, '/');
+  await expect(page.locator('.timeline li:nth-child(-n + 3)').filter({ hasText: /node-2 (is unreachable|has restarted)/ })).toBeVisible();
 });
 
 test('a disk that hangs is named', async ({ page }) => {
@@ -111,7 +112,6 @@ test('a slow table is named, and leads to its slow operations', async ({ page })
   await expect(problems(page)).toContainText(`perations on ${table} are slow`, named);
   await problems(page).getByRole('link', { name: table }).click();
   await expect(page.getByRole('region', { name: 'Slow operations' }).getByRole('row', { name: /put/ }).first()).toBeVisible();
-  await takePicture(page, 'slow-table');
   await awaitHealthy(page);
   await expectInTimeline(page, new RegExp(`perations on ${table} are slow`));
 });
@@ -170,9 +170,9 @@ test('without a majority, the page shows the view of its node', async ({ page })
   others.forEach((pid) => process.kill(pid, 'SIGSTOP'));
   try {
     await expect(page.getByText('node-1 cannot reach the metadata leader')).toBeVisible(named);
+    await expect(page.getByRole('status')).toContainText('no majority', named);
     await expect(problems(page)).toContainText('2 nodes are unreachable', named);
     await expect(problems(page)).toContainText('no metadata leader');
-    await takePicture(page, 'no-majority');
   } finally {
     others.forEach((pid) => process.kill(pid, 'SIGCONT'));
   }

@@ -15,8 +15,8 @@ function pathOf({ kind, subject, problem }: Event): string | null {
   return ['table', 'operations', 'split', 'index'].includes(kind) ? tablePath(subject.split('/')[0] ?? '') : null;
 }
 
-export const messageOf = ({ message, subject, count }: Event) =>
-  sentence(message, subject ? [subject] : []) + (count > 1 ? ` (${count} times)` : '');
+export const messageOf = ({ kind, message, subject, count }: Event) =>
+  sentence(message, subject ? [subject] : []) + (count > 1 ? ` (${count} ${kind === 'drain' ? 'moves' : 'times'})` : '');
 
 export function lasted({ began, ended }: Event): string {
   if (ended == null) return 'continues';

@@ -68,7 +68,7 @@ export function HeatMap({ hot, choose }: { hot: HotPartitions; choose: (partitio
             <strong>{nameOf(partition)}</strong> · {clock(hot.axis.times[hovered.step] ?? 0)} · {load == null ? 'unknown' : rate(load)}
           </>
         ) : (
-          'Darker is busier. Click a row to find its partition in the list.'
+          `From ${clock(hot.axis.times[0] ?? 0)} to ${clock(hot.axis.times.at(-1) ?? 0)}. Darker is busier. Click a row to find its partition in the list.`
         )}
       </figcaption>
     </figure>

@@ -65,10 +65,11 @@ export function ChartOptions({ hasLatency = true }: { hasLatency?: boolean }) {
   );
 }
 
-/** The events of the cluster, as marks for charts. */
+/** The events of the cluster, as marks for charts. Changes of tables and users are too frequent for that. */
 export function useMarks(): Mark[] {
   const { value } = useGet('/api/v1/cluster/events', { query: { limit: 200 } }, METRICS_INTERVAL_MS);
-  return useMemo(() => (value?.events ?? []).map((event) => ({ at: event.began, text: messageOf(event) })), [value]);
+  const isMark = ({ kind }: Schemas['ClusterEvent']) => kind !== 'table' && kind !== 'user';
+  return useMemo(() => (value?.events ?? []).filter(isMark).map((event) => ({ at: event.began, text: messageOf(event) })), [value]);
 }
 
 export function MissingNodes({ names }: { names: string[] }) {

@@ -27,7 +27,7 @@ interface Row {
 
 const COLUMNS: Column<Row>[] = [
   { name: 'Partition', cell: ({ partition }) => nameOf(partition) },
-  { name: 'Status', cell: ({ partition }) => (partition.problem ? <span class="bad">✖ {partition.problem}</span> : <span class="good">● Healthy</span>) },
+  { name: 'Status', cell: ({ partition }) => <Health partition={partition} /> },
   { name: 'Load', kind: 'number', cell: ({ load }) => (load === undefined ? '–' : rate(load)) },
   { name: 'Size', kind: 'number', cell: ({ partition }) => bytes(partition.approximateBytes) },
   {
@@ -37,6 +37,12 @@ const COLUMNS: Column<Row>[] = [
   { name: 'Replicas', cell: ({ partition }) => replicasOf(partition) },
   { name: 'Buckets', kind: 'number', cell: ({ partition }) => `${partition.firstBucket}–${partition.lastBucket}` },
 ];
+
+/** A partition with a leader still serves. */
+function Health({ partition: { problem, leader } }: { partition: Schemas['Partition'] }) {
+  if (!problem) return <span class="good">● Healthy</span>;
+  return leader ? <span class="severity warning">▲ {problem}</span> : <span class="bad">✖ {problem}</span>;
+}
 
 const replicasOf = ({ replicas }: Schemas['Partition']) => replicas.map(({ node, voter }) => node.name + (voter ? '' : ' (learner)')).join(', ');
 

@@ -12,11 +12,8 @@ type Severity = Schemas['Severity'];
 const MAX_NAMES = 3;
 const SYMBOLS = { critical: '✖', warning: '▲', info: 'ℹ', healthy: '●' };
 
-/** The state of a cluster: its worst problem. With mere information, it is healthy. */
-export function healthOf(problems: Problem[]): Exclude<Severity, 'info'> | 'healthy' {
-  const worst = problems[0]?.severity ?? 'info';
-  return worst === 'info' ? 'healthy' : worst;
-}
+/** The state of a cluster: its worst problem. */
+export const healthOf = (problems: Problem[]): Severity | 'healthy' => problems[0]?.severity ?? 'healthy';
 
 /** The view that shows the cause of a kind of problem. Problems of other kinds are about the nodes in `names`. */
 const CAUSES: Record<string, { name: string; to: string }> = {

@@ -55,8 +55,8 @@ function Health({ status }: { status: Schemas['Status'] }) {
   const health = healthOf(problems);
   return (
     <section class={`health ${health}`} aria-label="Health">
-      {/* The summary repeats the problems, which the list shows with links. */}
-      <p role="status">{health === 'healthy' ? summary : count(problems.length, 'problem')}</p>
+      {/* The summary repeats the problems, which the list shows with links. The local one names their cause. */}
+      <p role="status">{health === 'healthy' || local ? summary : count(problems.length, 'problem')}</p>
       {local && <p>{thisNode?.name ?? 'This node'} cannot reach the metadata leader, and shows its local view.</p>}
       {problems.length > 0 && <ProblemList problems={problems} />}
     </section>

@@ -65,7 +65,8 @@ fn event_text(events: &[ClusterEvent]) -> String {
             0 => String::new(),
             seconds => show_ms(seconds * 1000),
         };
-        let count = if event.count > 1 { format!(" ({} times)", event.count) } else { String::new() };
+        let unit = if event.kind() == Kind::Drain { "moves" } else { "times" };
+        let count = if event.count > 1 { format!(" ({} {unit})", event.count) } else { String::new() };
         let observer = match event.observed_by.as_str() {
             "" => String::new(),
             node => format!(" (observed by {node})"),
@@ -128,7 +129,7 @@ mod tests {
         let shown = anstream::adapter::strip_str(&event_text(&[drain, lost])).to_string();
         let expected = "\
 TIME                 LASTED     KIND   EVENT
-2026-12-23 07:00:41  continues  drain  node-4 is being drained (84 times)
+2026-12-23 07:00:41  continues  drain  node-4 is being drained (84 moves)
 2026-12-23 07:00:41  25s        node   node-2 is unreachable (2 times) (observed by node-1)";
         assert_eq!(shown.trim_end(), expected);
     }

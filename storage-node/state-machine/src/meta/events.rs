@@ -48,14 +48,15 @@ impl EventLog {
         self.events.values().map(|event| &**event)
     }
 
-    /// The requested events, newest first.
+    /// The requested events, newest first. A repeated event counts as new as its last repetition.
     pub fn list(&self, request: &ListEventsRequest) -> Vec<ClusterEvent> {
         let is_wanted = |event: &&ClusterEvent| {
             (request.kinds.is_empty() || request.kinds.contains(&event.kind))
                 && end_of(event) > request.after_ms
         };
         let mut wanted: Vec<&ClusterEvent> = self.all().filter(is_wanted).collect();
-        wanted.sort_by_key(|event| Reverse((event.began_ms, event.id)));
+        let time = |event: &ClusterEvent| if event.count > 1 { end_of(event) } else { event.began_ms };
+        wanted.sort_by_key(|event| Reverse((time(event), event.id)));
         let limit = if request.limit == 0 { usize::MAX } else { request.limit as usize };
         wanted.into_iter().take(limit).cloned().collect()
     }

@@ -56,14 +56,14 @@ const RULES: [Rule; 19] = [
         severities: &[(5 * SECOND, Severity::Critical)],
         one: "there is no metadata leader, so the cluster cannot be changed",
         several: "",
-        advice: "Bring back the nodes. If they are lost: `trilith cluster recover --metadata`.",
+        advice: "Bring back the nodes. As a last resort: `trilith cluster recover --metadata`.",
     },
     Rule {
         kind: Kind::NoLeader,
         severities: &[(5 * SECOND, Severity::Critical)],
         one: "partition NAME has no leader",
         several: "partitions have no leader",
-        advice: "Bring back the nodes. If they are lost for good: `trilith cluster recover`.",
+        advice: "Bring back the nodes. Last resort, may lose data: `trilith cluster recover`.",
     },
     Rule {
         kind: Kind::PartitionsStarting,

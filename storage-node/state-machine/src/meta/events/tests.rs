@@ -184,6 +184,18 @@ fn a_lost_node_is_one_event_from_its_failure_to_its_return() {
 }
 
 #[test]
+fn a_repetition_is_listed_before_the_events_between() {
+    let mut log = EventLog::default();
+    for (node, at_ms) in [("node-2", 100_000), ("node-3", 200_000), ("node-2", 300_000)] {
+        see(&mut log, &[unreachable(node, 3_000)], at_ms);
+        see(&mut log, &[], at_ms + 1_000);
+    }
+    let listed = log.list(&ListEventsRequest::default());
+    let subjects: Vec<_> = listed.iter().map(|event| event.subject.as_str()).collect();
+    assert_eq!(subjects, ["node-2", "node-3"]);
+}
+
+#[test]
 fn a_node_without_a_leader_adds_what_it_saw_later() {
     let mut state = cluster();
     let mut seen = EventLog::default();
