@@ -93,10 +93,13 @@ async fn expire_history(cluster: &Cluster, table: &Table) -> anyhow::Result<()> 
     trilith(&cluster.endpoints(), &["table", "alter", "default", "--history", "1s"]).await?.success()?;
     until("the history has expired", TIMEOUT, async || {
         table.put("late", "1", PutOptions::default()).await?;
-        let resumed =
-            table.watch(WatchOptions { token: token.clone(), ..WatchOptions::default() }).next().await;
-        ensure!(matches!(resumed, Err(Error::Compacted { .. })), "the watch can still be resumed");
-        Ok(())
+        let mut resumed = table.watch(WatchOptions { token: token.clone(), ..WatchOptions::default() });
+        loop {
+            match resumed.next().await {
+                Err(Error::Compacted { .. }) => return Ok(()),
+                changes => ensure!(changes?.events.is_empty(), "the watch can still be resumed"),
+            }
+        }
     })
     .await
 }
