@@ -371,7 +371,12 @@ pub fn is_worth_a_touch(left_ms: u64, touch_ms: u64) -> bool {
 
 /// The failure of an operation if the partition does not own all of its keys.
 pub fn ownership_failure(descriptor: &Descriptor, operation: &OperationKind) -> Option<OperationResult> {
-    let foreign = operation.keys().into_iter().find(|key| descriptor.bucket_of(key).is_none());
+    let is_foreign = |key: &&Bytes| descriptor.bucket_of(key).is_none();
+    let foreign = match operation.key() {
+        // Most operations have one key, and need no list.
+        Some(key) => Some(key).filter(is_foreign),
+        None => operation.keys().into_iter().find(is_foreign),
+    };
     foreign.map(|key| wrong_epoch(key))
 }
 

@@ -1,5 +1,8 @@
 //! The commands: one table for lookup, argument checks and COMMAND.
 
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use proto::OperationKind;
 
@@ -31,7 +34,7 @@ impl Plan {
     }
 
     fn one(operation: impl Into<OperationKind>, shape: Shape) -> Self {
-        Self::new([operation], shape)
+        Self { operations: vec![operation.into()], shape, error: None }
     }
 
     /// A queued command with invalid arguments. EXEC returns `reply` for it.
@@ -113,6 +116,9 @@ pub enum ConnectionCommand {
     Watch,
 }
 
+static BY_NAME: LazyLock<HashMap<&'static [u8], &'static Spec>> =
+    LazyLock::new(|| table::COMMANDS.iter().map(|spec| (spec.name.as_bytes(), spec)).collect());
+
 /// An upper bound for the length of command names.
 const MAX_NAME_LEN: usize = 32;
 
@@ -122,8 +128,7 @@ pub fn find(name: &[u8]) -> Option<&'static Spec> {
     let lowercase = buffer.get_mut(..name.len())?;
     lowercase.copy_from_slice(name);
     lowercase.make_ascii_lowercase();
-    let at = table::COMMANDS.binary_search_by(|spec| spec.name.as_bytes().cmp(lowercase)).ok()?;
-    table::COMMANDS.get(at)
+    BY_NAME.get(&*lowercase).copied()
 }
 
 impl Spec {
