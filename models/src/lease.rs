@@ -218,12 +218,8 @@ impl Model for Lease {
         let follower =
             Replica { term: 1, committed: true, abstains_for: ELECTION_TIMEOUT, ..Replica::default() };
         let acknowledged = [0, self.lease(), self.lease()];
-        let role = Role::Leader {
-            serves: true,
-            handed_over: false,
-            acknowledged,
-            in_flight: [false; REPLICAS],
-        };
+        let role =
+            Role::Leader { serves: true, handed_over: false, acknowledged, in_flight: [false; REPLICAS] };
         let leader = Replica { abstains_for: 0, role, ..follower };
         vec![Group {
             replicas: [leader, follower, follower],

@@ -38,9 +38,7 @@ impl Lease {
         if !group.replicas[by].accept_leader(term) {
             return false;
         }
-        if let Role::Leader { acknowledged, in_flight, .. } =
-            &mut group.replicas[from].role
-        {
+        if let Role::Leader { acknowledged, in_flight, .. } = &mut group.replicas[from].role {
             if self.keeps(Rule::CountedFromSending) {
                 // The acknowledgement counts from the time of sending, so it can arrive
                 // immediately.
@@ -92,8 +90,7 @@ impl Lease {
         };
         let (acknowledged, in_flight) = ([0; REPLICAS], [false; REPLICAS]);
         group.replicas[to].committed = true;
-        group.replicas[to].role =
-            Role::Leader { serves: false, handed_over: false, acknowledged, in_flight };
+        group.replicas[to].role = Role::Leader { serves: false, handed_over: false, acknowledged, in_flight };
         true
     }
 
