@@ -11,7 +11,7 @@ import { startCluster, trilith, urlOf } from './cluster';
 
 const offset = 8_200;
 const NODES = [1, 2, 3];
-const VIEWS = ['/', '/partitions', '/tables/big'];
+const VIEWS = ['/', '/partitions', '/tables/table-1'];
 /** Each request of a view is repeated within this time, except that for the heat map. */
 const MEASURED_MS = 30_000;
 const TICK_MS = 10;
@@ -39,12 +39,17 @@ test('an open console costs a node less than 1 % of a core', async ({ page }) =>
   test.setTimeout(600_000);
   const { data, stop } = await startCluster(offset);
   try {
-    trilith(data, 'table', 'create', 'big', '--partitions', '1000', '--buckets', '1024', '--timeout', '3m');
-    for (const node of NODES) await expect.poll(() => hibernatingReplicas(node), { timeout: 180_000 }).toBeGreaterThanOrEqual(1_000);
+    // Two cores cannot hold a thousand elections at the same time.
+    for (let table = 1; table <= 10; table++) {
+      trilith(data, 'table', 'create', `table-${table}`, '--partitions', '100', '--buckets', '128', '--timeout', '1m');
+      for (const node of NODES) await expect.poll(() => hibernatingReplicas(node), { timeout: 60_000, intervals: [500] }).toBeGreaterThanOrEqual(100 * table);
+    }
     const idle = await processorPercent(data);
     console.log(`without a console: ${idle.map((percent) => percent.toFixed(2)).join(', ')} % of a core`);
     for (const view of VIEWS) {
       await page.goto(`${urlOf(1, offset)}/console${view}`);
+      await expect(page.getByText(/node-1 · updated/)).toBeVisible();
+      await expect(page.getByText('Loading…')).toHaveCount(0);
       const cost = (await processorPercent(data)).map((percent, at) => percent - (idle[at] ?? 0));
       console.log(`${view}: ${cost.map((percent) => percent.toFixed(2)).join(', ')} % more`);
       expect.soft(Math.max(...cost), view).toBeLessThan(1);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use placement::{
     BucketCount, Leaders, NodeId, NodeState, PartitionMap, TableName, describe, place_table, plan,
 };
@@ -74,6 +75,8 @@ pub struct ClusterAdmin {
     pub increments: Arc<Increments>,
     /// The node that is being compacted.
     pub compaction_turn: CompactionTurn,
+    /// Whether the cluster was balanced at the last request for its status.
+    pub balance: Mutex<status::BalanceCache>,
 }
 
 impl ClusterAdmin {
@@ -224,7 +227,13 @@ impl ClusterAdmin {
         let state = self.meta.state().await?;
         let answering = Responder { node: self.node, version: env!("CARGO_PKG_VERSION").to_owned() };
         let problems = self.meta.problems().ok_or_else(not_leader)?;
-        let mut status = status::status(&state, &self.meta.view().observed(), problems, &answering);
+        let mut status = status::status(
+            &state,
+            &self.meta.view().observed(),
+            problems,
+            &answering,
+            &mut self.balance.lock(),
+        );
         status.meta_leader = convert::node_bytes(self.node);
         status.job = state.job().map(|job| self.job_progress.of(job.clone()));
         Ok(status)

@@ -143,6 +143,7 @@ mod tests {
             job_progress: Arc::default(),
             increments,
             compaction_turn: CompactionTurn::default(),
+            balance: parking_lot::Mutex::default(),
         }
     }
 

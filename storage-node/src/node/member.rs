@@ -284,6 +284,7 @@ impl Member {
             job_progress: Arc::default(),
             increments,
             compaction_turn: CompactionTurn::default(),
+            balance: Mutex::default(),
         });
         let member = Arc::new(Self {
             cluster,
