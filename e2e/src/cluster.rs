@@ -371,7 +371,8 @@ impl Cluster {
     fn set_paused(&mut self, node: usize, paused: bool) -> anyhow::Result<()> {
         let node = self.node_mut(node)?;
         let process = node.process.as_ref().context("the node is not running")?;
-        process.signal(if paused { Signal::STOP } else { Signal::CONT })?;
+        let signal = if paused { Process::pause } else { Process::resume };
+        signal(process)?;
         node.paused = paused;
         Ok(())
     }

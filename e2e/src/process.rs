@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::until;
 
@@ -48,6 +48,20 @@ impl Process {
     /// Sends a signal.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         kill_process(self.id()?, signal).with_context(|| format!("cannot signal {}", self.name))
+    }
+
+    /// Stops the process with SIGSTOP, and waits until all its threads have stopped. The signal alone is
+    /// not enough: until one thread has been scheduled to receive it, the others still serve requests.
+    pub fn pause(&self) -> anyhow::Result<()> {
+        self.signal(Signal::STOP)?;
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(self.id()?), options).with_context(|| format!("cannot wait for {}", self.name))?;
+        Ok(())
+    }
+
+    /// Continues a paused process.
+    pub fn resume(&self) -> anyhow::Result<()> {
+        self.signal(Signal::CONT)
     }
 
     /// The process id.

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::curl::curl;
@@ -90,12 +89,12 @@ impl S3Server {
 
     /// Stops the server with SIGSTOP. Its connections stay open.
     pub fn pause(&self) -> anyhow::Result<()> {
-        self.process.signal(Signal::STOP)
+        self.process.pause()
     }
 
     /// Continues a paused server.
     pub fn resume(&self) -> anyhow::Result<()> {
-        self.process.signal(Signal::CONT)
+        self.process.resume()
     }
 }
 
