@@ -76,13 +76,18 @@ console-tests: binaries test-prerequisites ## Test the console in a browser
 		else echo 'skipped: the tests of the console need Node.js' >&2; fi
 
 # Tests that need a Kubernetes cluster or a browser are run by `make e2e`. The scenarios wait for
-# timeouts half of the time. Models and simulations do not depend on the clock, so they run meanwhile.
+# timeouts half of the time. Models, simulations and the compiler do not depend on the clock, so they run
+# meanwhile.
 .PHONY: test
 test: binaries ## Run all tests that need only this machine
+	@scripts/beside.sh '$(MAKE) e2e-processes api' '$(MAKE) models simulation-tests unit-tests ARGS=--no-run'
+	@$(MAKE) unit-tests ARGS=
 	@cargo test --locked --workspace --doc
-	@cargo test --locked --workspace --exclude fuzz --lib --bins
-	@cargo test --locked --workspace --test '*' --no-run --quiet
-	@scripts/beside.sh '$(MAKE) e2e-processes api' '$(MAKE) simulation-tests models'
+
+# The argument selects tests by name, for example: make unit-tests ARGS=hibernation
+.PHONY: unit-tests
+unit-tests: prerequisites console ## Run the unit tests of all crates
+	@cargo test --locked --workspace --exclude fuzz --lib --bins $(ARGS)
 
 # The first 30 seeds are simulated by simulation/tests/runs/hibernation.rs.
 .PHONY: simulation-tests
@@ -156,25 +161,33 @@ soak: binaries ## Simulate ten thousand seeds at low priority; continues after a
 	@nice '$(BINARIES)/trilith-simulation' --runs 10000 --progress '$(SOAKED)' $(ARGS)
 
 .PHONY: verify
-verify: prerequisites console ## Check format, lints, dependencies, generated files, the chart and the wording; changes nothing
+verify: checks lints ## Check format, lints, dependencies, generated files, the chart and the wording; changes nothing
+
+# The part of `make verify` that compiles nothing.
+.PHONY: checks
+checks: prerequisites
 	@cargo fmt --all --check
 	@cargo fmt --manifest-path models/Cargo.toml --check
-	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' scripts/generated.sh
 	@scripts/deny.sh
 	@scripts/modules.sh
 	@scripts/snippets.sh
 	@scripts/words.sh
-	@cargo clippy --locked --workspace --all-targets -- --deny warnings
 	@scripts/chart.sh
+
+.PHONY: lints
+lints: prerequisites console
+	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' scripts/generated.sh
+	@cargo clippy --locked --workspace --all-targets -- --deny warnings
 
 .PHONY: fuzz
 fuzz: prerequisites ## Run the fuzz targets of the parsers, for example: make fuzz ARGS=300
 	@scripts/fuzz.sh $(ARGS)
 
-# Instruction counts hardly depend on the load of the machine.
+# Instruction counts hardly depend on the load of the machine. An incremental build inlines less.
 .PHONY: counts
-counts: binaries ## Compare the instruction counts of hot paths with the recorded ones; ARGS=record updates them
+counts: console ## Compare the instruction counts of hot paths with the recorded ones; ARGS=record updates them
 	@scripts/prerequisites.sh counts
+	@CARGO_INCREMENTAL=0 cargo build --locked --workspace --exclude fuzz --bin counts
 	@'$(BINARIES)/counts' $(ARGS)
 
 .PHONY: fix

@@ -3,7 +3,7 @@
 
 # build_tool NAME: builds a program unless the cache has it for the current state of its module.
 build_tool() {
-    local name=$1 module=$here/modules/$1 package version flags="-s -w" stamp
+    local name=$1 module=$here/modules/$1 package version flags="-s -w" compiler_flags= stamp
     case $name in
         kube-apiserver | kube-controller-manager | kube-scheduler | kubelet | kube-proxy | kubectl)
             module=$here/modules/kubernetes
@@ -18,7 +18,11 @@ build_tool() {
         etcd) package=go.etcd.io/etcd/server/v3 ;;
         helm) package=helm.sh/helm/v3/cmd/helm ;;
         coredns) package=github.com/coredns/coredns ;;
-        versitygw) package=github.com/versity/versitygw/cmd/versitygw ;;
+        versitygw)
+            package=github.com/versity/versitygw/cmd/versitygw
+            # Tests store little, and every first `make test` waits for this build.
+            compiler_flags="all=-N -l -dwarf=false"
+            ;;
         provisioner)
             module=$here/provisioner
             package=.
@@ -33,7 +37,8 @@ build_tool() {
     say "building $name, once for this machine"
     mkdir -p "$bin"
     # Build to a temporary name, so that an interrupted build leaves no incomplete program.
-    (cd "$module" && CGO_ENABLED=0 go build -trimpath -ldflags "$flags" -o "$bin/$name.new" "$package")
+    (cd "$module" && CGO_ENABLED=0 go build -trimpath -gcflags "$compiler_flags" -ldflags "$flags" \
+        -o "$bin/$name.new" "$package")
     mv "$bin/$name.new" "$bin/$name"
     rm -f "$bin/.$name".*
     touch "$stamp"
