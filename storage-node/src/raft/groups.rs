@@ -161,8 +161,10 @@ impl Groups {
             awaits_restores: AtomicBool::new(false),
             restore_ended: Notify::new(),
         });
-        let (alive, deleted): (Vec<_>, Vec<_>) =
+        let (mut alive, deleted): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|record| record.state == ReplicaState::Alive);
+        // The timers of the last ones may be deferred, and these should be the same groups on all nodes.
+        alive.sort_unstable_by_key(|record| record.group);
         let orphans = groups.find_children_without_replica()?;
         groups.find_restores()?;
         for record in deleted {
@@ -230,7 +232,7 @@ impl Groups {
 
     /// Creates and destroys replicas, so that this node holds those that the map lists.
     pub async fn apply_map(&self, map: &MapCache) -> Result<(), GroupsError> {
-        let desired: HashMap<PartitionId, (Partition, ReplicaId)> = map
+        let desired: BTreeMap<PartitionId, (Partition, ReplicaId)> = map
             .replicas_on(self.parts.node)
             .map(|(partition, replica)| (partition.id, (partition.clone(), replica.id)))
             .collect();
@@ -290,6 +292,11 @@ impl Groups {
                 .collect();
             if birth.has_initial_state {
                 self.uninitialized.lock().remove(&id);
+                continue;
+            }
+            if group.hibernation().is_deferred() && !group.is_initialized() {
+                // Initializing it would start an election.
+                self.uninitialized.lock().insert(id, clock::now());
                 continue;
             }
             let first = birth.replicas.first().is_some_and(|replica| replica.id == group.replica);
@@ -392,6 +399,9 @@ impl Groups {
             split_children: Some(Arc::clone(&self.split_children)),
         })
         .await?;
+        let awake =
+            self.running.read().values().filter(|group| !group.hibernation().is_hibernating()).count();
+        started.hibernation().defer_if_busy(awake);
         self.created_from.lock().insert(replica, made.revision);
         if group != PartitionId::META {
             self.uninitialized.lock().insert(group, clock::now());

@@ -2,13 +2,15 @@
 //! that they run one after the other, and other scenarios seldom wait for them.
 //!
 //! ```text
-//!   failover      how long writes fail after the leader is killed
-//!   hibernation   what idle partitions cost
-//!   hostile       thousands of connections that do not authenticate
-//!   split         how long writes wait while their table is split and merged
+//!   failover         how long writes fail after the leader is killed
+//!   hibernation      what idle partitions cost
+//!   hostile          thousands of connections that do not authenticate
+//!   many_partitions  how long a thousand partitions take to elect their leaders
+//!   split            how long writes wait while their table is split and merged
 //! ```
 
 mod failover;
 mod hibernation;
 mod hostile;
+mod many_partitions;
 mod split;

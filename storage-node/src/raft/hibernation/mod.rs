@@ -13,6 +13,14 @@
 //! majority. The leader wakes up when one of these nodes responds again. So the replicas there
 //! receive the entries that they are missing, and learn what is committed.
 //!
+//! # Deferred timers
+//!
+//! The timer of an awake replica fires five times per heartbeat interval. If a thousand replicas started
+//! theirs at once, all messages would be late, no election would succeed, and no group could hibernate. So
+//! a replica that starts on a node with many awake ones defers its timers. The [`monitor`] starts them
+//! when others have hibernated, and a request or a message from a leader starts them at once. A replica
+//! needs no timer to vote.
+//!
 //! # Safety
 //!
 //! Safety does not depend on this module: a hibernating replica behaves like one with a slow clock.
@@ -64,7 +72,8 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// With more awake replicas on a node, idle groups hibernate sooner. Otherwise, the heartbeats of a
 /// thousand new groups could use all processor time, and late heartbeats would cause elections.
-const MANY_AWAKE_REPLICAS: u32 = 128;
+/// Replicas that start then defer their timers.
+const MANY_AWAKE_REPLICAS: usize = 128;
 
 /// The hibernation of one replica.
 pub struct Hibernation {
@@ -78,6 +87,8 @@ pub struct Hibernation {
     uses: AtomicU64,
     idle: Mutex<(u64, Instant)>,
     hibernating: AtomicBool,
+    /// Whether the timers have not been started yet.
+    deferred: AtomicBool,
     /// Whether the replica woke up as the leader, and no follower has acknowledged it since.
     woke_as_leader: AtomicBool,
     state: Mutex<Option<HibernationState>>,
@@ -140,6 +151,7 @@ impl Hibernation {
             uses,
             idle,
             hibernating,
+            deferred: AtomicBool::new(false),
             woke_as_leader,
             state: Mutex::default(),
         }
@@ -150,7 +162,23 @@ impl Hibernation {
         self.uses.fetch_add(1, Ordering::SeqCst);
         if self.hibernating.load(Ordering::SeqCst) {
             self.wake();
+        } else if self.is_deferred() && self.deferred.swap(false, Ordering::SeqCst) {
+            // Elections are not enabled here, because the guard of a restarted replica may forbid them.
+            self.raft.runtime_config().tick(true);
         }
+    }
+
+    /// Defers the timers of a replica that has just started, if this many others are awake.
+    pub(in crate::raft) fn defer_if_busy(&self, awake: usize) {
+        if awake >= MANY_AWAKE_REPLICAS && self.group != PartitionId::META {
+            self.raft.runtime_config().tick(false);
+            self.deferred.store(true, Ordering::SeqCst);
+        }
+    }
+
+    /// Whether the timers of the replica have not been started yet.
+    pub(in crate::raft) fn is_deferred(&self) -> bool {
+        self.deferred.load(Ordering::SeqCst)
     }
 
     /// Whether this replica woke up as the leader since the last call. Its followers must then
@@ -355,9 +383,9 @@ impl Hibernation {
 
 /// How long a group must be idle before it hibernates, on a node with this many awake replicas.
 fn idle_time(timing: &Timing, awake: usize) -> Duration {
-    let awake = u32::try_from(awake).unwrap_or(u32::MAX).max(MANY_AWAKE_REPLICAS);
+    let share = MANY_AWAKE_REPLICAS as f64 / awake.max(MANY_AWAKE_REPLICAS) as f64;
     let shortest = timing.election_timeout_max.min(timing.hibernate_after);
-    (timing.hibernate_after * MANY_AWAKE_REPLICAS / awake).max(shortest)
+    timing.hibernate_after.mul_f64(share).max(shortest)
 }
 
 #[cfg(test)]

@@ -7,11 +7,14 @@ use std::time::Duration;
 use futures::stream::{self, StreamExt};
 use tokio::sync::watch;
 
+use super::MANY_AWAKE_REPLICAS;
 use crate::raft::{Group, Groups};
 
 /// How often each replica is checked. The loss of a leader is noticed later by this time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_CONCURRENT_CHECKS: usize = 32;
+/// Each check starts this many deferred timers even on a busy node, where other groups may never hibernate.
+const MIN_TIMER_STARTS: usize = 2;
 
 /// Lets idle groups hibernate, and wakes groups whose leader is gone. Runs until it is dropped.
 pub async fn run(groups: Arc<Groups>) {
@@ -19,10 +22,20 @@ pub async fn run(groups: Arc<Groups>) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let all = groups.all();
         let awake = all.iter().filter(|group| !group.hibernation().is_hibernating()).count();
+        start_deferred_timers(&all, awake);
         stream::iter(&all)
             .for_each_concurrent(MAX_CONCURRENT_CHECKS, |group| group.hibernation().tick(awake))
             .await;
     }
+}
+
+/// Starts as many deferred timers as the node has room for. `awake` includes their replicas.
+fn start_deferred_timers(all: &[Arc<Group>], awake: usize) {
+    let mut deferred: Vec<_> = all.iter().filter(|group| group.hibernation().is_deferred()).collect();
+    // All nodes use the same order, so that they work on the same groups.
+    deferred.sort_unstable_by_key(|group| group.group);
+    let room = (MANY_AWAKE_REPLICAS + deferred.len()).saturating_sub(awake).max(MIN_TIMER_STARTS);
+    deferred.into_iter().take(room).for_each(|group| group.hibernation().touch());
 }
 
 /// Resumes the replication of these groups whenever a node responds again. Until then, Raft does
