@@ -62,6 +62,8 @@ impl ThreeReplicas {
         let leader = leader_of(&three.sites).await;
         write(&three.sites[leader], "key", "value").await;
         three.tick_until_hibernating().await;
+        // On a busy machine, another replica may have been elected in the meantime.
+        let leader = three.sites.iter().position(|site| site.group.is_leader()).unwrap();
         (three, leader)
     }
 
@@ -206,7 +208,8 @@ async fn followers_wake_and_elect_when_the_leaders_node_is_gone() {
 /// the guard ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_does_not_hibernate_before_it_may_vote() {
-    let (mut three, leader) = ThreeReplicas::hibernating().await;
+    let mut three = ThreeReplicas::start().await;
+    let leader = leader_of(&three.sites).await;
     let follower = (leader + 1) % 3;
     let guard = VoteGuard::after_restart(clock::now(), 2 * DEADLINE);
     three.sites[follower].crash(|| (), guard).await;
