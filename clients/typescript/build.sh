@@ -34,23 +34,16 @@ environment=$out/environment
 package=$environment/node_modules/trilith
 mkdir -p "$build" "$out/build/proto" "$package"
 
-# Installs the dependencies of the package in this folder, with their pinned versions.
-install() {
-    timeout 300 npm ci --ignore-scripts --no-audit --no-fund --loglevel=error "$@" >/dev/null
-}
-
 cp ../proto/client.desc "$out/build/proto"
 cp -R src ./*.js ./*.json "$build"
-(
-    cd "$build"
-    install
-    npm run --silent build
-    npm pack --silent --pack-destination "$out" >/dev/null
-)
+# The script `prepare` of the package builds it, as in an installation from the checkout.
+(cd "$build" && timeout 300 npm pack --loglevel=error --pack-destination "$out" >"$out/log") ||
+    { cat "$out/log" >&2 && exit 1; }
 
 tar --extract --gzip --file "$out"/trilith-*.tgz --directory "$package" --strip-components 1
 cp package-lock.json "$package"
-(cd "$package" && install --omit=dev --prefer-offline)
+(cd "$package" && timeout 300 npm ci --omit=dev --prefer-offline --ignore-scripts --no-audit --no-fund \
+    --loglevel=error >/dev/null)
 echo '{ "type": "module" }' >"$environment/package.json"
 cp driver/driver.ts examples/*.ts "$environment"
 (
