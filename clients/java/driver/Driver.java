@@ -42,7 +42,7 @@ final class Driver {
     }
 
     public static void main(String[] arguments) throws IOException, InterruptedException {
-        Options options = new Options();
+        Options options = Options.fromEnvironment();
         String deadline = System.getenv("TRILITH_DRIVER_DEADLINE_MS");
         if (deadline != null) {
             options = options.deadline(Duration.ofMillis(Long.parseLong(deadline)));

@@ -151,7 +151,10 @@ enum That {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let endpoints = std::env::args().nth(1).context("usage: e2e-client-driver ENDPOINT[,ENDPOINT...]")?;
-    let mut options = Options::default();
+    let mut options = match std::env::var_os("TRILITH_USER_FOLDER") {
+        Some(folder) => Options::from_secret(folder.as_ref())?,
+        None => Options::default(),
+    };
     let milliseconds = |name: &str| std::env::var(name).ok()?.parse().ok().map(Duration::from_millis);
     options.deadline = milliseconds("TRILITH_DRIVER_DEADLINE_MS").unwrap_or(options.deadline);
     options.attempt_timeout = milliseconds("TRILITH_DRIVER_ATTEMPT_MS").unwrap_or(options.attempt_timeout);

@@ -7,12 +7,14 @@
 //!   failures     scripted nodes that fail, and the requests that they receive
 //!   comparison   random calls on a real cluster, with the same results in all languages
 //!   faults       a killed and a paused node under load, and cancelled calls
+//!   security     TLS and users
 //! ```
 
 mod comparison;
 mod failures;
 mod faults;
 pub mod languages;
+mod security;
 mod vectors;
 
 use std::time::Duration;
