@@ -78,9 +78,11 @@ console-tests: binaries test-prerequisites ## Test the console in a browser
 # Tests that need a Kubernetes cluster or a browser are run by `make e2e`. The scenarios wait for
 # timeouts half of the time. Models, simulations and the compiler do not depend on the clock, so they run
 # meanwhile.
+SIMULATIONS ?= models simulation-tests
+
 .PHONY: test
 test: binaries ## Run all tests that need only this machine
-	@scripts/beside.sh '$(MAKE) e2e-processes api' '$(MAKE) models simulation-tests unit-tests ARGS=--no-run'
+	@scripts/beside.sh '$(MAKE) e2e-processes api' '$(MAKE) $(SIMULATIONS) unit-tests ARGS=--no-run'
 	@$(MAKE) unit-tests ARGS=
 	@cargo test --locked --workspace --doc
 
@@ -92,7 +94,7 @@ unit-tests: prerequisites console ## Run the unit tests of all crates
 # The first 30 seeds are simulated by simulation/tests/runs/hibernation.rs.
 .PHONY: simulation-tests
 simulation-tests: binaries ## Simulate 40 seeds, and check that the simulation finds injected bugs
-	@cargo test --locked --workspace --test runs
+	@cargo test --locked --workspace --test runs -- --show-output
 	@'$(BINARIES)/trilith-simulation' --seed 31 --runs 10
 
 # The argument is the number of examples per operation, for example: make api ARGS=200

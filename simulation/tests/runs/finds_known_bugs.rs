@@ -1,8 +1,8 @@
 //! Tests the simulation itself: it must find each injected bug within a number of seeds.
 //!
 //! The search for a rare bug begins at the seed that found it last, which saves minutes. A change of
-//! the nodes changes all runs, so another seed may then find the bug, and the test takes longer. To
-//! get the new seed: `make simulate RUNS=200 ARGS="--bug missing-vote-guard"`.
+//! the nodes changes all runs, so another seed may then find the bug, and the test takes longer.
+//! `make simulation-tests` prints the new seeds.
 
 use std::process::Command;
 
@@ -17,6 +17,8 @@ fn is_found(bug: &str, first_seed: u32, seeds: u32) -> anyhow::Result<()> {
         !run.status.success() && output.contains("to reproduce"),
         "{seeds} seeds did not find the bug:\n{output}"
     );
+    let command = output.lines().find(|line| line.contains("to reproduce")).unwrap_or_default();
+    eprintln!("{command}");
     Ok(())
 }
 
