@@ -20,7 +20,8 @@ use client::{Client, Options, PutOptions, Table};
 
 use super::{Launcher, print_comparison, progress};
 
-const PARTITIONS: u32 = 8;
+/// As in a new table.
+const PARTITIONS: u32 = 1;
 const KEYS: u64 = 10_000;
 const KEY_SIZE: usize = 16;
 const VALUE_SIZE: usize = 256;
