@@ -62,6 +62,17 @@ test('a user logs in, sees the requested view on every node, and logs out', asyn
   await expect(page.getByRole('heading', { name: 'Log in' })).toBeVisible();
 });
 
+test('a user logs in over TLS', async ({ browser }) => {
+  // The browser does not know the certificate authority of the cluster.
+  const page = await browser.newPage({ ignoreHTTPSErrors: true });
+  const response = await page.goto(`${consoleUrl.replace('http:', 'https:')}/tables`);
+  expect((await response?.securityDetails())?.protocol).toBe('TLS 1.3');
+  await logIn(page, secret);
+  await expect(page.getByRole('link', { name: 'orders', exact: true })).toBeVisible();
+  expect(await page.context().cookies()).toMatchObject([{ secure: true, httpOnly: true }]);
+  await page.close();
+});
+
 test('a session that has ended opens the login page, and keeps the view', async ({ page }) => {
   await page.goto(`${consoleUrl}/nodes`);
   await logIn(page, secret);

@@ -1,7 +1,7 @@
-//! Scenario 21. A cluster under load changes from `Open` to `Required` and back without a restart. While
-//! security is required, the application is locked out, because it has no user, but the operator can
-//! still restart a node and add another one, also after the nodes got certificates of another CA. A pod
-//! reads with the token of its ServiceAccount, and cannot write. No acknowledged write is lost.
+//! Scenario 21. A cluster under load changes from `Open` over `Offered` to `Required` and back without a
+//! restart. While security is required, the application is locked out, because it has no user, but the
+//! operator can still restart a node and add another one, also after the nodes got certificates of another
+//! CA. A pod reads with the token of its ServiceAccount, and cannot write. No acknowledged write is lost.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,6 +25,10 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     checker.await_more_writes(300, TIMEOUT).await?;
     let before = stage.pod_uids("orders").await?;
 
+    set_mode(stage, "Offered").await?;
+    // The reason is `Altering` until the nodes have the declared mode.
+    stage.await_reason::<KVCluster>("orders", ("Secure", "False", "Open", ""), TIMEOUT).await?;
+    checker.await_more_writes(300, TIMEOUT).await?;
     set_mode(stage, "Required").await?;
     stage.await_condition::<KVCluster>("orders", "Secure", "True", TIMEOUT).await?;
     ensure!(stage.pod_uids("orders").await? == before, "the mode restarted nodes");

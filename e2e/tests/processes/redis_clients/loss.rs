@@ -37,7 +37,7 @@ async fn clients_survive_the_loss_of_a_node() -> anyhow::Result<()> {
     // Clients without cluster support know only the first node, which is not killed.
     let (server, nodes) = (&listeners.forwarding[..1], &listeners.redirecting[..]);
     let python = Language::python().await?.with("--survive");
-    let java = Language::java().await?.with("--survive");
+    let java = Language::jedis("Rounds.java").await?.with("--survive");
     let mut writers = vec![
         Writer::start("redis-py", &python.with("plain"), server)?,
         Writer::start("redis-py, RedisCluster", &python.with("cluster"), nodes)?,

@@ -26,12 +26,12 @@ pub async fn redis_py_in_a_cluster(listeners: &Listeners) -> anyhow::Result<()> 
 
 /// Jedis with a connection pool.
 pub async fn jedis(listeners: &Listeners) -> anyhow::Result<()> {
-    run_rounds(&Language::java().await?.with("plain"), &listeners.forwarding).await
+    run_rounds(&Language::jedis("Rounds.java").await?.with("plain"), &listeners.forwarding).await
 }
 
 /// Jedis' cluster client.
 pub async fn jedis_in_a_cluster(listeners: &Listeners) -> anyhow::Result<()> {
-    run_rounds(&Language::java().await?.with("cluster"), &listeners.redirecting).await
+    run_rounds(&Language::jedis("Rounds.java").await?.with("cluster"), &listeners.redirecting).await
 }
 
 /// A program that uses a server and a cluster.
@@ -56,11 +56,11 @@ impl Language {
         Ok(Self::new(&format!("{python}/bin/python"), &[&client_path("python/rounds.py")]))
     }
 
-    /// Java with Jedis.
-    pub async fn java() -> anyhow::Result<Self> {
+    /// A Java program with Jedis, by its file name.
+    pub async fn jedis(program: &str) -> anyhow::Result<Self> {
         let clients = prepare_clients().await?;
         let jedis = clients.get("jedis").context("Jedis was not prepared")?;
-        Ok(Self::jars(jedis, "jedis/Rounds.java"))
+        Ok(Self::jars(jedis, &format!("jedis/{program}")))
     }
 
     /// The programs that test several clients with a server and a cluster, and then write until their

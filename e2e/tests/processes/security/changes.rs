@@ -11,7 +11,7 @@ use rand::RngExt as _;
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// New certificates must differ in the second in which they expire.
 const ROTATION_INTERVAL: Duration = Duration::from_secs(2);
-const ROTATIONS: usize = 2;
+const ROTATIONS: usize = 3;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn security_changes_without_interruption() -> anyhow::Result<()> {

@@ -5,6 +5,7 @@
 //!   access         revoked users, secrets in logs and files, the way back in, and other programs
 //!   sessions       the cookie of a browser
 //!   changes        new modes and certificates while clients use the cluster
+//!   edge_cases     users that are dropped during a request, unusual grants, forged cursors
 //!   encryption     data files that contain no readable keys and values
 //!   identities     users with a ServiceAccount or a certificate instead of a secret
 //!   local_cluster  `trilith dev --security required`
@@ -12,6 +13,7 @@
 
 mod access;
 mod changes;
+mod edge_cases;
 mod encryption;
 mod identities;
 mod local_cluster;

@@ -40,7 +40,10 @@ pub async fn other_programs_work(
     let python = Language::python().await?.program;
     let value = run(python, &["-c", REDIS_PY, &port, &ca, name, secret], b"").await?.success()?;
     ensure!(value == "1\n", "redis-py printed {value:?}");
-    scenario.log("curl, redis-cli and redis-py use TLS and authenticate");
+    let jedis = Language::jedis("Secure.java").await?.with(&port).with(&ca).with(name).with(secret);
+    let value = run(jedis.program, &jedis.arguments, b"").await?.success()?;
+    ensure!(value == "1\n", "Jedis printed {value:?}");
+    scenario.log("curl, redis-cli, redis-py and Jedis use TLS and authenticate");
 
     if is_installed("openssl") {
         let address = cluster.endpoint(0)?;
@@ -53,10 +56,14 @@ pub async fn other_programs_work(
         let header = format!("authorization: {}", user.authorization());
         let address = cluster.endpoint(0)?;
         // The key and the value are in base64.
-        let arguments =
-            ["-cacert", &ca, "-H", &header, "-d", r#"{"key":"aw=="}"#, &address, "trilith.v1.KV/Get"];
+        let anonymous = ["-cacert", &ca, "-d", r#"{"key":"aw=="}"#, &address, "trilith.v1.KV/Get"];
+        let arguments = [&["-H", &header][..], &anonymous].concat();
         let response = run("grpcurl", &arguments, b"").await?.success()?;
         ensure!(response.contains("\"MQ==\""), "grpcurl printed {response}");
+        let response = run("grpcurl", &anonymous, b"").await?.success();
+        let is_refused = response.as_ref().is_err_and(|error| error.to_string().contains("Unauthenticated"));
+        ensure!(is_refused, "an anonymous grpcurl got {response:?}");
+        scenario.log("grpcurl uses TLS and authenticates");
     } else {
         scenario.log("skipped: grpcurl is not installed");
     }
