@@ -68,12 +68,15 @@ console: ## Build the web console, if Node.js is installed
 clients: ## Build the clients in other languages whose tools are installed
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' clients/build.sh $(ARGS)
 
-# Uses the system's browser and three nodes, for example:
-#     make console-tests ARGS="--project wide"
+# Uses the system's browser and three nodes. Each width has its own cluster, because nodes that were killed
+# too often are reported as a problem. For example:
+#     make console-tests WIDTHS=wide ARGS=monitor
+WIDTHS ?= wide narrow
+
 .PHONY: console-tests
 console-tests: binaries test-prerequisites ## Test the console in a browser
-	@cd console && if [ -d node_modules ]; then TRILITH_PROGRAMS='$(BINARIES)' npx playwright test $(ARGS); \
-		else echo 'skipped: the tests of the console need Node.js' >&2; fi
+	@cd console; [ -d node_modules ] || { echo 'skipped: the tests of the console need Node.js' >&2; exit; }; \
+		for width in $(WIDTHS); do TRILITH_PROGRAMS='$(BINARIES)' npx playwright test --project="$$width" $(ARGS); done
 
 # Tests that need a Kubernetes cluster or a browser are run by `make e2e`. The scenarios wait for
 # timeouts half of the time. Models, simulations and the compiler do not depend on the clock, so they run

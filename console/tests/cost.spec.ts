@@ -1,5 +1,5 @@
 // Measures what an open console costs the nodes of a cluster with 1,000 partitions. It takes minutes, and needs an
-// idle machine: `CONSOLE_COST=yes make console-tests ARGS="cost --project wide"`.
+// idle machine: `CONSOLE_COST=yes make console-tests WIDTHS=wide ARGS=cost`.
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,5 +1,5 @@
 // Takes the screenshots of an incident for `docs/console.md`: a node is lost under load, and then the disk of another one
-// is slow. It takes four minutes: `CONSOLE_PICTURES=FOLDER make console-tests ARGS="pictures --project wide"`.
+// is slow. It takes four minutes: `CONSOLE_PICTURES=FOLDER make console-tests WIDTHS=wide ARGS=pictures`.
 
 import { setTimeout } from 'node:timers/promises';
 
