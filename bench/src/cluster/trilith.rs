@@ -155,10 +155,9 @@ impl TrilithCluster {
         self.address(7402, node)
     }
 
-    /// The address of a node for Redis clients. The node forwards their commands, or redirects the
-    /// clients to the leaders.
-    pub fn redis_address(&self, node: usize, redirecting: bool) -> String {
-        self.address(if redirecting { 6380 } else { 6379 }, node)
+    /// The address of a node for Redis clients. The node forwards their commands to the leaders.
+    pub fn redis_address(&self, node: usize) -> String {
+        self.address(6379, node)
     }
 
     /// The process id of a node, from 0, read from its `pid` file.

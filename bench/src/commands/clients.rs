@@ -61,7 +61,7 @@ pub async fn run(arguments: ClientsArguments) -> anyhow::Result<()> {
     machine.versions.push(format!("trilith {}", cluster.version().await?));
     let leader = cluster.leader_of("default").await?;
     let grpc_address = cluster.endpoints().into_iter().nth(leader).context("the leader has no address")?;
-    let redis_address = cluster.redis_address(leader, false);
+    let redis_address = cluster.redis_address(leader);
     write_all_keys(&grpc_address).await?;
 
     let processes = cluster.process_ids()?;

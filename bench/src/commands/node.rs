@@ -212,7 +212,7 @@ impl Protocol {
         let (system, endpoints) = match self {
             Self::Grpc => (System::Trilith, cluster.endpoints()),
             Self::GrpcStream => (System::TrilithStream, cluster.endpoints()),
-            Self::Redis => (System::Redis, vec![cluster.redis_address(0, false)]),
+            Self::Redis => (System::Redis, vec![cluster.redis_address(0)]),
             Self::Rest => return Ok(load::run(&Arc::new(Rest::open(cluster.http_address(0))), load).await?),
         };
         let (connections, table, routing) = (DEFAULT_CONNECTIONS, "default", Routing::Leader);

@@ -11,7 +11,7 @@ use std::{collections::HashMap, time::Duration};
 
 use anyhow::{Context as _, bail};
 use bench::{
-    cluster::{RedisServer, TrilithCluster, process::wait_until_idle},
+    cluster::{NODES, RedisServer, TrilithCluster, process::wait_until_idle},
     report::{Goal, Machine, Metric, Report, Unit, metric::Sample},
 };
 
@@ -22,8 +22,6 @@ use tools::{Load, Wrk};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// All keys are written before the first measurement, so that every read finds a value.
 const KEYS: u64 = 10_000;
-/// The table with one partition. Clients select it with `SELECT 1`.
-const ONE_PARTITION: (u8, &str) = (1, "1");
 /// Goal: 25,000 REST reads per second where Redis reaches 79,000 GETs per second.
 const REST_GOAL: f64 = 25_000.0 / 79_000.0;
 
@@ -71,12 +69,12 @@ struct Step {
 }
 
 fn steps() -> Vec<Step> {
-    let load = |test, clients, pipeline| Load { test, clients, pipeline, keys: KEYS, table: 0 };
+    let load = |test, clients, pipeline| Load { test, clients, pipeline, keys: KEYS };
     let many = Goal::AtLeast;
     let step = |name, load, goal| Step { name, load, by_latency: false, goal };
     vec![
-        step("SET, 64 clients", load("SET", 64, 1), many(0.4)),
-        step("GET, 64 clients", load("GET", 64, 1), many(0.7)),
+        step("SET, 64 clients", load("SET", 64, 1), many(0.35)),
+        step("GET, 64 clients", load("GET", 64, 1), many(0.8)),
         step("SET, 64 clients, 16 in a pipeline", load("SET", 64, 16), many(0.25)),
         step("GET, 64 clients, 16 in a pipeline", load("GET", 64, 16), many(0.3)),
         Step {
@@ -93,7 +91,7 @@ struct Rig<'a> {
     processes: Vec<u32>,
     /// The last throughput of each step at each address. It determines the number of requests of
     /// the next measurement, because redis-benchmark takes a number of requests and not a time.
-    rates: HashMap<(&'static str, u8, String), f64>,
+    rates: HashMap<(&'static str, String), f64>,
     /// The approximate length of a measurement.
     seconds: u64,
 }
@@ -116,8 +114,8 @@ pub async fn run(arguments: ProtocolsArguments) -> anyhow::Result<()> {
                 settings.rounds, settings.seconds
             ),
             "Redis: one process without replicas, `appendonly yes`, `appendfsync always`. Trilith: three \
-             nodes on this machine with three replicas. All requests go to one node, which forwards them to \
-             the leaders."
+             nodes on this machine with three replicas of one partition. Requests go to the leader, except in \
+             rows with \"follower\"."
                 .to_owned(),
             format!("redis-benchmark: values of 256 bytes, {KEYS} random keys. wrk: one thread."),
         ],
@@ -129,13 +127,10 @@ pub async fn run(arguments: ProtocolsArguments) -> anyhow::Result<()> {
 
     progress("starting Redis and three Trilith nodes");
     let redis = launcher.start_redis().await?;
-    let trilith = if arguments.redis_only { None } else { Some(launcher.start_trilith(8, false).await?) };
+    let trilith = if arguments.redis_only { None } else { Some(launcher.start_trilith(1, false).await?) };
     let mut processes: Vec<u32> = redis.cluster.process_id().into_iter().collect();
     if let Some(trilith) = &trilith {
-        trilith.cluster.create_table(ONE_PARTITION.1, 1).await?;
-        for table in ["default", ONE_PARTITION.1] {
-            trilith.cluster.wait_for_leaders(table).await?;
-        }
+        trilith.cluster.wait_for_leaders("default").await?;
         processes.extend(trilith.cluster.process_ids()?);
         report.machine.versions.push(format!("trilith {}", trilith.cluster.version().await?));
     }
@@ -184,13 +179,9 @@ impl Rig<'_> {
                 Metric::new(step.name, unit).with_goal(step.goal)
             })
             .collect();
-        let mut redirected = Metric::new("SET, 64 clients, sent to the leaders (--cluster)", Unit::PerSecond);
-        // One partition, with requests to its leader. The difference to eight partitions is their
-        // cost: each partition commits separately.
-        let mut one_partition = [
-            (0, Metric::new("SET, 64 clients, one partition", Unit::PerSecond)),
-            (2, Metric::new("SET, 64 clients, 16 in a pipeline, one partition", Unit::PerSecond)),
-        ];
+        // These repeat the first steps.
+        let mut forwarded = ["SET, 64 clients, sent to a follower", "GET, 64 clients, sent to a follower"]
+            .map(|name| Metric::new(name, Unit::PerSecond));
         let mut rest = Metric::new("REST GET, 64 connections (baseline: Redis GET)", Unit::PerSecond)
             .with_goal(Goal::AtLeast(REST_GOAL));
         // Print results as they arrive, so that an interrupted run is not lost.
@@ -202,11 +193,10 @@ impl Rig<'_> {
             for (step, metric) in steps.iter().zip(&mut metrics) {
                 for turn in 0..2 {
                     if (turn + round) % 2 == 0 {
-                        metric.baseline.push(self.measure_step(step, &self.redis.address(), false).await?);
+                        metric.baseline.push(self.measure_step(step, &self.redis.address()).await?);
                     } else if let Some(trilith) = self.trilith {
-                        metric
-                            .trilith
-                            .push(self.measure_step(step, &trilith.redis_address(0, false), false).await?);
+                        let address = trilith.redis_address(trilith.leader_of("default").await?);
+                        metric.trilith.push(self.measure_step(step, &address).await?);
                     }
                 }
                 report(round, metric);
@@ -215,23 +205,16 @@ impl Rig<'_> {
             // The baseline is the result of Redis in this round.
             let redis_result =
                 |step: usize| metrics.get(step).and_then(|metric| metric.baseline.last()).copied();
-            let first = steps.first().context("no steps are defined")?;
-            let address = trilith.redis_address(0, true);
-            redirected.trilith.push(self.measure_step(first, &address, true).await?);
-            redirected.baseline.extend(redis_result(0));
-            report(round, &redirected);
-            let leader = trilith.leader_of(ONE_PARTITION.1).await?;
-            let address = trilith.redis_address(leader, false);
-            for (index, metric) in &mut one_partition {
-                let step = steps.get(*index).context("the step is not defined")?;
-                let step = Step { load: Load { table: ONE_PARTITION.0, ..step.load }, ..*step };
-                metric.trilith.push(self.measure_step(&step, &address, false).await?);
-                metric.baseline.extend(redis_result(*index));
+            let leader = trilith.leader_of("default").await?;
+            let follower = trilith.redis_address((leader + 1) % NODES);
+            for (index, (step, metric)) in steps.iter().zip(&mut forwarded).enumerate() {
+                metric.trilith.push(self.measure_step(step, &follower).await?);
+                metric.baseline.extend(redis_result(index));
                 report(round, metric);
             }
             if let Some(wrk) = wrk {
                 wait_until_idle(&self.processes, IDLE_TIMEOUT).await?;
-                match wrk.get(&trilith.http_address(0), KEYS, self.seconds).await {
+                match wrk.get(&trilith.http_address(leader), KEYS, self.seconds).await {
                     Ok(measured) => {
                         rest.trilith.push(measured);
                         rest.baseline.extend(redis_result(1));
@@ -241,28 +224,21 @@ impl Rig<'_> {
                 }
             }
         }
-        metrics.push(redirected);
-        metrics.extend(one_partition.map(|(_, metric)| metric));
+        metrics.extend(forwarded);
         metrics.extend(wrk.map(|_| rest));
         Ok((metrics, failures))
     }
 
-    async fn measure_step(&mut self, step: &Step, address: &str, cluster: bool) -> anyhow::Result<Sample> {
+    async fn measure_step(&mut self, step: &Step, address: &str) -> anyhow::Result<Sample> {
         let context = || format!("{} at {address}", step.name);
-        let key = (step.name, step.load.table, address.to_owned());
+        let key = (step.name, address.to_owned());
         let rate = match self.rates.get(&key) {
             Some(rate) => *rate,
-            None => {
-                step.load
-                    .run(address, cluster, step.load.short_run_requests())
-                    .await
-                    .with_context(context)?
-                    .value
-            }
+            None => step.load.run(address, step.load.short_run_requests()).await.with_context(context)?.value,
         };
         let requests = ((rate * self.seconds as f64) as u64).max(step.load.short_run_requests());
         wait_until_idle(&self.processes, IDLE_TIMEOUT).await?;
-        let measured = step.load.run(address, cluster, requests).await.with_context(context)?;
+        let measured = step.load.run(address, requests).await.with_context(context)?;
         self.rates.insert(key, measured.value);
         let value = if step.by_latency {
             measured.latency.map_or(0.0, |latency| latency.p50_us as f64 / 1_000.0)
@@ -277,10 +253,10 @@ impl Rig<'_> {
     /// million.
     async fn preload(&self) -> anyhow::Result<()> {
         progress("writing all keys");
-        let load = Load { test: "SET", clients: 64, pipeline: 16, keys: KEYS, table: 0 };
-        load.run(&self.redis.address(), false, 25 * KEYS).await?;
+        let load = Load { test: "SET", clients: 64, pipeline: 16, keys: KEYS };
+        load.run(&self.redis.address(), 25 * KEYS).await?;
         if let Some(trilith) = self.trilith {
-            load.run(&trilith.redis_address(0, false), false, 25 * KEYS).await?;
+            load.run(&trilith.redis_address(0), 25 * KEYS).await?;
         }
         Ok(())
     }

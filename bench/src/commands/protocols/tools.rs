@@ -22,8 +22,6 @@ pub struct Load {
     pub pipeline: usize,
     /// Number of different keys.
     pub keys: u64,
-    /// The number for `SELECT`: a database of Redis, or the name of a table of Trilith.
-    pub table: u8,
 }
 
 impl Load {
@@ -33,7 +31,7 @@ impl Load {
     }
 
     /// Sends `requests` commands to `HOST:PORT`, and measures them.
-    pub async fn run(&self, address: &str, cluster: bool, requests: u64) -> anyhow::Result<Sample> {
+    pub async fn run(&self, address: &str, requests: u64) -> anyhow::Result<Sample> {
         let (host, port) = address.split_once(':').context("the address must be HOST:PORT")?;
         let mut command = Command::new("redis-benchmark");
         command.args(["-h", host, "-p", port, "-t", &self.test.to_lowercase(), "--csv"]);
@@ -43,13 +41,9 @@ impl Load {
             ("-n", requests),
             ("-r", self.keys),
             ("-d", VALUE_SIZE as u64),
-            ("--dbnum", u64::from(self.table)),
         ];
         for (flag, number) in numbers {
             command.args([flag, &number.to_string()]);
-        }
-        if cluster {
-            command.arg("--cluster");
         }
         let out = output(command).await?;
         parse_redis_benchmark(&out, self.test)

@@ -27,7 +27,7 @@ use bench::{
 };
 
 use super::{Launcher, progress};
-use steps::{MANY_PARTITIONS, ONE_PARTITION, PUT_64, Shape, Step, steps};
+use steps::{MANY_PARTITIONS, PUT_64, Shape, Step, steps};
 
 /// All keys are written before the first measurement, so that every read finds a value.
 const KEYS: u64 = 10_000;
@@ -72,9 +72,8 @@ struct Rig<'a> {
 /// Starts both systems, runs all rounds, and stops the systems.
 pub async fn measure(launcher: &Launcher, options: SpeedOptions) -> anyhow::Result<Speed> {
     progress("starting three Trilith nodes and three etcd nodes");
-    let trilith = launcher.start_trilith(8, false).await?;
+    let trilith = launcher.start_trilith(1, false).await?;
     let etcd = launcher.start_etcd(None).await?;
-    trilith.cluster.create_table(ONE_PARTITION, 1).await?;
     trilith.cluster.create_table(MANY_PARTITIONS, 64).await?;
     trilith.cluster.wait_for_leaders("default").await?;
     let processes = [trilith.cluster.process_ids()?, etcd.cluster.processes()?].concat();
@@ -101,7 +100,7 @@ impl Rig<'_> {
             .iter()
             .map(|step| {
                 let unit = if step.by_latency { Unit::Milliseconds } else { Unit::PerSecond };
-                Metric::new(step.name, unit)
+                Metric { goal: step.goal, ..Metric::new(step.name, unit) }
             })
             .collect();
         let mut fsyncs = Metric::new("log fsyncs per put and node, 64 clients", Unit::FsyncsPerWrite);
@@ -184,7 +183,7 @@ impl Rig<'_> {
         let mut load = Load::closed(64, Duration::from_mins(2), workload(Distribution::Sequential));
         load.operations = Some(KEYS);
         self.load_etcd(Shape::unary(64, 0.0), &load).await?;
-        for table in ["", ONE_PARTITION, MANY_PARTITIONS] {
+        for table in ["", MANY_PARTITIONS] {
             self.load_trilith(Shape { table, ..Shape::unary(64, 0.0) }, &load).await?;
         }
         Ok(())

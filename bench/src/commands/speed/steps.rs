@@ -1,13 +1,11 @@
 //! The rows of the table, and the load of each system in them.
 
 use bench::{
-    report::{Metric, Unit, metric::Sample},
+    report::{Goal, Metric, Unit, metric::Sample},
     target::Routing,
 };
 
-/// A table with one partition.
-pub const ONE_PARTITION: &str = "bench-1";
-/// A table with 64 partitions.
+/// A table with 64 partitions. The table `default` has one, as every new table.
 pub const MANY_PARTITIONS: &str = "bench-64";
 
 /// The row in which fsyncs are counted.
@@ -43,11 +41,6 @@ impl Shape {
         Self { routing: Routing::Any, ..Self::unary(clients, read_share) }
     }
 
-    /// The same load on a table with a single Raft group, as in etcd.
-    const fn in_one_partition(self) -> Self {
-        Self { table: ONE_PARTITION, ..self }
-    }
-
     const fn stream(clients: usize, window: usize, read_share: f64, table: &'static str) -> Self {
         Self { window, table, ..Self::unary(clients, read_share) }
     }
@@ -63,19 +56,25 @@ pub struct Step {
     pub trilith: Shape,
     /// The load of etcd, if there is an equivalent.
     pub etcd: Option<Shape>,
+    /// The required ratio to etcd.
+    pub goal: Option<Goal>,
 }
 
 impl Step {
     const fn same(name: &'static str, shape: Shape) -> Self {
-        Self { name, by_latency: false, trilith: shape, etcd: Some(shape) }
+        Self::against(name, shape, shape)
     }
 
     const fn against(name: &'static str, trilith: Shape, etcd: Shape) -> Self {
-        Self { name, by_latency: false, trilith, etcd: Some(etcd) }
+        Self { name, by_latency: false, trilith, etcd: Some(etcd), goal: None }
     }
 
     const fn trilith_only(name: &'static str, trilith: Shape) -> Self {
-        Self { name, by_latency: false, trilith, etcd: None }
+        Self { name, by_latency: false, trilith, etcd: None, goal: None }
+    }
+
+    const fn with_goal(self, goal: Goal) -> Self {
+        Self { goal: Some(goal), ..self }
     }
 }
 
@@ -84,14 +83,11 @@ impl Step {
 pub fn steps() -> Vec<Step> {
     let one_client = Step::same("put, 1 client, unary: median latency", Shape::unary(1, 0.0));
     vec![
-        Step::same(PUT_64, Shape::unary(64, 0.0)),
-        Step::against(
-            "put, 64 clients, unary, 1 partition",
-            Shape::unary(64, 0.0).in_one_partition(),
-            Shape::unary(64, 0.0),
-        ),
-        Step { by_latency: true, ..one_client },
-        Step::same("linearizable get, 64 clients, unary", Shape::unary(64, 1.0)),
+        Step::same(PUT_64, Shape::unary(64, 0.0)).with_goal(Goal::AtLeast(3.0)),
+        Step::same("put, 512 clients, unary", Shape::unary(512, 0.0)).with_goal(Goal::AtLeast(4.0)),
+        Step { by_latency: true, ..one_client }.with_goal(Goal::AtMost(0.5)),
+        Step::same("linearizable get, 64 clients, unary", Shape::unary(64, 1.0))
+            .with_goal(Goal::AtLeast(2.5)),
         Step::same("put, 64 clients, unary, any node", Shape::any_node(64, 0.0)),
         Step::same("linearizable get, 64 clients, unary, any node", Shape::any_node(64, 1.0)),
         Step::against(
@@ -100,18 +96,13 @@ pub fn steps() -> Vec<Step> {
             Shape::unary(256, 0.0),
         ),
         Step::against(
-            "put, stream, 4 clients × 64 in flight, 1 partition",
-            Shape::stream(4, 64, 0.0, ONE_PARTITION),
-            Shape::unary(256, 0.0),
-        ),
-        Step::against(
             "get, stream, 4 clients × 64 in flight (etcd: 256 clients)",
             Shape::stream(4, 64, 1.0, ""),
             Shape::unary(256, 1.0),
         ),
-        Step::trilith_only(IN_64_ONE, Shape::stream(8, 8, 0.0, ONE_PARTITION)),
+        Step::trilith_only(IN_64_ONE, Shape::stream(8, 8, 0.0, "")),
         Step::trilith_only(IN_64_MANY, Shape::stream(8, 8, 0.0, MANY_PARTITIONS)),
-        Step::trilith_only(IN_512_ONE, Shape::stream(8, 64, 0.0, ONE_PARTITION)),
+        Step::trilith_only(IN_512_ONE, Shape::stream(8, 64, 0.0, "")),
         Step::trilith_only(IN_512_MANY, Shape::stream(8, 64, 0.0, MANY_PARTITIONS)),
     ]
 }
