@@ -6,19 +6,15 @@
 
 use std::process::Command;
 
-use anyhow::ensure;
+use anyhow::Context as _;
 
 fn is_found(bug: &str, first_seed: u32, seeds: u32) -> anyhow::Result<()> {
     let mut simulation = Command::new(env!("CARGO_BIN_EXE_trilith-simulation"));
     let (first_seed, runs) = (first_seed.to_string(), seeds.to_string());
     let run = simulation.args(["--seed", &first_seed, "--runs", &runs, "--bug", bug]).output()?;
     let output = String::from_utf8_lossy(&run.stdout);
-    ensure!(
-        !run.status.success() && output.contains("to reproduce"),
-        "{seeds} seeds did not find the bug:\n{output}"
-    );
-    let command = output.lines().find(|line| line.contains("to reproduce")).unwrap_or_default();
-    eprintln!("{command}");
+    let command = output.lines().find(|line| line.contains("to reproduce")).filter(|_| !run.status.success());
+    eprintln!("{}", command.with_context(|| format!("{seeds} seeds did not find the bug:\n{output}"))?);
     Ok(())
 }
 
@@ -52,7 +48,7 @@ fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
     // About one run in 40 has this.
-    is_found("missing-vote-guard", 24, 200)
+    is_found("missing-vote-guard", 62, 200)
 }
 
 #[test]
