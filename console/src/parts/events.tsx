@@ -18,9 +18,11 @@ function pathOf({ kind, subject, problem }: Event): string | null {
 export const messageOf = ({ kind, message, subject, count }: Event) =>
   sentence(message, subject ? [subject] : []) + (count > 1 ? ` (${count} ${kind === 'drain' ? 'moves' : 'times'})` : '');
 
-export function lasted({ began, ended }: Event): string {
+/** The duration of an event. That of repetitions includes the pauses between them. */
+export function lasted({ kind, count, began, ended }: Event): string {
   if (ended == null) return 'continues';
-  return ended - began < 1_000 ? '' : time((ended - began) / 1_000);
+  const within = count > 1 && kind !== 'drain' ? 'within ' : '';
+  return ended - began < 1_000 ? '' : within + time((ended - began) / 1_000);
 }
 
 /** The message, with a link to what it is about. */

@@ -63,6 +63,10 @@ fn event_text(events: &[ClusterEvent]) -> String {
         let lasted = match event.ended_ms.saturating_sub(event.began_ms) / 1000 {
             _ if event.ended_ms == 0 => bad("continues"),
             0 => String::new(),
+            // This includes the pauses between the repetitions.
+            seconds if event.count > 1 && event.kind() != Kind::Drain => {
+                format!("within {}", show_ms(seconds * 1000))
+            }
             seconds => show_ms(seconds * 1000),
         };
         let unit = if event.kind() == Kind::Drain { "moves" } else { "times" };
@@ -128,9 +132,9 @@ mod tests {
         };
         let shown = anstream::adapter::strip_str(&event_text(&[drain, lost])).to_string();
         let expected = "\
-TIME                 LASTED     KIND   EVENT
-2026-12-23 07:00:41  continues  drain  node-4 is being drained (84 moves)
-2026-12-23 07:00:41  25s        node   node-2 is unreachable (2 times) (observed by node-1)";
+TIME                 LASTED      KIND   EVENT
+2026-12-23 07:00:41  continues   drain  node-4 is being drained (84 moves)
+2026-12-23 07:00:41  within 25s  node   node-2 is unreachable (2 times) (observed by node-1)";
         assert_eq!(shown.trim_end(), expected);
     }
 
