@@ -135,9 +135,11 @@ fn restart_nodes(intent: &Intent, observed: &Observed) -> Decision {
 }
 
 /// The problem if too few volumes are left for the cluster to start. Pods with new, empty volumes do
-/// not count, and neither do the claims of removed nodes.
+/// not count, and neither do the claims of removed nodes. A node that gave its name to a new one, and is
+/// listed as `NAME~ID`, is not counted beside it.
 fn find_lost_volumes(observed: &Observed) -> Option<Problem> {
-    let members = &observed.recorded.members;
+    let mut members = observed.recorded.members.clone();
+    members.retain(|_, name| !name.contains('~'));
     let lost: Vec<&str> =
         members.iter().filter(|(id, _)| !observed.has_data_of(**id)).map(|(_, name)| name.as_str()).collect();
     // If the claims are older than the `KVCluster`, only they show how many nodes there were.

@@ -301,10 +301,13 @@ pub(super) fn roll_back(intent: &Intent, observed: &Observed) -> Vec<Step> {
 fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     let (now, timeout) = (observed.now, intent.update.timeout);
     let view = observed.data.known();
-    // A lost machine is not caused by the change, and a pod without a node proves nothing. A node
-    // that opens its data may need hours, and would start from the beginning.
+    // A lost machine is not caused by the change. A pod without a node proves nothing, unless its
+    // container fails on a machine. A node that opens its data may need hours, and would start from the
+    // beginning.
     let has_node = view.is_none_or(|view| view.node_named(&pod.name).is_some());
-    if pod.deleting || pod.is_starting() || !has_node || super::heal::on_lost_machine(observed, pod) {
+    let container_fails = pod.is_stuck(now) && pod.machine.is_some() && !pod.problem.is_empty();
+    let is_evidence = (has_node || container_fails) && !super::heal::on_lost_machine(observed, pod);
+    if pod.deleting || pod.is_starting() || !is_evidence {
         return false;
     }
     // A pod that is recreated with new pull settings may still be in the cache after its deletion.
@@ -313,9 +316,7 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     }
     if pod.is_stuck(now) {
         let is_down = |node: &NodeView| !node.alive && node.name != pod.name;
-        let is_urgent = view.is_none_or(|view| view.nodes.values().any(is_down))
-            && pod.machine.is_some()
-            && !pod.problem.is_empty();
+        let is_urgent = container_fails && view.is_none_or(|view| view.nodes.values().any(is_down));
         let within = if is_urgent { timeout.min(URGENT_ROLLBACK_SECONDS) } else { timeout };
         return now - pod.created >= within;
     }

@@ -116,7 +116,9 @@ fn has_place(declared: &Intent, observed: &Observed, seat: &Seat) -> bool {
         || observed.pod(seat).is_none_or(|pod| {
             let mut others = observed.pods.iter().filter(|other| other.seat != *seat);
             let is_alone = pod.machine.is_none() || others.all(|other| other.machine != pod.machine);
-            is_alone && !pod.is_overdue(observed.now, declared.update.timeout)
+            // A pod that fails on its machine stays and shows the cause. The next one would fail too.
+            let has_machine = pod.machine.is_some() && !super::heal::on_lost_machine(observed, pod);
+            is_alone && (has_machine || !pod.is_overdue(observed.now, declared.update.timeout))
         })
 }
 

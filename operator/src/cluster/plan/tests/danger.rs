@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::world::{World, id, intent, pool};
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Identity, Pod, Recorded, Running, Volume};
+use crate::cluster::observed::{Identity, Recorded, Running, Volume};
 use crate::cluster::plan::{Step, Template, plan};
 use crate::dataplane::DataPlane;
 
@@ -255,6 +255,22 @@ fn claims_of_removed_nodes_do_not_replace_lost_ones() {
     assert!(end.contains("VolumesMissing: the volumes of 1 of 3 nodes are left"), "{end}");
 }
 
+#[test]
+fn a_cluster_restarts_while_a_lost_volume_is_being_replaced() {
+    let mut world = World::settled(3);
+    world.replace_volume("kv-a-1");
+    // The claim does not have the label of the new node yet.
+    world.run_until(50, |step| step.name() == "join");
+    world.crashing = vec!["one".to_owned()];
+    world.settle();
+    world.intent.hibernate = true;
+    world.run(50);
+    world.intent.hibernate = false;
+    world.intent.pools[0].inputs = "two".to_owned();
+    let end = world.run(80);
+    assert_eq!(world.observed.pods.iter().filter(|pod| pod.ready).count(), 3, "{end}");
+}
+
 /// The meta group has three members, whatever the number of nodes.
 #[test]
 fn the_loss_of_the_meta_group_is_found_although_most_volumes_are_left() {
@@ -313,44 +329,6 @@ fn restored_claims_may_have_another_storage_class() {
     assert!(world.plan().to_string().contains("delete the empty pool a"), "{}", world.plan());
     world.observed.claims[1].volume = Volume::Restoring;
     assert!(world.plan().is_empty(), "{}", world.plan());
-}
-
-/// From any two failures, the cluster recovers, or the status names what a person must do. After
-/// that, it recovers.
-#[test]
-fn every_failure_has_a_way_out() {
-    let memory = |world: &mut World| world.crashing = vec!["one".to_owned()];
-    let image = |world: &mut World| {
-        world.broken = vec!["bad".to_owned()];
-        world.intent.pools[0].inputs = "bad".to_owned();
-    };
-    let claim = |world: &mut World| world.delete_claim_and_pod("kv-a-2");
-    let hibernation = |world: &mut World| {
-        world.intent.hibernate = true;
-        world.run(50);
-        world.lose_quorum();
-        world.intent.hibernate = false;
-    };
-    let failures: [(&str, Change<'_>); 4] =
-        [("memory", &memory), ("image", &image), ("claim", &claim), ("hibernation", &hibernation)];
-    for (first, one) in failures {
-        for (second, other) in failures {
-            let mut world = World::settled(3);
-            one(&mut world);
-            world.run(80);
-            other(&mut world);
-            let end = world.run(80);
-            let is_named = !world.plan().problems.is_empty()
-                || world.observed.pods.iter().any(|pod| !pod.problem.is_empty());
-            let is_healthy = world.observed.pods.iter().filter(|pod| pod.ready).count() == 3;
-            assert!(is_healthy || is_named, "{first}, then {second}: {end}");
-            world.intent.pools[0].inputs = "corrected".to_owned();
-            let end = world.run(150);
-            let recovered = |pod: &Pod| pod.ready && pod.inputs == "corrected";
-            assert!(world.observed.pods.iter().all(recovered), "{first}, then {second}: {end}");
-            assert_eq!(world.view().nodes.len(), 3, "{first}, then {second}: {end}");
-        }
-    }
 }
 
 #[test]

@@ -5,24 +5,6 @@ use super::world::World;
 use crate::cluster::plan::{Step, shared_machine};
 use crate::cluster::windows::{Window, Windows};
 
-/// A cluster of three nodes on m1, m2 and m3. The other machines, up to this number, are free.
-fn cluster(machines: usize) -> World {
-    let mut world = World::settled(3);
-    world.evicts = true;
-    let last = format!("m{machines}");
-    world.observed.machines.retain(|name, _| *name <= last);
-    world
-}
-
-/// Binds the volumes to the machines of their pods.
-fn bind_volumes(world: &mut World) {
-    world.local_volumes = true;
-    for claim in &mut world.observed.claims {
-        let pod = world.observed.pods.iter().find(|pod| pod.seat == claim.seat);
-        claim.machines = pod.and_then(|pod| pod.machine.clone()).map(|machine| [machine].into());
-    }
-}
-
 /// Lets an hour pass. Fails if the operator still changes something at the end.
 fn pass_time(world: &mut World) -> String {
     let mut steps = String::new();
@@ -63,9 +45,9 @@ fn every_lost_machine_leads_to_a_healthy_cluster_or_to_a_clear_message() {
     for case in 0..24 {
         let (machines, is_local, is_full, returns) =
             (3 + case / 8, case % 2 == 1, case / 2 % 2 == 1, case / 4 % 2 == 1);
-        let mut world = cluster(machines);
+        let mut world = World::on_machines(machines);
         if is_local {
-            bind_volumes(&mut world);
+            world.bind_volumes();
         }
         if is_full {
             world.full.insert("m4".to_owned());
@@ -90,8 +72,8 @@ fn every_lost_machine_leads_to_a_healthy_cluster_or_to_a_clear_message() {
 
 #[test]
 fn a_temporary_node_stays_until_the_lost_one_was_well_for_the_delay() {
-    let mut world = cluster(4);
-    bind_volumes(&mut world);
+    let mut world = World::on_machines(4);
+    world.bind_volumes();
     world.lose("kv-a-2", 400);
     pass_time(&mut world);
     let message = world.plan().to_string();
@@ -110,7 +92,7 @@ fn a_temporary_node_stays_until_the_lost_one_was_well_for_the_delay() {
 
 #[test]
 fn a_temporary_node_is_only_added_if_repair_is_enabled() {
-    let mut world = cluster(4);
+    let mut world = World::on_machines(4);
     world.intent.repair.enabled = false;
     world.lose("kv-a-2", 400);
     assert!(world.plan().is_empty(), "{}", world.plan());
@@ -123,7 +105,7 @@ fn a_temporary_node_is_only_added_if_repair_is_enabled() {
 
 #[test]
 fn a_temporary_node_can_be_declared() {
-    let mut world = cluster(4);
+    let mut world = World::on_machines(4);
     world.lose("kv-a-2", 400);
     world.run(100);
     world.intent.pools[0].replicas = 4;
@@ -135,7 +117,7 @@ fn a_temporary_node_can_be_declared() {
 
 #[test]
 fn a_pod_that_shares_a_machine_is_moved_once() {
-    let mut world = cluster(4);
+    let mut world = World::on_machines(4);
     share_machine(&mut world, "m1");
     let message = shared_machine(&world.intent, &world.observed).unwrap();
     assert!(message.starts_with("kv-a-0 shares machine m1 with another node, but m3 is free"), "{message}");
@@ -147,7 +129,7 @@ fn a_pod_that_shares_a_machine_is_moved_once() {
     assert!(is_healthy(&world) && world.observed.sets["a"].tried_machines.is_empty());
 
     // The scheduler finds no room on the free machines.
-    let mut world = cluster(4);
+    let mut world = World::on_machines(4);
     share_machine(&mut world, "m1");
     world.full = ["m3", "m4"].map(str::to_owned).into();
     let steps = pass_time(&mut world);
@@ -164,14 +146,14 @@ fn a_pod_that_shares_a_machine_is_moved_once() {
 #[test]
 fn a_shared_machine_is_only_reported_if_no_pod_can_be_moved() {
     let stays = |change: &dyn Fn(&mut World), advice: &str| {
-        let mut world = cluster(4);
+        let mut world = World::on_machines(4);
         share_machine(&mut world, "m1");
         change(&mut world);
         let steps = pass_time(&mut world);
         let message = shared_machine(&world.intent, &world.observed).unwrap();
         assert!(!steps.contains("  - ") && message.contains(advice), "{message}\n{steps}");
     };
-    stays(&bind_volumes, "the volume cannot be used there");
+    stays(&World::bind_volumes, "the volume cannot be used there");
     stays(&|world| world.intent.rebalance.mode = crds::cluster::RebalanceMode::Disabled, "delete its pod");
     stays(&|world| world.intent.update.paused = true, "updates.rollout");
     // The simulated time begins on a Monday.

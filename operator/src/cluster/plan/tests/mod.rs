@@ -4,6 +4,7 @@
 mod danger;
 mod life;
 mod machines;
+mod recovery;
 mod requests;
 mod restore;
 mod security;

@@ -73,6 +73,7 @@ pub fn id(number: u128) -> NodeId {
     NodeId(Uuid::from_u128(number))
 }
 
+#[derive(Clone)]
 pub struct World {
     pub intent: Intent,
     pub observed: Observed,
@@ -88,13 +89,16 @@ pub struct World {
     pub full: BTreeSet<String>,
     /// Whether Kubernetes deletes the pods on lost machines. They terminate when the machine is back.
     pub evicts: bool,
+    /// Whether pods that never start exceed their timeout at once.
+    pub skips_timeouts: bool,
     /// The node on each claim, by claim name.
     nodes_by_claim: BTreeMap<String, NodeId>,
     /// The view that the data plane returns once a majority of its nodes is running.
     offline: Option<Box<ClusterView>>,
     next: u128,
     created: u64,
-    transcript: String,
+    /// The plans and notes since the last run.
+    pub transcript: String,
 }
 
 impl World {
@@ -113,6 +117,7 @@ impl World {
             local_volumes: false,
             full: BTreeSet::new(),
             evicts: false,
+            skips_timeouts: true,
             nodes_by_claim: BTreeMap::new(),
             offline: None,
             next: 1,
@@ -147,6 +152,24 @@ impl World {
         world.transcript.clear();
         assert!(world.plan().is_empty(), "a settled cluster has nothing to do: {}", world.plan());
         world
+    }
+
+    /// A cluster of three nodes on m1, m2 and m3. The other machines, up to this number, are free.
+    pub fn on_machines(machines: usize) -> Self {
+        let mut world = Self::settled(3);
+        world.evicts = true;
+        let last = format!("m{machines}");
+        world.observed.machines.retain(|name, _| *name <= last);
+        world
+    }
+
+    /// Binds the volumes to the machines of their pods.
+    pub fn bind_volumes(&mut self) {
+        self.local_volumes = true;
+        for claim in &mut self.observed.claims {
+            let pod = self.observed.pods.iter().find(|pod| pod.seat == claim.seat);
+            claim.machines = pod.and_then(|pod| pod.machine.clone()).map(|machine| [machine].into());
+        }
     }
 
     pub fn plan(&self) -> Plan {
@@ -188,6 +211,37 @@ impl World {
         (node.alive, node.unreachable_seconds) = (false, silent_for);
     }
 
+    /// A machine stops responding, with all pods on it.
+    pub fn lose_machine(&mut self, name: &str) {
+        self.observed.machines.get_mut(name).expect("the machine").ready = false;
+        for pod in self.observed.pods.iter_mut().filter(|pod| pod.machine.as_deref() == Some(name)) {
+            (pod.ready, pod.unready_since, pod.identity) = (false, self.observed.now, Identity::Unknown);
+        }
+    }
+
+    /// Lets time pass in which nothing happens.
+    pub fn wait(&mut self, seconds: u64) {
+        self.observed.now += seconds as i64;
+        if let DataPlane::Known(view) = &mut self.observed.data {
+            let unreachable = view.nodes.values_mut().filter(|node| !node.alive);
+            unreachable.for_each(|node| node.unreachable_seconds += seconds);
+        } else {
+            self.observed.recorded.unavailable_since.get_or_insert(self.observed.now - seconds as i64);
+        }
+    }
+
+    /// Adds a line to the transcript.
+    pub fn note(&mut self, note: &str) {
+        let _ = writeln!(self.transcript, "({note})");
+    }
+
+    /// Executes one plan, and advances the world. Returns whether anything changed.
+    pub fn advance(&mut self) -> bool {
+        let plan = self.plan();
+        self.execute_plan(&plan, |_| false);
+        self.settle() || !plan.is_empty()
+    }
+
     /// The data plane stops responding until a majority of its nodes is running.
     pub fn lose_quorum(&mut self) {
         if let DataPlane::Known(view) = std::mem::take(&mut self.observed.data) {
@@ -212,18 +266,25 @@ impl World {
             if plan.is_empty() {
                 continue;
             }
-            let _ = write!(self.transcript, "{plan}");
-            for step in &plan.steps {
-                self.check_invariants(step);
-                self.execute(step);
-                if stop(step) {
-                    self.transcript.push_str("  (stops here)\n");
-                    return std::mem::take(&mut self.transcript);
-                }
+            if self.execute_plan(&plan, &mut stop) {
+                self.transcript.push_str("  (stops here)\n");
+                return std::mem::take(&mut self.transcript);
             }
             self.settle();
         }
         panic!("the cluster never becomes stable:\n{}", self.transcript)
+    }
+
+    /// Executes the steps of a plan. Returns whether `stop` has ended it.
+    fn execute_plan(&mut self, plan: &Plan, mut stop: impl FnMut(&Step) -> bool) -> bool {
+        if !plan.is_empty() {
+            let _ = write!(self.transcript, "{plan}");
+        }
+        plan.steps.iter().any(|step| {
+            self.check_invariants(step);
+            self.execute(step);
+            stop(step)
+        })
     }
 
     /// Fails the test if a step violates an invariant.
@@ -497,7 +558,7 @@ impl World {
     }
 
     /// Advances Kubernetes and the data plane. Returns whether anything changed.
-    fn settle(&mut self) -> bool {
+    pub fn settle(&mut self) -> bool {
         let before = self.observed.clone();
         self.observed.now += 5;
         let now = self.observed.now;
@@ -511,12 +572,20 @@ impl World {
                 self.start(&seat(pool, ordinal), set, now);
             }
         }
-        for pod in &mut self.observed.pods {
+        let Observed { pods, machines, data, .. } = &mut self.observed;
+        let is_up = |name: &String| machines.get(name).is_some_and(|machine| machine.ready);
+        for pod in pods.iter_mut().filter(|pod| pod.machine.as_ref().is_some_and(is_up)) {
+            if let (Identity::Node(node), Some(view)) = (pod.identity, data.known())
+                && view.tombstones.contains(&node)
+            {
+                (pod.identity, pod.ready) = (Identity::NoCluster, false);
+            }
             if self.broken.contains(&pod.inputs) {
                 pod.never_ran = true;
                 pod.problem = "ImagePullBackOff".to_owned();
-                // Moves the creation time back, so that the pod exceeds its timeout.
-                pod.created = pod.created.max(1_000_000) - 700;
+                if self.skips_timeouts {
+                    pod.created = pod.created.max(1_000_000) - 700;
+                }
                 continue;
             }
             if self.crashing.contains(&pod.inputs) {
@@ -547,11 +616,9 @@ impl World {
             .filter(|pod| pod.ready)
             .filter_map(|pod| if let Identity::Node(node) = pod.identity { Some(node) } else { None })
             .collect();
+        self.update_nodes(&up);
         let drains_end = self.drains_end;
         if let DataPlane::Known(view) = &mut self.observed.data {
-            for node in view.nodes.values_mut().filter(|node| up.contains(&node.id)) {
-                (node.alive, node.unreachable_seconds) = (true, 0);
-            }
             view.not_fault_tolerant = u64::from(view.nodes.values().any(|node| !node.alive));
             // Replicas can only move if there are enough other nodes.
             let room = view.serving_alive().count() as u32 >= view.max_replicas();
@@ -568,7 +635,6 @@ impl World {
                 node.has_meta_replica |= voters < 3 && node.state == NodeState::Serving && node.alive;
             }
         }
-        self.stop_crashed_nodes();
         self.record_status();
         // Planning waits until a new pod has run for longer than a crashed one.
         let is_new = |pod: &Pod| !pod.ready && !pod.has_run_for(CRASHED_AFTER, now) && pod.running.is_some();
@@ -578,16 +644,14 @@ impl World {
         waits || after != before
     }
 
-    /// The nodes of crashed pods do not respond, and without a majority no node does.
-    fn stop_crashed_nodes(&mut self) {
-        let crashed = self.observed.pods.iter().filter(|pod| pod.crashed_after.is_some());
-        let crashed: Vec<String> = crashed.map(|pod| pod.name.clone()).collect();
+    /// Only running nodes respond, and without a majority no node does.
+    fn update_nodes(&mut self, up: &[NodeId]) {
         let DataPlane::Known(view) = &mut self.observed.data else { return };
-        for node in view.nodes.values_mut().filter(|node| crashed.contains(&node.name)) {
-            (node.alive, node.unreachable_seconds) = (false, 1);
+        for node in view.nodes.values_mut() {
+            node.alive = up.contains(&node.id);
+            node.unreachable_seconds = if node.alive { 0 } else { node.unreachable_seconds.max(1) };
         }
-        let alive = view.nodes.values().filter(|node| node.alive).count();
-        if !crashed.is_empty() && alive * 2 <= view.nodes.len() {
+        if view.nodes.values().filter(|node| node.alive).count() * 2 <= view.nodes.len() {
             self.lose_quorum();
         }
     }
@@ -665,6 +729,11 @@ impl World {
     }
 
     fn start(&mut self, seat: &Seat, set: &Set, now: i64) {
+        // The operator creates claims while it reaches the cluster. Otherwise the `StatefulSet` does.
+        if self.observed.claim(seat).is_none() && self.offline.is_some() {
+            let (claim, size) = (self.intent.claim_name(seat), 10 * GIB);
+            self.execute(&Step::CreateClaim { seat: seat.clone(), claim, size, first: false });
+        }
         if self.observed.pod(seat).is_some() || self.observed.claim(seat).is_none() {
             return;
         }
@@ -723,6 +792,16 @@ impl World {
         self.observed.pods.clear();
         for claim in &mut self.observed.claims {
             (claim.node, claim.first) = (None, false);
+        }
+    }
+
+    /// Deletes a pod and its claim. The `StatefulSet` creates new, empty ones.
+    pub fn replace_volume(&mut self, name: &str) {
+        let claim = format!("data-{name}");
+        self.nodes_by_claim.remove(&claim);
+        self.observed.pods.retain(|pod| pod.name != name);
+        for claim in self.observed.claims.iter_mut().filter(|other| other.name == claim) {
+            (claim.node, claim.machines, claim.first) = (None, None, false);
         }
     }
 
