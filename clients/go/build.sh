@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the programs for the tests of all clients, from a module that uses the client as an
-# application does.
+# application does. Runs the unit tests of the client.
 #
 #     clients/go/build.sh OUT
 set -euo pipefail
@@ -26,7 +26,9 @@ cd "$out/application"
 {
     go mod init application
     go mod edit -require=trilith.dev/client@v0.0.0 -replace=trilith.dev/client="$out/package"
-    timeout 600 go build -mod=mod -o "$out" trilith.dev/client/driver trilith.dev/client/examples/tour
+    timeout 600 go build -mod=mod -o "$out" trilith.dev/client/{driver,examples/tour,examples/queue} &&
+        mv "$out/queue" "$out/example" &&
+        timeout 600 go test -mod=mod trilith.dev/client
 } >build.log 2>&1 || {
     cat build.log >&2
     exit 1

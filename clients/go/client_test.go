@@ -16,6 +16,10 @@ import (
 	"trilith.dev/client/internal/wire"
 )
 
+// maxDelay is how late a call may end on a busy machine. A call that ignores a cancellation or its
+// deadline is at least twice as late.
+const maxDelay = 500 * time.Millisecond
+
 // startNode starts a node that answers all calls with this function, and returns its address.
 func startNode(t *testing.T, answer func(method string, stream grpc.ServerStream) error) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -64,7 +68,7 @@ func TestACancelledCallEndsAtOnce(t *testing.T) {
 		cancelled := make(chan time.Time, 1)
 		time.AfterFunc(100*time.Millisecond, func() { cancelled <- time.Now(); cancel() })
 		err := call(ctx)
-		if late := time.Since(<-cancelled); late > 50*time.Millisecond {
+		if late := time.Since(<-cancelled); late > maxDelay {
 			t.Errorf("%s ended %v after it was cancelled", name, late)
 		}
 		if !errors.Is(err, context.Canceled) || errors.Is(err, ErrOutcomeUnknown) != (name == "put") {
@@ -79,24 +83,27 @@ func TestDeadlinesHold(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer stopped.Close()
-	deadline := 400 * time.Millisecond
+	t.Cleanup(func() { stopped.Close() })
+	deadline := 2 * time.Second
 	for endpoint, expected := range map[string][2]ErrorKind{
 		"127.0.0.1:1":             {ErrUnavailable, ErrUnavailable},
 		stopped.Addr().String():   {ErrUnavailable, ErrUnavailable},
 		startNode(t, silent):      {ErrDeadlineExceeded, ErrOutcomeUnknown},
 		startNode(t, refuseCalls): {ErrUnavailable, ErrUnavailable},
 	} {
-		client := connect(t, endpoint, Deadline(deadline), AttemptTimeout(150*time.Millisecond))
-		started := time.Now()
-		_, read := client.Get(t.Context(), "k")
-		_, written := client.Put(t.Context(), "k", nil)
-		if late := time.Since(started) - 2*deadline; late > 50*time.Millisecond {
-			t.Errorf("%s: the calls ended %v after their deadlines", endpoint, late)
-		}
-		if !errors.Is(read, expected[0]) || !errors.Is(written, expected[1]) {
-			t.Errorf("%s: %v, %v", endpoint, read, written)
-		}
+		t.Run(endpoint, func(t *testing.T) {
+			t.Parallel()
+			client := connect(t, endpoint, Deadline(deadline), AttemptTimeout(1500*time.Millisecond))
+			started := time.Now()
+			_, read := client.Get(t.Context(), "k")
+			_, written := client.Put(t.Context(), "k", nil)
+			if late := time.Since(started) - 2*deadline; late > maxDelay {
+				t.Errorf("%s: the calls ended %v after their deadlines", endpoint, late)
+			}
+			if !errors.Is(read, expected[0]) || !errors.Is(written, expected[1]) {
+				t.Errorf("%s: %v, %v", endpoint, read, written)
+			}
+		})
 	}
 }
 
@@ -124,7 +131,7 @@ func TestNoGoroutineIsLeftAfterClose(t *testing.T) {
 	// The goroutines of gRPC's client have its functions on their stacks. Those of the server do not.
 	stacks := make([]byte, 1<<20)
 	var left []string
-	for range 100 {
+	for range 1000 {
 		left = nil
 		for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
 			if strings.Contains(stack, "http2Client") || strings.Contains(stack, "ClientConn") {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the Java client into a folder, with the driver that the tests use and the tour.
+# Builds the Java client into a folder, with the driver, the tour and the example for the tests.
 #
 #     clients/java/build.sh OUT
 #
@@ -21,7 +21,7 @@ sources=$(cd "$here" && find . ../../proto/trilith -type f -not -path './target/
 if [ "$(cat "$out/built" 2>/dev/null)" = "$sources" ]; then
     exit 0
 fi
-rm -rf "$out"/{built,maven,lib,classes,driver,tour}
+rm -rf "$out"/{built,maven,lib,classes,driver,tour,example}
 
 if ! timeout 900 mvn --quiet --batch-mode --file "$here/pom.xml" -Doutput="$out/maven" package \
     org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
@@ -43,4 +43,5 @@ program() {
 }
 program driver dev.trilith.Driver
 program tour Tour
+program example SessionStore
 printf '%s' "$sources" >"$out/built"

@@ -5,7 +5,7 @@
 #     clients/python/build.sh OUT
 #
 #     OUT/trilith-VERSION-py3-none-any.whl   the package
-#     OUT/driver, OUT/tour                   programs that use it
+#     OUT/driver, OUT/tour, OUT/example      programs that use it
 set -euo pipefail
 
 mkdir -p "$1"
@@ -38,9 +38,11 @@ pip install --requirement requirements.txt "$out"/trilith-*.whl
     "$out/environment/bin/mypy" --cache-dir "$out/mypy" --no-error-summary src driver.py examples
 } >&2
 
-for program in driver examples/tour; do
-    printf '#!/bin/sh\nexec "%s" "%s" "$@"\n' "$out/environment/bin/python" "$here/$program.py" \
-        >"$out/$(basename "$program")"
-    chmod +x "$out/$(basename "$program")"
-done
+program() {
+    printf '#!/bin/sh\nexec "%s" "%s" "$@"\n' "$out/environment/bin/python" "$here/$2" >"$out/$1"
+    chmod +x "$out/$1"
+}
+program driver driver.py
+program tour examples/tour.py
+program example examples/rate_limiter.py
 echo "$hash" >"$out/built"

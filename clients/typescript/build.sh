@@ -4,8 +4,8 @@
 #
 #     clients/typescript/build.sh OUT
 #
-#     OUT/trilith-VERSION.tgz   the package
-#     OUT/driver, OUT/tour      programs that use it
+#     OUT/trilith-VERSION.tgz             the package
+#     OUT/driver, OUT/tour, OUT/example   programs that use it
 set -euo pipefail
 
 oldest_node=20.19
@@ -51,8 +51,11 @@ cp driver/driver.ts examples/*.ts "$environment"
     "$build/node_modules/.bin/tsc" --strict --noUncheckedIndexedAccess --target ES2022 --module NodeNext \
         --typeRoots "$build/node_modules/@types" --types node ./*.ts
 )
-for program in driver tour; do
-    printf '#!/bin/sh\nexec node "%s" "$@"\n' "$environment/$program.js" >"$out/$program"
-    chmod +x "$out/$program"
-done
+program() {
+    printf '#!/bin/sh\nexec node "%s" "$@"\n' "$environment/$2" >"$out/$1"
+    chmod +x "$out/$1"
+}
+program driver driver.js
+program tour tour.js
+program example live-config.js
 echo "$hash" >"$out/built"

@@ -16,6 +16,7 @@ import java.util.UUID;
  * Open http://localhost:8080/?user=ann to log in, and http://localhost:8080 to see who you are.
  */
 public class SessionStore {
+    // [example]
     private static final Duration LIFETIME = Duration.ofMinutes(30);
 
     private final Trilith db = Trilith.connect();
@@ -32,6 +33,7 @@ public class SessionStore {
         return db.get("session/" + id, GetOption.touch(LIFETIME)).map(Item::text);
     }
 
+    // [server]
     private void respond(HttpExchange exchange) throws IOException {
         String query = exchange.getRequestURI().getQuery();
         String cookie = exchange.getRequestHeaders().getFirst("Cookie");
@@ -49,7 +51,8 @@ public class SessionStore {
     }
 
     public static void main(String[] arguments) throws IOException {
-        HttpServer server = HttpServer.create(new InetSocketAddress("localhost", 8080), 0);
+        int port = Integer.parseInt(System.getenv().getOrDefault("PORT", "8080"));
+        HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", port), 0);
         server.createContext("/", new SessionStore()::respond);
         server.start();
     }

@@ -11,6 +11,7 @@ import time
 import trilith
 
 
+# [example]
 class RateLimiter:
     """Allows each user a number of requests in each time window."""
 
@@ -31,6 +32,7 @@ class RateLimiter:
         return counted.succeeded or counted.results[0].number <= self.limit
 
 
+# [main]
 def main() -> None:
     with trilith.Client() as client:
         limiter = RateLimiter(client, limit=5, seconds=10)

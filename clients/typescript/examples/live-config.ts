@@ -22,6 +22,7 @@ const stop = new AbortController();
 process.once('SIGINT', () => stop.abort());
 process.once('SIGTERM', () => stop.abort());
 
+// [example]
 const db = await connect();
 // The server keeps its last configuration during an outage, however long it is.
 const options = {
@@ -45,10 +46,11 @@ try {
       config.clear();
     } else if (!server.listening) {
       // All settings have been received.
-      server.listen(8080);
+      server.listen(Number(process.env.PORT ?? 8080), '127.0.0.1');
     }
   }
 } catch (error) {
   if (!stop.signal.aborted) throw error;
 }
+// [end]
 server.close();

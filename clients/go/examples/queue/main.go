@@ -35,6 +35,7 @@ func main() {
 	}
 }
 
+// [example]
 func work(ctx context.Context, db *trilith.Client) error {
 	watch, err := db.Watch(ctx, trilith.Prefix("queue/"), trilith.WithItems)
 	if err != nil {

@@ -7,10 +7,12 @@
 //!   failures     scripted nodes that fail, and the requests that they receive
 //!   comparison   random calls on a real cluster, with the same results in all languages
 //!   faults       a killed and a paused node under load, and cancelled calls
+//!   examples     the example program of each language
 //!   security     TLS and users
 //! ```
 
 mod comparison;
+mod examples;
 mod failures;
 mod faults;
 pub mod languages;
@@ -65,9 +67,11 @@ async fn clients_work_with_a_real_cluster() -> anyhow::Result<()> {
         ensure!(output.status.success(), "the tour of {} failed: {errors}", language.name);
     }
     scenario.log("the tours work");
+    let endpoints = cluster.endpoints();
+    try_join_all(languages.iter().map(|language| examples::check(language, &endpoints))).await?;
+    scenario.log("the examples work");
     comparison::run(&scenario, &cluster, &languages).await?;
     faults::run(&scenario, &mut cluster, &languages).await?;
-    let endpoints = cluster.endpoints();
     try_join_all(languages.iter().map(|language| forked_processes_write(language, &endpoints))).await?;
     cluster.finish()
 }
