@@ -68,7 +68,7 @@ pub fn seed() -> anyhow::Result<u64> {
     }
 }
 
-/// The duration of random faults: `E2E_SECONDS`, or the given default.
+/// The duration of random faults or of an outage: `E2E_SECONDS`, or the given default.
 pub fn duration_or(default: u64) -> Duration {
     let configured = std::env::var("E2E_SECONDS").ok().and_then(|text| text.parse().ok());
     Duration::from_secs(configured.unwrap_or(default))

@@ -1,19 +1,20 @@
 //! Tests that idle partitions cost little while a node is down.
+//!
+//! With `E2E_SECONDS=900`, the node is down for that long, and there are a thousand partitions.
 
 use std::time::Duration;
 
 use anyhow::ensure;
 use e2e::cluster::HEALTHY_TIMEOUT;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, ClusterOptions, Scenario, scenario, until};
 use proto::v1::{GetRequest, PutRequest};
 
-const PARTITIONS: u32 = 300;
 /// How soon a partition hibernates. The default is longer.
 const HIBERNATE_AFTER: &str = "1s";
 /// How long the partitions may take to elect leaders, and then to become idle.
 const HIBERNATION_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time over which the processor time is measured.
-const MEASUREMENT: Duration = Duration::from_secs(5);
+/// The processor time with all nodes is measured for as long as the outage, but at most this long.
+const MAX_BASELINE: Duration = Duration::from_secs(60);
 /// Processor time that does not depend on the partitions, and differs between measurements. Without
 /// hibernation, the partitions use several times as much.
 const MAX_NOISE: Duration = Duration::from_millis(250);
@@ -23,10 +24,12 @@ const SURVIVORS: [usize; 2] = [0, 1];
 async fn idle_partitions_hibernate_while_a_node_is_down() -> anyhow::Result<()> {
     let scenario = Scenario::start_alone("hibernation").await?;
     let arguments = ["--hibernate-after", HIBERNATE_AFTER].map(str::to_owned).to_vec();
-    let options = ClusterOptions { partitions: PARTITIONS, arguments, ..ClusterOptions::default() };
+    let outage = scenario::duration_or(5);
+    let partitions = if outage > MAX_BASELINE { 1_000 } else { 300 };
+    let options = ClusterOptions { partitions, arguments, ..ClusterOptions::default() };
     let mut cluster = Cluster::form(options).await?;
-    await_hibernation(&cluster).await?;
-    let before = Usage::measure(&cluster).await?;
+    await_hibernation(&cluster, partitions).await?;
+    let before = Usage::measure(&cluster, outage.min(MAX_BASELINE)).await?;
     scenario.log(format_args!("with all nodes: {before:?}"));
 
     cluster.kill9(2)?;
@@ -34,10 +37,11 @@ async fn idle_partitions_hibernate_while_a_node_is_down() -> anyhow::Result<()> 
     cluster.await_health(SURVIVORS.len()).await?;
     let put = PutRequest { key: "a".into(), value: "1".into(), ..PutRequest::default() };
     cluster.kv_at(0)?.put(put).await?;
-    await_hibernation(&cluster).await?;
-    let after = Usage::measure(&cluster).await?;
+    await_hibernation(&cluster, partitions).await?;
+    let after = Usage::measure(&cluster, outage).await?;
     scenario.log(format_args!("without one node: {after:?}"));
-    ensure!(after.processor_time <= 2 * before.processor_time + MAX_NOISE, "{before:?}, then {after:?}");
+    let noise = MAX_NOISE.div_duration_f64(outage);
+    ensure!(after.cores <= 2.0 * before.cores + noise, "{before:?}, then {after:?}");
     ensure!(after.memory_bytes <= before.memory_bytes / 10 * 13, "{before:?}, then {after:?}");
 
     cluster.start(2).await?;
@@ -49,18 +53,18 @@ async fn idle_partitions_hibernate_while_a_node_is_down() -> anyhow::Result<()> 
     })
     .await?;
     cluster.await_healthy().await?;
-    await_hibernation(&cluster).await?;
+    await_hibernation(&cluster, partitions).await?;
     scenario.log("the restarted node has caught up, and all partitions hibernate again");
     cluster.finish()
 }
 
 /// Waits until all partitions of the table hibernate on all running nodes. The metadata group is
 /// always in use.
-async fn await_hibernation(cluster: &Cluster) -> anyhow::Result<()> {
+async fn await_hibernation(cluster: &Cluster, partitions: u32) -> anyhow::Result<()> {
     until("all partitions hibernate", HIBERNATION_TIMEOUT, async || {
         for node in cluster.running() {
             let hibernating = cluster.metric(node, "trilith_replicas_hibernating").await?;
-            ensure!(hibernating >= u64::from(PARTITIONS), "only {hibernating} on node {node}");
+            ensure!(hibernating >= u64::from(partitions), "only {hibernating} on node {node}");
         }
         Ok(())
     })
@@ -70,19 +74,19 @@ async fn await_hibernation(cluster: &Cluster) -> anyhow::Result<()> {
 /// What the surviving nodes use together.
 #[derive(Debug)]
 struct Usage {
-    processor_time: Duration,
+    cores: f64,
     memory_bytes: u64,
 }
 
 impl Usage {
-    async fn measure(cluster: &Cluster) -> anyhow::Result<Self> {
+    async fn measure(cluster: &Cluster, over: Duration) -> anyhow::Result<Self> {
         let processor_time = || -> anyhow::Result<Duration> {
             SURVIVORS.iter().map(|node| cluster.processor_time_of(*node)).sum()
         };
         let before = processor_time()?;
-        tokio::time::sleep(MEASUREMENT).await;
-        let processor_time = processor_time()?.saturating_sub(before);
+        tokio::time::sleep(over).await;
+        let cores = processor_time()?.saturating_sub(before).div_duration_f64(over);
         let memory: anyhow::Result<u64> = SURVIVORS.iter().map(|node| cluster.memory_of(*node)).sum();
-        Ok(Self { processor_time, memory_bytes: memory? })
+        Ok(Self { cores, memory_bytes: memory? })
     }
 }
