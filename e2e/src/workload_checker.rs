@@ -16,6 +16,7 @@ pub mod report;
 pub mod server;
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
@@ -27,6 +28,9 @@ pub struct Settings {
     /// The DNS name of the cluster's Service, with the port.
     #[arg(long, value_name = "HOST:PORT")]
     pub endpoint: String,
+    /// The folder with the Secret of a `KVUser`. The checker then uses TLS, and no plain HTTP.
+    #[arg(long, value_name = "DIR")]
+    pub user_folder: Option<PathBuf>,
     /// The table.
     #[arg(long, default_value = "default")]
     pub table: String,

@@ -85,6 +85,11 @@ impl Stage {
         self.measurements.push((name.to_owned(), value.to_string()));
     }
 
+    /// Records the time since an event.
+    pub fn record_since(&mut self, name: &str, event: Instant) {
+        self.record(name, format!("{:.1} s", event.elapsed().as_secs_f64()));
+    }
+
     /// Installs the operator with the chart's defaults unless it is installed so.
     pub async fn ensure_operator(&self) -> anyhow::Result<()> {
         chart::ensure_installed(&self.kube).await
@@ -310,10 +315,21 @@ impl Stage {
 
     /// Starts the workload checker on the machine that scenarios never disturb.
     pub async fn start_checker(&self, cluster: &str, table: &str) -> anyhow::Result<WorkloadChecker> {
+        self.start_checker_as(None, cluster, table).await
+    }
+
+    /// The same, with TLS and the Secret of a `KVUser` if one is given.
+    pub async fn start_checker_as(
+        &self,
+        user: Option<&str>,
+        cluster: &str,
+        table: &str,
+    ) -> anyhow::Result<WorkloadChecker> {
         let endpoint = format!("{cluster}.{}.svc:7400", self.namespace);
-        let machine = self.kube.stable_machine()?.to_owned();
-        let arguments = vec!["--endpoint".to_owned(), endpoint, "--table".to_owned(), table.to_owned()];
-        self.start_checker_pod("workload-checker", &machine, arguments).await
+        let mut arguments = vec!["--endpoint", &endpoint, "--table", table];
+        arguments.extend(user.map(|_| "--user-folder=/user"));
+        let name = user.unwrap_or("workload-checker");
+        self.start_checker_pod(name, self.kube.stable_machine()?, &arguments).await
     }
 
     /// Starts a reader on a machine. It reads from a single node by its address.
@@ -324,15 +340,16 @@ impl Stage {
         table: &str,
     ) -> anyhow::Result<WorkloadChecker> {
         let endpoint = format!("{address}:7400");
-        let arguments = ["--isolated", "--endpoint", &endpoint, "--table", table].map(str::to_owned);
-        self.start_checker_pod("isolated-reader", machine, arguments.into()).await
+        let arguments = ["--isolated", "--endpoint", &endpoint, "--table", table];
+        self.start_checker_pod("isolated-reader", machine, &arguments).await
     }
 
+    /// If a `KVUser` has the name of the pod, its Secret is mounted.
     async fn start_checker_pod(
         &self,
         name: &str,
         machine: &str,
-        arguments: Vec<String>,
+        arguments: &[&str],
     ) -> anyhow::Result<WorkloadChecker> {
         let pod: Pod = serde_json::from_value(json!({
             "metadata": { "name": name },
@@ -345,6 +362,7 @@ impl Stage {
                 "securityContext": {
                     "runAsNonRoot": true,
                     "runAsUser": 10001,
+                    "fsGroup": 10001,
                     "seccompProfile": { "type": "RuntimeDefault" },
                 },
                 "containers": [{
@@ -352,6 +370,7 @@ impl Stage {
                     "image": self.kube.image("trilith-workload-checker", chart::TAG),
                     "imagePullPolicy": "IfNotPresent",
                     "args": arguments,
+                    "volumeMounts": [{ "name": "user", "mountPath": "/user", "readOnly": true }],
                     "ports": [{ "name": "http", "containerPort": 8080 }],
                     "readinessProbe": { "tcpSocket": { "port": "http" }, "periodSeconds": 1 },
                     "securityContext": {
@@ -359,6 +378,10 @@ impl Stage {
                         "readOnlyRootFilesystem": true,
                         "capabilities": { "drop": ["ALL"] },
                     },
+                }],
+                "volumes": [{
+                    "name": "user",
+                    "secret": { "secretName": format!("{name}-trilith"), "optional": true },
                 }],
             },
         }))?;

@@ -66,7 +66,8 @@ struct Status {
 impl Checker {
     /// Creates the client. It connects on first use.
     pub fn new(settings: &Settings) -> anyhow::Result<Arc<Self>> {
-        let client = Client::connect_lazy(vec![settings.endpoint.clone()], Options::default())?;
+        let options = settings.user_folder.as_deref().map(Options::from_secret).transpose()?;
+        let client = Client::connect_lazy(vec![settings.endpoint.clone()], options.unwrap_or_default())?;
         let table = client.table(&settings.table).with_deadline(settings.deadline());
         Ok(Arc::new(Self {
             client,
@@ -109,6 +110,9 @@ impl Checker {
         *self.open_loop.lock() =
             Some(OpenLoopLoad::start(self.table.clone(), Arc::clone(&self.history), every));
         *self.counter_task.lock() = Some(tokio::spawn(Arc::clone(self).increment_counter()));
+        if settings.user_folder.is_some() {
+            return;
+        }
         let host = settings.endpoint.split(':').next().unwrap_or_default().to_owned();
         let path = format!("/api/v1/tables/{}/kv", settings.table);
         *self.http_task.lock() = Some(tokio::spawn(Arc::clone(self).write_over_http(host, path)));

@@ -1,16 +1,23 @@
 //! Scenario 14. More tables are applied at once than the nodes have memory for. As many are created
-//! as fit, the others report why not, and no node is killed.
+//! as fit, the others report why not, and no node is killed. Then a machine is away, and the other nodes
+//! survive that too: for 20 seconds, or for `E2E_SECONDS`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use crds::KVTable;
 use crds::cluster::Retention;
+use crds::{KVCluster, KVTable};
 use e2e::kubernetes::conditions::HasConditions as _;
-use e2e::kubernetes::{Stage, samples};
+use e2e::kubernetes::machines;
+use e2e::kubernetes::pods::Uids;
+use e2e::kubernetes::workload_checker::WorkloadChecker;
+use e2e::kubernetes::{Stage, pods, samples};
+use e2e::scenario;
 use e2e::until::until_every;
 use kube::ResourceExt as _;
 use kube::api::ListParams;
+
+use crate::lost_machine::choose_node;
 
 const TABLES: usize = 300;
 const PARTITIONS: i32 = 8;
@@ -54,14 +61,42 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     })
     .await?;
 
-    for pod in stage.pods("orders").await? {
-        let containers = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
-        let restarts: i32 = containers.into_iter().flatten().map(|container| container.restart_count).sum();
-        ensure!(restarts == 0, "{} was restarted {restarts} times", pod.name_any());
+    ensure_never_restarted(stage, &pods).await?;
+    let report = checker.reset_gaps().await?;
+    ensure!(report.failed_requests == 0, "requests failed: {:?}", report.errors);
+    stage.record("longest gap", format!("{} ms", report.longest_gap_ms));
+
+    lose_machine(stage, &checker, pods).await?;
+    checker.finish().await?;
+    Ok(())
+}
+
+async fn lose_machine(stage: &mut Stage, checker: &WorkloadChecker, mut pods: Uids) -> anyhow::Result<()> {
+    let (lost, machine) = choose_node(stage, checker).await?;
+    machines::kill(&machine).await?;
+    pods.remove(&lost.name);
+    let (killed, outage) = (Instant::now(), scenario::duration_or(20));
+    while killed.elapsed() < outage {
+        checker.await_more_writes(300, TIMEOUT).await?;
+        ensure_never_restarted(stage, &pods).await?;
     }
-    ensure!(stage.pod_uids("orders").await? == pods, "pods were replaced");
-    let verdict = checker.finish_without_failures().await?;
-    stage.record("longest gap", format!("{} ms", verdict.report.longest_gap_ms));
+    let gap = checker.reset_gaps().await?.longest_gap_ms;
+    stage.record(&format!("longest gap in {} s without a machine", outage.as_secs()), format!("{gap} ms"));
+
+    machines::start(&machine).await?;
+    let started = Instant::now();
+    stage.kube.await_machine(&machine, true, TIMEOUT).await?;
+    stage.await_condition::<KVCluster>("orders", "Ready", "True", TABLES_TIMEOUT).await?;
+    stage.record_since("ready after its return", started);
+    ensure_never_restarted(stage, &pods).await
+}
+
+async fn ensure_never_restarted(stage: &Stage, pods: &Uids) -> anyhow::Result<()> {
+    for (name, uid) in pods {
+        let pod = stage.pod(name).await?;
+        ensure!(pod.uid().as_ref() == Some(uid), "{name} was replaced");
+        ensure!(pods::restarts(&pod) == 0, "{name} was restarted {} times", pods::restarts(&pod));
+    }
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Scenario 5. A claim and its pod are deleted: the pod is recreated with an empty volume, joins as
 //! a new node, and receives its replicas.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use crds::annotations::NODE_ID;
@@ -26,6 +26,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.delete::<PersistentVolumeClaim>(CLAIM).await?;
     stage.delete::<Pod>(POD).await?;
     stage.log(format_args!("{CLAIM} and {POD} are deleted"));
+    let began = Instant::now();
     let new_node_is_ready =
         until_every("a new node holds all replicas", TIMEOUT, POLL_INTERVAL, async || {
             let cluster = checker.cluster().await?;
@@ -41,6 +42,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
             Ok((fresh.id.clone(), held))
         });
     let (fresh, held) = new_node_is_ready.await?;
+    stage.record_since("replaced after", began);
     stage.await_settled("orders", TIMEOUT).await?;
     let look = |found: &PersistentVolumeClaim| {
         ensure!(found.uid() != claim, "the claim has not been replaced");

@@ -1,7 +1,7 @@
 //! Scenario 16. All claims and pods of a cluster are deleted. The status says that the data is lost,
 //! and no empty cluster takes its place. A new `KVCluster` starts again.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use crds::KVCluster;
@@ -40,8 +40,10 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     })
     .await?;
     pause(stage, false).await?;
+    let began = Instant::now();
     let why = ("Degraded", "True", "VolumesMissing", "0 of 3 nodes");
     stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
+    stage.record_since("reported after", began);
     let look = |cluster: &KVCluster| cluster.check_reason("Available", "False", "VolumesMissing", "delete");
     stage.await_check("it is reported as unavailable", "orders", TIMEOUT, look).await?;
     stage.await_event("orders", "VolumesMissing", TIMEOUT).await?;

@@ -153,8 +153,8 @@ static SCENARIOS: [Scenario; 22] = [
     Scenario {
         number: 14,
         name: "capacity",
-        takes_machines: false,
-        seconds: 600,
+        takes_machines: true,
+        seconds: 720,
         run: |stage| Box::pin(capacity::run(stage)),
     },
     Scenario {
@@ -303,11 +303,11 @@ async fn run_in_stage(kube: &Kubernetes, scenario: &Scenario, stage: &mut Stage)
         &[stage.namespace.as_str(), chart::NAMESPACE],
         &folder.join("logs"),
     )?;
-    let timeout = Duration::from_secs(scenario.seconds);
+    let timeout = Duration::from_secs(scenario.seconds) + e2e::scenario::duration_or(0);
     let playing = tokio::time::timeout(timeout, (scenario.run)(stage));
     let outcome = match AssertUnwindSafe(playing).catch_unwind().await {
         Ok(Ok(outcome)) => outcome,
-        Ok(Err(_)) => Err(anyhow!("timeout after {} s", scenario.seconds)),
+        Ok(Err(_)) => Err(anyhow!("timeout after {} s", timeout.as_secs())),
         Err(_) => Err(anyhow!("the scenario panicked; its message is above")),
     };
     if let Err(why) = &outcome {

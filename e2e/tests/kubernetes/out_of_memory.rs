@@ -29,16 +29,17 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     .await?;
     orders.spec.hibernate = Switch::Disabled;
     orders = samples::with_memory(orders, TOO_LITTLE);
+    let began = Instant::now();
     stage.declare(&orders).await?;
     let why = ("Degraded", "True", "PodFailing", "OOMKilled");
     stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
-    stage.log("the status says that the nodes have too little memory");
+    stage.record_since("reported after", began);
 
     let began = Instant::now();
     orders = samples::with_memory(orders, "512Mi");
     stage.declare(&orders).await?;
     stage.await_settled("orders", TIMEOUT).await?;
-    stage.record("ready with more memory after", format!("{} s", began.elapsed().as_secs()));
+    stage.record_since("ready with more memory after", began);
     let verdict = checker.finish().await?;
     stage.record("longest gap", format!("{} ms", verdict.report.longest_gap_ms));
     Ok(())

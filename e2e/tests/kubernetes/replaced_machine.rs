@@ -46,7 +46,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         Ok(())
     })
     .await?;
-    stage.record("lost node replaced after", format!("{} s", killed.elapsed().as_secs()));
+    stage.record_since("lost node replaced after", killed);
 
     ensure!(machines::start(&machine).await? == MachineResult::Done, "{machine} cannot be started");
     stage.kube.await_machine(&machine, true, TIMEOUT).await?;

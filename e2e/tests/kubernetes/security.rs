@@ -1,7 +1,7 @@
 //! Scenario 21. A cluster under load changes from `Open` over `Offered` to `Required` and back without a
-//! restart. While security is required, the application is locked out, because it has no user, but the
-//! operator can still restart a node and add another one, also after the nodes got certificates of another
-//! CA. A pod reads with the token of its ServiceAccount, and cannot write. No acknowledged write is lost.
+//! restart. While security is required, an application without a user is locked out. One with a user has
+//! no failed request, while the nodes get certificates of another CA, a node restarts and another one joins.
+//! A pod reads with the token of its ServiceAccount, and cannot write. No acknowledged write is lost.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -29,20 +29,19 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     // The reason is `Altering` until the nodes have the declared mode.
     stage.await_reason::<KVCluster>("orders", ("Secure", "False", "Open", ""), TIMEOUT).await?;
     checker.await_more_writes(300, TIMEOUT).await?;
+    stage.declare(&samples::table("private", "orders")).await?;
+    declare_user(stage, "writer", vec![Right::Read, Right::Write], Vec::new()).await?;
+    let writer = stage.start_checker_as(Some("writer"), "orders", "private").await?;
+    writer.await_first_write(TIMEOUT).await?;
     set_mode(stage, "Required").await?;
     stage.await_condition::<KVCluster>("orders", "Secure", "True", TIMEOUT).await?;
     ensure!(stage.pod_uids("orders").await? == before, "the mode restarted nodes");
-    let grants = vec![Grant { rights: vec![Right::Read], ..Grant::default() }];
-    let service_accounts = vec!["default".to_owned()];
-    let authentication = Authentication { service_accounts, ..Authentication::default() };
-    let spec = KVUserSpec { cluster: "orders".to_owned(), grants, max_rate: None, authentication };
-    stage.declare(&KVUser::new("reader", spec)).await?;
-    stage.await_condition::<KVUser>("reader", "Ready", "True", TIMEOUT).await?;
+    declare_user(stage, "reader", vec![Right::Read], vec!["default".to_owned()]).await?;
     pods_use_their_tokens(stage).await?;
     let acknowledged = checker.report().await?.acknowledged;
     let began = Instant::now();
     replace_peer_certificates(stage).await?;
-    stage.record("replacement of the CA between nodes", format!("{:.1} s", began.elapsed().as_secs_f64()));
+    stage.record_since("replacement of the CA between nodes", began);
     ensure!(stage.pod_uids("orders").await? == before, "new certificates restarted nodes");
 
     stage.delete::<Pod>("orders-main-1").await?;
@@ -52,6 +51,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.log("a node restarted and another one joined over TLS");
     let now = checker.report().await?.acknowledged;
     ensure!(now == acknowledged, "{} writes were accepted without a user", now - acknowledged);
+    writer.await_more_writes(300, TIMEOUT).await?;
+    stage.record("writes with a user", writer.finish_without_failures().await?.report.acknowledged);
 
     set_mode(stage, "Open").await?;
     stage.await_condition::<KVCluster>("orders", "Secure", "False", TIMEOUT).await?;
@@ -62,6 +63,19 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let verdict = checker.finish().await?;
     stage.record("writes", verdict.report.acknowledged);
     Ok(())
+}
+
+async fn declare_user(
+    stage: &Stage,
+    name: &str,
+    rights: Vec<Right>,
+    service_accounts: Vec<String>,
+) -> anyhow::Result<()> {
+    let grants = vec![Grant { rights, ..Grant::default() }];
+    let authentication = Authentication { service_accounts, ..Authentication::default() };
+    let spec = KVUserSpec { cluster: "orders".to_owned(), grants, max_rate: None, authentication };
+    stage.declare(&KVUser::new(name, spec)).await?;
+    stage.await_condition::<KVUser>(name, "Ready", "True", TIMEOUT).await
 }
 
 /// Runs a pod with the ServiceAccount of the user `reader`. One container reads, the other one writes.

@@ -2,7 +2,7 @@
 //! again, this is reported, and one pod is moved. No request of an application may fail.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use crds::KVCluster;
@@ -43,6 +43,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.log(format_args!("{name} has to share {shared}, and this is reported"));
 
     let before = stage.pod_uids("orders").await?;
+    let began = Instant::now();
     stage.declare(&orders).await?;
     until_every("every node has its own machine", TIMEOUT, POLL_INTERVAL, async || {
         let machines = machines(stage).await?;
@@ -51,6 +52,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     })
     .await?;
     stage.await_settled("orders", TIMEOUT).await?;
+    stage.record_since("spread again after", began);
     let after = stage.pod_uids("orders").await?;
     let moved = after.iter().filter(|(name, uid)| before.get(*name) != Some(*uid)).count();
     ensure!(moved == 1, "{moved} pods were restarted, not one");

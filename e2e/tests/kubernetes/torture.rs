@@ -12,6 +12,7 @@ use crds::cluster::{Retention, SettingValue};
 use crds::{KVCluster, KVTable};
 use e2e::kubernetes::conditions::{HasConditions as _, is_settled};
 use e2e::kubernetes::fault_plan::{Fault, FaultPlan, Round};
+use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, events, machines, pods, samples};
 use e2e::scenario;
 use e2e::until::until_every;
@@ -51,7 +52,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let (began, mut count) = (Instant::now(), 0);
     for round in FaultPlan::new(seed).take_while(|_| began.elapsed() < lasts) {
         injector.inject_all(&round).await?;
-        injector.await_recovery().await?;
+        injector.await_recovery(&checker).await?;
         injector.check_nodes(&round).await?;
         let report = checker.await_more_writes(100, TIMEOUT).await?;
         stage.log(format_args!("the cluster has recovered; {} writes are acknowledged", report.acknowledged));
@@ -170,8 +171,9 @@ impl FaultInjector<'_> {
         Ok(())
     }
 
-    /// Waits until the cluster and all tables match their specs.
-    async fn await_recovery(&self) -> anyhow::Result<()> {
+    /// Waits until the cluster and all tables match their specs. The status may be older than the last
+    /// fault, so the nodes are asked too.
+    async fn await_recovery(&self, checker: &WorkloadChecker) -> anyhow::Result<()> {
         let clusters = self.stage.api::<KVCluster>();
         until_every("the cluster recovers", RECOVERY_TIMEOUT, POLL_INTERVAL, async || {
             let cluster = clusters.get("orders").await?;
@@ -184,7 +186,17 @@ impl FaultInjector<'_> {
                 };
                 self.stage.await_check("another pod gets its place", "orders", TIMEOUT, is_moved).await?;
             }
-            is_settled(&cluster)
+            is_settled(&cluster)?;
+            let pods = self.stage.pods("orders").await?;
+            let declared: i32 = self.orders.spec.pools.iter().map(|pool| pool.replicas).sum();
+            ensure!(
+                pods.len() as i32 == declared && pods.iter().all(pods::is_ready),
+                "not all pods are ready"
+            );
+            let report = checker.cluster().await?;
+            let is_lost = report.nodes.iter().any(|node| !node.alive && node.state != "REMOVED");
+            ensure!(!is_lost && report.under_replicated == 0, "the nodes are {:?}", report.nodes);
+            Ok(())
         })
         .await?;
         self.stage.await_tables(RECOVERY_TIMEOUT).await
