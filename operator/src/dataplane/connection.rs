@@ -387,7 +387,8 @@ fn seconds(milliseconds: u64) -> i64 {
     i64::try_from(milliseconds / 1000).unwrap_or(i64::MAX)
 }
 
-pub(super) fn table_view(entry: v1::TableEntry) -> TableView {
+/// The part of a table's entry that the operator needs.
+pub fn table_view(entry: v1::TableEntry) -> TableView {
     let settings = entry.settings.unwrap_or_default();
     TableView {
         id: entry.table,

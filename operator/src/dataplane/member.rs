@@ -10,8 +10,7 @@ use client::{Admin, Client, Error};
 use placement::{ClusterId, NodeId};
 use proto::v1;
 
-use super::connection::{IDENTITY_TIMEOUT, cluster_id, table_view};
-use super::view::TableView;
+use super::connection::{IDENTITY_TIMEOUT, cluster_id};
 
 /// The deadline of calls that use a backup store. Nodes repeat requests to a store for 20 s.
 const STORE_TIMEOUT: Duration = Duration::from_secs(25);
@@ -82,12 +81,6 @@ impl Member {
 
     fn store_admin(&self) -> Admin {
         self.admin.clone().with_deadline(STORE_TIMEOUT)
-    }
-
-    /// The tables.
-    pub async fn tables(&self) -> Result<Vec<TableView>, Error> {
-        let tables = self.admin.list_tables(v1::ListTablesRequest {}).await?.tables;
-        Ok(tables.into_iter().map(table_view).collect())
     }
 
     /// Describes a table and its partitions. None if there is no such table.

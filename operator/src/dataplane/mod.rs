@@ -14,7 +14,7 @@ mod member;
 mod peer_tls;
 mod view;
 
-pub use connection::{Connection, ReportedIdentity, Verdict, stable_message};
+pub use connection::{Connection, ReportedIdentity, Verdict, stable_message, table_view};
 pub use connections::{Connections, NamespacedName};
 pub use member::Member;
 pub use peer_tls::{BadCertificate, PeerTls, verify_peer};

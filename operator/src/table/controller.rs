@@ -83,18 +83,22 @@ async fn reconcile_at(resource: &KVTable, context: &Context, now: Timestamp) -> 
             _ => context.failing_tables.failed(key),
         }));
     }
-    context.failing_tables.forget(&key);
     let in_progress = observed.restore.is_some()
         || split_or_merge(&observed).is_some()
         || observed.indexes.iter().any(is_building);
     let unhealthy = observed.partitions.iter().any(|partition| !partition.problem.is_empty());
+    // While a node is down, all tables are unhealthy, and may be so for hours.
+    if unhealthy && !in_progress && plan.steps.is_empty() {
+        return Ok(Action::requeue(context.failing_tables.failed(key)));
+    }
+    context.failing_tables.forget(&key);
     Ok(Action::requeue(match &observed.cluster {
         _ if !plan.steps.is_empty() => OPERATION_REQUEUE_DELAY,
         // A change of the cluster triggers a reconcile once it responds. This is for a missed
         // event.
         Cluster::Unreachable(_) => UNREACHABLE_REQUEUE_DELAY,
         _ if observed.unavailable.is_some() => UNREACHABLE_REQUEUE_DELAY,
-        _ if unhealthy || in_progress => OPERATION_REQUEUE_DELAY,
+        _ if in_progress => OPERATION_REQUEUE_DELAY,
         _ => RESYNC_INTERVAL,
     }))
 }

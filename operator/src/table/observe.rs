@@ -12,7 +12,7 @@ use proto::v1::{IndexStatus, KeyCount, KeyCounting, PartitionStatus, RestoreProg
 
 use crate::cluster::context::Context;
 use crate::cluster::validate::{is_being_restored, is_paused};
-use crate::dataplane::{TableView, stable_message};
+use crate::dataplane::{TableView, stable_message, table_view};
 use crate::runtime::caches::in_namespace_of;
 use crate::runtime::status_metrics;
 
@@ -113,39 +113,34 @@ pub async fn observe(context: &Context, table: &KVTable, now: Timestamp) -> Opti
         observed.cluster = Cluster::Unreachable(why);
         return Some(observed);
     };
+    let updated = table.status.as_ref().and_then(|status| status.metrics_updated_at.as_ref());
+    let counting = match status_metrics::due_in(updated, now) {
+        0 => KeyCounting::Quick,
+        _ => KeyCounting::NotCounted,
+    };
+    // A list of all tables for each of them would keep the metadata leader busy.
     let response = async {
         let member = connection.member().await?;
-        let tables = member.tables().await?;
-        Ok::<_, client::Error>((member, tables))
+        let described = member.describe_table(table.table_name(), counting).await?;
+        Ok::<_, client::Error>((member, described))
     };
-    let (member, tables) = match response.await {
+    let (member, described) = match response.await {
         Ok(response) => response,
         Err(error) => {
-            tracing::debug!(table = table.name_any(), %error, "cannot list the tables of the cluster");
+            tracing::debug!(table = table.name_any(), %error, "cannot describe the table");
             observed.cluster = Cluster::Unreachable(format!("{why}; {}", stable_message(&error)));
             return Some(observed);
         }
     };
     observed.cluster = Cluster::Reachable;
     observed.alive = member.alive();
-    observed.table = tables.into_iter().find(|found| found.name == table.table_name());
-    if let Some(found) = &observed.table {
-        let updated = table.status.as_ref().and_then(|status| status.metrics_updated_at.as_ref());
-        let counting = match status_metrics::due_in(updated, now) {
-            0 => KeyCounting::Quick,
-            _ => KeyCounting::NotCounted,
-        };
-        match member.describe_table(&found.name, counting).await {
-            Ok(Some(described)) => {
-                observed.partitions = described.partitions;
-                observed.indexes = described.indexes;
-                observed.restore = described.restore;
-                observed.keys = described.keys;
-                observed.operations = described.operations;
-            }
-            Ok(None) => observed.table = None,
-            Err(error) => observed.cluster = Cluster::Unreachable(stable_message(&error)),
-        }
+    if let Some(described) = described {
+        observed.table = described.table.map(table_view);
+        observed.partitions = described.partitions;
+        observed.indexes = described.indexes;
+        observed.restore = described.restore;
+        observed.keys = described.keys;
+        observed.operations = described.operations;
     }
     Some(observed)
 }

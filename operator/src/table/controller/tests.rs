@@ -112,6 +112,22 @@ async fn a_table_is_created_once() {
     assert_eq!(server.take_requests(), "", "an idle table causes no requests");
 }
 
+/// While a node is down, hundreds of tables may be unhealthy at once.
+#[tokio::test]
+async fn an_unhealthy_table_causes_little_load_on_the_cluster() {
+    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
+    for _ in 0..3 {
+        reconcile_at(&declared(&server), &context, now()).await.unwrap();
+    }
+    admin.script.lock().partition_problem = "kv-a-2 is unreachable".to_owned();
+    for seconds in [2, 4, 8, 16, 30, 30] {
+        let action = reconcile_at(&declared(&server), &context, now()).await.unwrap();
+        assert_eq!(action, Action::requeue(Duration::from_secs(seconds)));
+    }
+    assert_eq!(admin.script.lock().table_lists, 0);
+}
+
 #[tokio::test]
 async fn a_missing_cluster_is_reported_once() {
     let (server, admin) = (ApiServer::default(), FakeAdmin::default());
