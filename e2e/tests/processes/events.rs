@@ -22,8 +22,10 @@ async fn problems_are_named_while_they_last_and_are_events_afterwards() -> anyho
 
     cluster.kill9(2)?;
     await_status(&cluster, "node-3 is unreachable").await?;
+    // The status may name a problem a moment before the next check of the nodes records it.
+    await_event(&cluster, "node", "node-3", "node_unreachable", false).await?;
     cluster.start(2).await?;
-    await_event(&cluster, "node", "node-3", "node_unreachable").await?;
+    await_event(&cluster, "node", "node-3", "node_unreachable", true).await?;
     cluster.await_healthy().await?;
     scenario.log("the event of a killed node ends with its return");
 
@@ -32,8 +34,9 @@ async fn problems_are_named_while_they_last_and_are_events_afterwards() -> anyho
     let name = format!("node-{}", stalled + 1);
     cluster.set_disk(stalled, Some((DiskFault::SyncHangs, 0)))?;
     await_status(&cluster, &format!("the disk of {name} does not complete a write")).await?;
+    await_event(&cluster, "disk", &name, "disk_stalled", false).await?;
     cluster.set_disk(stalled, None)?;
-    await_event(&cluster, "disk", &name, "disk_stalled").await?;
+    await_event(&cluster, "disk", &name, "disk_stalled", true).await?;
     cluster.await_healthy().await?;
     scenario.log("so does the event of a disk that has not responded");
 
@@ -43,7 +46,7 @@ async fn problems_are_named_while_they_last_and_are_events_afterwards() -> anyho
     await_recorded(&cluster, "no_metadata_leader").await?;
     cluster.start(0).await?;
     cluster.start(1).await?;
-    let lost = await_event(&cluster, "election", "", "no_metadata_leader").await?;
+    let lost = await_event(&cluster, "election", "", "no_metadata_leader", true).await?;
     ensure!(lost.get("observed_by").is_some_and(Value::is_string), "{lost}");
     scenario.log("the last node has remembered that there was no metadata leader");
     cluster.finish()
@@ -81,8 +84,14 @@ async fn await_recorded(cluster: &Cluster, kind: &str) -> anyhow::Result<()> {
     .await
 }
 
-/// Waits until there is an event about a problem that has ended.
-async fn await_event(cluster: &Cluster, kind: &str, subject: &str, problem: &str) -> anyhow::Result<Value> {
+/// Waits until there is an event about a problem that has ended, or that continues.
+async fn await_event(
+    cluster: &Cluster,
+    kind: &str,
+    subject: &str,
+    problem: &str,
+    has_ended: bool,
+) -> anyhow::Result<Value> {
     until(&format!("there is an event about {problem}"), HEALTHY_TIMEOUT, async || {
         let arguments = ["cluster", "events", "--kind", kind, "-o", "json"];
         let listed = trilith(&cluster.endpoints(), &arguments).await?.success()?;
@@ -91,7 +100,7 @@ async fn await_event(cluster: &Cluster, kind: &str, subject: &str, problem: &str
             let text = |name: &str| event.get(name).and_then(Value::as_str).unwrap_or_default();
             text("subject") == subject
                 && text("problem") == problem
-                && event.get("ended_ms").is_some_and(Value::is_u64)
+                && event.get("ended_ms").is_some_and(Value::is_u64) == has_ended
         };
         let found = listed.as_array().context("no list")?.iter().find(is_wanted).cloned();
         found.with_context(|| format!("there is no such event: {listed}"))
