@@ -314,7 +314,7 @@ async fn an_invalid_spec_only_changes_the_status() {
 
 #[tokio::test]
 async fn an_idle_cluster_causes_no_api_requests_for_ten_minutes() {
-    let (server, _door, pods, resource, start) = settled(3).await;
+    let (server, _admin, pods, resource, start) = settled(3).await;
     let context = context(&server, pods, claims(&server));
     // The first reconcile after an operator start checks the ServiceMonitor.
     let mut now = start;
@@ -505,7 +505,7 @@ fn without_image() -> serde_json::Value {
 
 #[tokio::test]
 async fn a_pod_that_cannot_pull_its_image_is_recreated_with_a_new_pull_secret() {
-    let (server, _door, mut pods, mut resource, now) = settled(3).await;
+    let (server, _admin, mut pods, mut resource, now) = settled(3).await;
     pods[1].status = serde_json::from_value(without_image()).unwrap();
     server.change(&format!("{PODS}/kv-a-1"), &json!({ "status": without_image() }));
     reconcile_at(Arc::new(resource.clone()), &context(&server, pods.clone(), claims(&server)), now)
@@ -564,7 +564,7 @@ async fn a_cluster_that_has_existed_is_not_created_again() {
 
 #[tokio::test]
 async fn a_pod_that_started_in_the_meantime_is_not_deleted() {
-    let (server, _door, mut pods, mut resource, now) = settled(3).await;
+    let (server, _admin, mut pods, mut resource, now) = settled(3).await;
     change_image(&mut resource);
     pods[1].status = serde_json::from_value(without_image()).unwrap();
     reconcile_at(Arc::new(resource), &context(&server, pods, claims(&server)), now).await.unwrap();
@@ -575,7 +575,7 @@ async fn a_pod_that_started_in_the_meantime_is_not_deleted() {
 
 #[tokio::test]
 async fn a_stateful_set_that_was_changed_in_the_meantime_is_not_overwritten() {
-    let (server, _door, pods, mut resource, now) = settled(3).await;
+    let (server, _admin, pods, mut resource, now) = settled(3).await;
     resource.metadata.generation = Some(2);
     resource.spec.pools[0].replicas = 4;
     let context = context(&server, pods, claims(&server));
@@ -589,7 +589,7 @@ async fn a_stateful_set_that_was_changed_in_the_meantime_is_not_overwritten() {
 
 #[tokio::test]
 async fn a_claim_that_cannot_grow_does_not_block_other_steps() {
-    let (server, _door, pods, mut resource, now) = settled(3).await;
+    let (server, _admin, pods, mut resource, now) = settled(3).await;
     resource.metadata.generation = Some(2);
     resource.spec.pools[0].replicas = 4;
     resource.spec.pools[0].storage.size = crds::ByteQuantity::new("20Gi");
@@ -625,7 +625,7 @@ async fn the_last_good_template_is_recorded_before_it_is_replaced() {
 
 #[tokio::test]
 async fn the_current_image_is_the_one_that_all_nodes_run() {
-    let (server, _door, pods, mut resource, now) = settled(3).await;
+    let (server, _admin, pods, mut resource, now) = settled(3).await;
     change_image(&mut resource);
     reconcile_at(Arc::new(resource), &context(&server, pods, claims(&server)), now).await.unwrap();
     let status = server.object(PATH).unwrap()["status"].clone();
@@ -636,7 +636,7 @@ async fn the_current_image_is_the_one_that_all_nodes_run() {
 /// The status shows the last declared image, which never ran.
 #[tokio::test]
 async fn removing_a_bad_image_from_the_spec_restores_the_previous_image() {
-    let (server, _door, pods, mut resource, now) = settled(3).await;
+    let (server, _admin, pods, mut resource, now) = settled(3).await;
     let image = |server: &ApiServer| server.object(PATH).unwrap()["status"]["image"].clone();
     server.change(PATH, &json!({ "status": { "image": "trilith-node:bad" } }));
     resource.metadata.generation = Some(3);
@@ -775,7 +775,7 @@ fn deleted(mut resource: KVCluster) -> KVCluster {
 
 #[tokio::test]
 async fn a_deleted_cluster_keeps_its_finalizer_until_its_claims_are_gone() {
-    let (server, _door, _, resource, now) = settled(2).await;
+    let (server, _admin, _, resource, now) = settled(2).await;
     let resource = Arc::new(deleted(resource));
     let mut transcript = String::new();
     for _ in 0..2 {
@@ -795,7 +795,7 @@ async fn a_deleted_cluster_keeps_its_finalizer_until_its_claims_are_gone() {
 
 #[tokio::test]
 async fn a_paused_cluster_keeps_its_data_when_it_is_deleted() {
-    let (server, _door, pods, mut resource, now) = settled(2).await;
+    let (server, _admin, pods, mut resource, now) = settled(2).await;
     resource.annotations_mut().insert(crds::annotations::PAUSED.to_owned(), "true".to_owned());
     let context = context(&server, pods, claims(&server));
     reconcile_at(Arc::new(deleted(resource)), &context, now).await.unwrap();
