@@ -172,14 +172,13 @@ impl State<'_> {
             let is_correct = catch_unwind(AssertUnwindSafe(|| end.check())).is_ok();
             assert!(is_correct, "{}", end.world.transcript);
             checked += 1;
-            while faults > 1 {
+            let mut continues = faults > 1;
+            while continues {
                 // More time without a change makes no new state.
                 if state.quiet_waits == 0 {
                     checked += state.search(faults - 1);
                 }
-                if !state.advance() {
-                    break;
-                }
+                continues = state.advance();
             }
         }
         checked

@@ -73,6 +73,7 @@ pub fn id(number: u128) -> NodeId {
     NodeId(Uuid::from_u128(number))
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "they are independent properties")]
 #[derive(Clone)]
 pub struct World {
     pub intent: Intent,
