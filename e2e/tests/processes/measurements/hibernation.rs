@@ -13,6 +13,8 @@ use proto::v1::{GetRequest, PutRequest};
 const HIBERNATE_AFTER: &str = "1s";
 /// How long the partitions may take to elect leaders, and then to become idle.
 const HIBERNATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a third of the leaders may take to move back to the restarted node.
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(240);
 /// The processor time with all nodes is measured for as long as the outage, but at most this long.
 const MAX_BASELINE: Duration = Duration::from_secs(60);
 /// Processor time that does not depend on the partitions, and differs between measurements. Without
@@ -52,7 +54,7 @@ async fn idle_partitions_hibernate_while_a_node_is_down() -> anyhow::Result<()> 
         Ok(())
     })
     .await?;
-    cluster.await_healthy().await?;
+    until("the node has its leaders back", REBALANCE_TIMEOUT, async || cluster.await_healthy().await).await?;
     await_hibernation(&cluster, partitions).await?;
     scenario.log("the restarted node has caught up, and all partitions hibernate again");
     cluster.finish()
