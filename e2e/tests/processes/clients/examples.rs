@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use e2e::commands::trilith;
+use e2e::commands::{CommandResult, trilith};
+use e2e::curl::curl;
 use e2e::process::Process;
 use e2e::programs::run_to_end;
 use e2e::{network, until};
@@ -119,7 +120,9 @@ impl Example<'_> {
     }
 
     async fn run(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        stdout("the example", Command::new("env").args(self.command(arguments))).await
+        let mut command = Command::new("env");
+        let output = run_to_end("the example", command.args(self.command(arguments)), b"", TIMEOUT).await?;
+        CommandResult::from_output("the example".to_owned(), &output).success()
     }
 
     async fn trilith(&self, arguments: &[&str]) -> anyhow::Result<String> {
@@ -133,22 +136,13 @@ impl Example<'_> {
 
     /// Requests a page, with cookies as a browser sends them, until it has this text.
     async fn await_page(&self, path: &str, expected: &str) -> anyhow::Result<()> {
-        let (url, cookies) =
-            (format!("http://127.0.0.1:{}/{path}", self.port), self.logs.path().join("cookies"));
+        let url = format!("http://127.0.0.1:{}/{path}", self.port);
+        let cookies = self.logs.path().join("cookies").display().to_string();
         until(&format!("{url} responds with {expected:?}"), TIMEOUT, async || {
-            let mut curl = Command::new("curl");
-            curl.args(["--silent", "--show-error", "--noproxy", "*", &url]);
-            let page =
-                stdout("curl", curl.arg("--cookie").arg(&cookies).arg("--cookie-jar").arg(&cookies)).await?;
+            let page = curl(&["--cookie", &cookies, "--cookie-jar", &cookies, &url]).await?.text();
             ensure!(page == expected, "it responds with {page:?}");
             Ok(())
         })
         .await
     }
-}
-
-async fn stdout(name: &str, command: &mut Command) -> anyhow::Result<String> {
-    let output = run_to_end(name, command, b"", TIMEOUT).await?;
-    ensure!(output.status.success(), "{name} failed: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
 }
