@@ -13,7 +13,7 @@ use proto::v1::{GetRequest, PutRequest};
 const HIBERNATE_AFTER: &str = "1s";
 /// How long the partitions may take to elect leaders, and then to become idle.
 const HIBERNATION_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a third of the leaders may take to move back to the restarted node.
+/// How long a third of a thousand leaders may take to move back to the restarted node.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(240);
 /// The processor time with all nodes is measured for as long as the outage, but at most this long.
 const MAX_BASELINE: Duration = Duration::from_secs(60);
@@ -27,7 +27,8 @@ async fn idle_partitions_hibernate_while_a_node_is_down() -> anyhow::Result<()> 
     let scenario = Scenario::start_alone("hibernation").await?;
     let arguments = ["--hibernate-after", HIBERNATE_AFTER].map(str::to_owned).to_vec();
     let outage = scenario::duration_or(5);
-    let partitions = if outage > MAX_BASELINE { 1_000 } else { 300 };
+    let (partitions, return_timeout) =
+        if outage > MAX_BASELINE { (1_000, REBALANCE_TIMEOUT) } else { (300, HEALTHY_TIMEOUT) };
     let options = ClusterOptions { partitions, arguments, ..ClusterOptions::default() };
     let mut cluster = Cluster::form(options).await?;
     await_hibernation(&cluster, partitions).await?;
@@ -54,7 +55,7 @@ async fn idle_partitions_hibernate_while_a_node_is_down() -> anyhow::Result<()> 
         Ok(())
     })
     .await?;
-    until("the node has its leaders back", REBALANCE_TIMEOUT, async || cluster.await_healthy().await).await?;
+    until("the node has its leaders back", return_timeout, async || cluster.await_healthy().await).await?;
     await_hibernation(&cluster, partitions).await?;
     scenario.log("the restarted node has caught up, and all partitions hibernate again");
     cluster.finish()

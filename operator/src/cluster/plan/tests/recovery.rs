@@ -159,6 +159,11 @@ impl State<'_> {
         }
         let is_lost = status.reason == Reason::VolumesMissing && self.lost_volumes > 1;
         assert!(is_ready(&status) || is_lost, "there is no way out");
+        if !is_lost {
+            let pool = &self.world.intent.pools[0];
+            assert!(self.world.observed.pods.iter().all(|pod| pod.ready && pod.inputs == pool.inputs));
+            assert_eq!(self.world.view().nodes.len(), pool.replicas as usize);
+        }
     }
 
     /// Checks all sequences of up to this many further faults. Returns their number.
