@@ -197,7 +197,7 @@ impl MetaLeader {
     }
 
     /// Records for how long the newest changes of tables with continuous backup cannot be restored. None:
-    /// there are no such tables.
+    /// they can, or there are no such tables.
     pub fn record_late_changes(&self, late_ms: Option<u64>) {
         self.reports.lock().reports.late_changes_ms = late_ms;
     }

@@ -125,16 +125,15 @@ impl Increments {
             let added = self.add(&mut known, Bytes::new()).await?;
             self.close_gap(&mut known, &added).await
         };
-        let result = result.await;
-        match result {
-            Ok(true) => known.complete_at = Some(started),
-            Ok(false) => {}
-            Err(Problem(problem)) => {
-                tracing::warn!(problem, "the newest changes are not in the backup store yet");
-            }
+        let is_complete = result.await.unwrap_or_else(|Problem(problem)| {
+            tracing::warn!(problem, "the newest changes are not in the backup store yet");
+            false
+        });
+        if is_complete {
+            known.complete_at = Some(started);
         }
-        let late = known.complete_at.get_or_insert(started).elapsed();
-        self.meta.record_late_changes(Some(u64::try_from(late.as_millis()).unwrap_or(u64::MAX)));
+        let late_ms = known.complete_at.get_or_insert(started).elapsed().as_millis();
+        self.meta.record_late_changes((!is_complete).then(|| u64::try_from(late_ms).unwrap_or(u64::MAX)));
     }
 
     /// Adds an increment with all changes since the last one, up to now or up to a moment.

@@ -27,8 +27,8 @@ pub struct Reports {
     /// For how long the last successful restore test has been older than the schedule allows. None: it is
     /// not.
     pub overdue_test_ms: Option<u64>,
-    /// For how long the newest changes of tables with continuous backup cannot be restored. None: there are no
-    /// such tables.
+    /// For how long the newest changes of tables with continuous backup cannot be restored. None: they can,
+    /// or there are no such tables.
     pub late_changes_ms: Option<u64>,
 }
 
