@@ -23,9 +23,9 @@ use proto::v1::{
     ListNodesRequest, ListNodesResponse, ListPartitionsRequest, ListPartitionsResponse, ListTablesRequest,
     ListTablesResponse, MetaCommand, MetaResult, NodeList, NodeRequest, NodeResponse, PlanRebalanceRequest,
     PlanRebalanceResponse, RegisterNode, RegisterRequest, RegisterResponse, RestoreRequest,
-    SetClusterVersion, SetClusterVersionRequest, SetClusterVersionResponse, SetNodeState, StartMoves,
-    StartMovesRequest, StartMovesResponse, StatusRequest, StatusResponse, TableEntry, ValueSettings,
-    index_status,
+    SetClusterVersion, SetClusterVersionRequest, SetClusterVersionResponse, SetNodeState, StartBackupRequest,
+    StartMoves, StartMovesRequest, StartMovesResponse, StatusRequest, StatusResponse, TableEntry,
+    ValueSettings, index_status,
 };
 use proto::{BACKUP_CLUSTER_VERSION, Code};
 use state_machine::json::schema::Schema;
@@ -533,11 +533,17 @@ fn idempotence(method: &str, request: &Bytes) -> Idempotence {
     }
 }
 
-/// Whether a call is logged as a change. A compaction takes many calls, and only the first is logged.
+/// Whether a call is logged as a change. A compaction or a backup takes many calls, and only the first is
+/// logged.
 fn is_change(method: &str, request: &Bytes) -> bool {
-    let continues =
-        || CompactNodeRequest::decode(&request[..]).is_ok_and(|request| !request.position.is_empty());
-    idempotence(method, request) != Idempotence::ReadOnly && !(method == "CompactNode" && continues())
+    let continues = match method {
+        "CompactNode" => {
+            CompactNodeRequest::decode(&request[..]).is_ok_and(|request| !request.position.is_empty())
+        }
+        "StartBackup" => StartBackupRequest::decode(&request[..]).is_ok_and(|request| !request.id.is_empty()),
+        _ => false,
+    };
+    idempotence(method, request) != Idempotence::ReadOnly && !continues
 }
 
 /// The name of the table, user or node that a call changes, or the names of the settings. `name` is
