@@ -16,6 +16,9 @@ const BYTES_BETWEEN_CHECKS_DIVISOR: u64 = 8;
 const MAX_RESERVED_DIVISOR: u64 = 4;
 /// On a smaller disk, the Raft log and compactions alone can use all the space.
 const MIN_DISK_BYTES: u64 = 512 << 20;
+/// A restore leaves this much space for other writes, and this fraction of the disk in addition.
+const MIN_RESTORE_MARGIN_BYTES: u64 = 32 << 20;
+const RESTORE_MARGIN_DIVISOR: u64 = 100;
 
 /// The space that the node reserves for itself. The process exits if its log or a compaction runs
 /// out of space.
@@ -125,6 +128,14 @@ impl DiskMonitor {
     /// Whether a new replica of this size leaves enough space for the node's own log.
     pub fn has_room_for_replica(&self, bytes: u64) -> bool {
         self.free_bytes().saturating_sub(bytes) >= reserved_bytes(self.total_bytes()) / 2
+    }
+
+    /// Whether a restore may write more. It stops before the disk is nearly full, so that other tables
+    /// still accept writes. It writes faster than the periodic check notices, so this reads the usage again.
+    pub fn has_room_for_restore(&self) -> bool {
+        let margin = MIN_RESTORE_MARGIN_BYTES + self.total_bytes() / RESTORE_MARGIN_DIVISOR;
+        // The periodic check reports errors.
+        !self.refresh().unwrap_or_default() && self.spare_bytes() >= margin
     }
 
     /// Whether there is space for a new file, such as a flushed memtable or a Raft snapshot to

@@ -95,8 +95,8 @@ enum RestoreError {
     /// The table does not fit to the backup.
     #[error("the table cannot be restored: {0}; drop it, and restore it again")]
     Table(String),
-    #[error("the disk is nearly full: delete data, enlarge the disk, or add nodes")]
-    DiskNearlyFull,
+    #[error("the disk has no room for the restore: enlarge it, delete data, or drop the restored table")]
+    NoRoom,
     #[error("the disk does not have enough free space for a restore test")]
     NoRoomForTest,
     /// The items in the state database differ from those in the backup.
@@ -116,7 +116,7 @@ impl RestoreError {
         match self {
             Self::Backup(error) => error.is_permanent(),
             Self::Table(_) | Self::NoRoomForTest | Self::Different { .. } => true,
-            Self::DiskNearlyFull | Self::Scratch(_) | Self::State(_) | Self::Groups(_) => false,
+            Self::NoRoom | Self::Scratch(_) | Self::State(_) | Self::Groups(_) => false,
         }
     }
 }
@@ -140,7 +140,7 @@ impl Restorer {
         loop {
             let current = Arc::clone(&map.borrow_and_update());
             // Before the first map, nothing is known about the partitions.
-            let is_waiting = current.revision() > Revision(0) && self.follow(&current).await;
+            let is_waiting = current.revision() > Revision(0) && self.reconcile(&current).await;
             for target in self.take_due() {
                 let task = Arc::clone(&self).restore(target, map.clone());
                 active.spawn(fatal::stop_on_panic(task));
@@ -179,7 +179,7 @@ impl Restorer {
 
     /// Adjusts the list of partitions to the map, and erases what it no longer requires. Returns whether
     /// this must be repeated soon.
-    async fn follow(&self, map: &MapCache) -> bool {
+    async fn reconcile(&self, map: &MapCache) -> bool {
         let node = self.groups.node();
         let targets: BTreeMap<PartitionId, Target> = map
             .replicas_on(node)
@@ -279,7 +279,7 @@ impl Restorer {
         let Some(table) = opened.transpose()? else { return Ok(false) };
         let total_bytes = table.bytes_of(target.owned.buckets);
         let mut partition = PartitionRestore::new(self, target.clone(), table, marker);
-        while !self.scratch.disk().is_nearly_full() {
+        while self.scratch.disk().has_room_for_restore() {
             let left_bytes = total_bytes.saturating_sub(partition.bytes());
             if target.is_test() && self.scratch.disk().spare_bytes() / TEST_SPACE_DIVISOR < left_bytes {
                 return Err(RestoreError::NoRoomForTest);
@@ -298,7 +298,7 @@ impl Restorer {
                 return Ok(true);
             }
         }
-        Err(RestoreError::DiskNearlyFull)
+        Err(RestoreError::NoRoom)
     }
 
     fn record_progress(&self, group: PartitionId, bytes: u64) {
