@@ -118,6 +118,16 @@ impl RocksStateOptions {
         options
     }
 
+    /// The options for imported files. With those of the database, they would be compressed like the last
+    /// level of a very large one, which is slow.
+    pub(super) fn imports(&self, database: &Options) -> Options {
+        let mut options = database.clone();
+        if self.compression == Compression::Lz4 {
+            options.set_compression_per_level(&[DBCompressionType::Lz4]);
+        }
+        options
+    }
+
     fn adapt_to_disk_size(&self, options: &mut Options) {
         let file = self.disk_bytes.map_or(FILE_BYTES, file_bytes);
         if file == FILE_BYTES {

@@ -44,6 +44,7 @@ pub struct RocksState {
     stalled: AtomicBool,
     delayed_writes: AtomicU64,
     options: Options,
+    import_options: Options,
     export_file_bytes: u64,
 }
 
@@ -76,6 +77,7 @@ impl RocksState {
             no_wait: at_once,
             stalled: slowed_down,
             delayed_writes: AtomicU64::new(0),
+            import_options: chosen.imports(&options),
             options,
             export_file_bytes,
         };
@@ -286,7 +288,7 @@ impl StateEngine for RocksState {
         }
         let failed = self.failed("cannot import keys");
         let file = folder.join("import.sst");
-        let mut writer = SstFileWriter::create(&self.options);
+        let mut writer = SstFileWriter::create(&self.import_options);
         writer.open(&file).map_err(&failed)?;
         for (key, value) in sorted {
             writer.put(key, value).map_err(&failed)?;

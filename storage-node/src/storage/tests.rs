@@ -355,6 +355,23 @@ fn compression_reduces_the_size_of_files() {
     assert!(bytes[2] * 5 < bytes[0], "{bytes:?}");
 }
 
+#[test]
+fn imported_files_have_the_chosen_compression() {
+    let bytes = COMPRESSIONS.map(|compression| {
+        let (folder, scratch) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let chosen = RocksStateOptions { compression, ..RocksStateOptions::default() };
+        let state = RocksState::open(folder.path(), chosen).unwrap();
+        let items = (0..10_000_u32).map(|number| {
+            let value =
+                format!(r#"{{"note":"the same in all items","number":{}}}"#, u64::from(number).pow(4));
+            (keys::item(TABLE, Bucket(0), &number.to_be_bytes()), Bytes::from(value))
+        });
+        state.import(&items.collect::<Vec<_>>(), scratch.path()).unwrap();
+        state.file_bytes()
+    });
+    assert!(bytes.is_sorted_by(|larger, smaller| *larger > smaller + smaller / 10), "{bytes:?}");
+}
+
 /// A block cache that shares the memory of the memtables counts them as its own.
 #[test]
 fn memtables_are_charged_to_a_cache_that_shares_their_memory() {
