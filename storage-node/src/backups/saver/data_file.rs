@@ -1,7 +1,7 @@
 //! Writes a data file from a pinned state.
 //!
 //! ```text
-//!   blocking thread: read and encode about 1 MiB ─▶ throttle ─▶ upload ─▶ …
+//!   background thread: read and encode about 1 MiB ─▶ throttle ─▶ upload ─▶ …
 //! ```
 
 use std::collections::VecDeque;
@@ -84,7 +84,7 @@ impl NodeBackup {
             if !self.progress.lock().record_written(table, buckets, written) {
                 return Ok(None);
             }
-            let step = threads::blocking(move || {
+            let step = threads::background(move || {
                 let has_more = reader.encode_next();
                 (reader, has_more)
             });
