@@ -45,6 +45,7 @@ const PREFIX_BYTES: u8 = 5;
 pub struct AdmittedStream {
     stream: ServerStream,
     held: ConnectionMemory,
+    has_written: bool,
 }
 
 /// Applies the connection limit to accepted connections, and serves them with TLS if they use it. A
@@ -58,7 +59,7 @@ pub fn limit_connections(
         let admit = |stream: TcpStream| {
             let (stream, client) = ClientConnection::accept(Protocol::Grpc, stream, &tls);
             let held = ConnectionMemory::new(connections.admit(client)?);
-            Some(AdmittedStream { stream, held })
+            Some(AdmittedStream { stream, held, has_written: false })
         };
         ready(accepted.map(admit).transpose())
     })
@@ -101,6 +102,7 @@ impl AsyncWrite for AdmittedStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.check_replaced(context)?;
+        self.has_written = true;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -113,8 +115,11 @@ impl AsyncWrite for AdmittedStream {
         Pin::new(&mut self.stream).poll_write_vectored(context, parts)
     }
 
+    /// h2 asks before its first write. With vectored writes, it would then send each response of 256 bytes or
+    /// more with its own system call and TLS record. Without them, it combines responses of up to 1 KiB. It
+    /// asks again for each write, so a larger response still needs only one.
     fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
+        self.has_written && self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
