@@ -273,6 +273,11 @@ fn progressing(facts: Facts<'_>) -> Finding {
     if let Some((holds, reason, message)) = blocked_step(facts.outcome) {
         return say(holds, reason, message);
     }
+    // Every pod that is not ready is awaited like one in an update, also that of a lost machine.
+    let awaits_pod = facts.plan.operation == Some(Operation::Roll) && facts.plan.waiting_for.is_some();
+    if let Some(problem) = planned(facts, &[Reason::Blocked]).filter(|_| awaits_pod) {
+        return say(ConditionStatus::False, problem.reason, problem.message.clone());
+    }
     if let Some(operation) = facts.plan.operation {
         let step = facts.plan.steps.last().map(ToString::to_string);
         let message = facts.plan.waiting_for.clone().or(step).unwrap_or_else(|| operation.to_string());

@@ -199,6 +199,10 @@ fn a_lost_machine_is_named_during_an_update() {
     assert_eq!(report.summary, "NodesNotReady: node0 is unreachable; kv-a-0 runs on it");
     let progressing = condition(&report, ConditionType::Progressing);
     assert_eq!(progressing, (ConditionStatus::True, Reason::Rolling));
+
+    case.plan.problems = vec![PlanProblem { reason: Reason::Blocked, message: "add a machine".to_owned() }];
+    let progressing = condition(&case.report(), ConditionType::Progressing);
+    assert_eq!(progressing, (ConditionStatus::False, Reason::Blocked), "waiting does not help");
 }
 
 #[test]
