@@ -95,7 +95,7 @@ impl Site {
     pub fn new(
         number: usize,
         folder: PathBuf,
-        promise: Duration,
+        election_timeout: Duration,
         backup_store: Option<BackupStore>,
         bug: Option<Bug>,
     ) -> Rc<Self> {
@@ -105,7 +105,7 @@ impl Site {
             moment: RefCell::default(),
             folder,
             first: number == 1,
-            election_timeout: promise,
+            election_timeout,
             shift_ms: Cell::new(0),
             clock: RefCell::default(),
             node: RefCell::default(),

@@ -126,8 +126,8 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     let has_backups = bug.map_or(seed.is_multiple_of(BACKUP_SEED_INTERVAL), Bug::needs_backups);
     let backup_store = has_backups.then(|| BackupStore::new(bug));
     let site = |number: usize| {
-        let promise = ELECTION_TIMEOUT * random.random_range(timeout_factor.clone());
-        Site::new(number, folder.join(number.to_string()), promise, backup_store.clone(), bug)
+        let election_timeout = ELECTION_TIMEOUT * random.random_range(timeout_factor.clone());
+        Site::new(number, folder.join(number.to_string()), election_timeout, backup_store.clone(), bug)
     };
     let sites: Vec<_> = (1..=nodes).map(site).collect();
     for site in &sites {

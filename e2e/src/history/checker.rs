@@ -134,19 +134,21 @@ pub(super) fn check(key: &str, history: &KeyHistory) -> Vec<Violation> {
             .map(|why| format!("{value:?} (version {version}) was read, {why}: {put:?} {seen:?}"))
     });
     let mut violations: Vec<_> = invalid_reads.collect();
-    let looks = Observation::all(history);
-    let lost = looks.iter().filter(|look| look.version.is_none()).filter_map(|look| {
-        let (began, ended) = (look.began, look.ended);
-        let never = !acknowledged.any_between(0, began);
-        let deleted =
-            deletes.iter().any(|delete| contradiction(delete, (began, ended), &acknowledged).is_none());
-        (!never && !deleted)
-            .then(|| format!("an acknowledged write is lost: the key did not exist from {began} to {ended}"))
-    });
+    let observations = Observation::all(history);
+    let lost =
+        observations.iter().filter(|observation| observation.version.is_none()).filter_map(|observation| {
+            let (began, ended) = (observation.began, observation.ended);
+            let never = !acknowledged.any_between(0, began);
+            let deleted =
+                deletes.iter().any(|delete| contradiction(delete, (began, ended), &acknowledged).is_none());
+            (!never && !deleted).then(|| {
+                format!("an acknowledged write is lost: the key did not exist from {began} to {ended}")
+            })
+        });
     violations.extend(lost);
     violations.extend(check_versions(&history.attempts));
     violations.extend(check_conditions(&history.attempts, &versions_read));
-    violations.extend(check_monotonic(&history.attempts, &looks));
+    violations.extend(check_monotonic(&history.attempts, &observations));
     violations.into_iter().map(|what| Violation { key: key.to_owned(), description: what }).collect()
 }
 
@@ -202,15 +204,18 @@ fn check_versions(attempts: &[Attempt]) -> Option<String> {
 /// Reads must not go back in time: what was acknowledged or read before a read began may be
 /// replaced in it, but not undone. A key that was found deleted must not reappear with an old
 /// version.
-fn check_monotonic(attempts: &[Attempt], looks: &[Observation]) -> Option<String> {
+fn check_monotonic(attempts: &[Attempt], observations: &[Observation]) -> Option<String> {
     let acknowledged = attempts.iter().filter_map(|attempt| match attempt.outcome {
         Outcome::Acknowledged(Some(version)) => Some((attempt.ended?, version)),
         _ => None,
     });
-    let read = looks.iter().filter_map(|look| Some((look.ended, look.version?)));
+    let read = observations.iter().filter_map(|observation| Some((observation.ended, observation.version?)));
     let mut known: Vec<_> = acknowledged.chain(read).collect();
     let so_far = KnownVersions::new(known.iter().copied());
-    let absent = looks.iter().filter(|look| look.version.is_none()).map(|look| (look.began, look.ended));
+    let absent = observations
+        .iter()
+        .filter(|observation| observation.version.is_none())
+        .map(|observation| (observation.began, observation.ended));
     let deleted = attempts.iter().filter_map(|attempt| match (&attempt.write, attempt.outcome) {
         (Write::Delete, Outcome::Acknowledged(_)) => Some((attempt.began, attempt.ended?)),
         _ => None,
@@ -224,8 +229,8 @@ fn check_monotonic(attempts: &[Attempt], looks: &[Observation]) -> Option<String
         _ => None,
     });
     late.or_else(|| {
-        looks.iter().find_map(|look| {
-            let (version, began) = (look.version?, look.began);
+        observations.iter().find_map(|observation| {
+            let (version, began) = (observation.version?, observation.began);
             let least = known.before(began).filter(|least| version < *least)?;
             Some(format!(
                 "stale read: version {version} was read after {began}, but {least} or later was expected"

@@ -105,8 +105,8 @@ async fn impossible_pool(stage: &Stage) -> anyhow::Result<()> {
     huge.resources = samples::requests("900", "128Mi");
     orders.spec.pools.push(huge);
     stage.declare(&orders).await?;
-    let look = |cluster: &KVCluster| cluster.check_reason("Ready", "False", "PodFailing", "orders-huge-0");
-    stage.await_check("the unschedulable pool is reported", "orders", TIMEOUT, look).await?;
+    let check = |cluster: &KVCluster| cluster.check_reason("Ready", "False", "PodFailing", "orders-huge-0");
+    stage.await_check("the unschedulable pool is reported", "orders", TIMEOUT, check).await?;
     stage.await_event("orders-huge-0", "Insufficient cpu", TIMEOUT).await?;
     orders.spec.pools.pop();
     stage.declare(&orders).await?;

@@ -31,14 +31,14 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.await_settled("orders", READY_TIMEOUT).await?;
     checker.await_more_writes(500, READY_TIMEOUT).await?;
 
-    let look = |cluster: &KVCluster| {
+    let check = |cluster: &KVCluster| {
         let status = cluster.status.clone().context("the cluster has no status")?;
         ensure!(status.ready_nodes.as_deref() == Some("3/3"), "{:?} nodes are ready", status.ready_nodes);
         ensure!(status.nodes.len() == 3 && status.meta_leader.is_some(), "{:?}", status.nodes);
         ensure!(status.cluster_version == Some(4), "cluster version {:?}", status.cluster_version);
         cluster.check_condition("Available", "True")
     };
-    stage.await_check("three nodes are in the status", "orders", READY_TIMEOUT, look).await?;
+    stage.await_check("three nodes are in the status", "orders", READY_TIMEOUT, check).await?;
     history(stage).await?;
     settings(stage).await?;
     let verdict = checker.finish_without_failures().await?;

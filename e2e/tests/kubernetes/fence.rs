@@ -26,13 +26,13 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     fence(stage, &json!(FENCED_POD)).await?;
     let why = ("Degraded", "True", "Fenced", "orders-main-1 is fenced");
     stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
-    let look = |pod: &Pod| {
+    let check = |pod: &Pod| {
         ensure!(pod.annotations().get(FENCED).is_some_and(|names| names == FENCED_POD), "it is the old pod");
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
         ensure!(phase == Some("Running") && !pods::is_ready(pod), "its phase is {phase:?}");
         Ok(())
     };
-    stage.await_check("its pod runs without its node", FENCED_POD, TIMEOUT, look).await?;
+    stage.await_check("its pod runs without its node", FENCED_POD, TIMEOUT, check).await?;
     let before = stage.pod_uids("orders").await?;
     stage.log("one node is fenced");
 

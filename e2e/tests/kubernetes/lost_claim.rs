@@ -44,13 +44,13 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let (fresh, held) = new_node_is_ready.await?;
     stage.record_since("replaced after", began);
     stage.await_settled("orders", TIMEOUT).await?;
-    let look = |found: &PersistentVolumeClaim| {
+    let check = |found: &PersistentVolumeClaim| {
         ensure!(found.uid() != claim, "the claim has not been replaced");
         let holds = found.labels().get(NODE_ID);
         ensure!(holds == Some(&fresh), "its label names the node {holds:?}, expected {fresh}");
         Ok(())
     };
-    stage.await_check("the new claim names the new node", CLAIM, TIMEOUT, look).await?;
+    stage.await_check("the new claim names the new node", CLAIM, TIMEOUT, check).await?;
     stage.record("replicas on the new node", held);
     let verdict = checker.finish().await?;
     stage.record("failed requests", verdict.report.failed_requests);

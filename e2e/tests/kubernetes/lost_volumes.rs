@@ -44,8 +44,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let why = ("Degraded", "True", "VolumesMissing", "0 of 3 nodes");
     stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
     stage.record_since("reported after", began);
-    let look = |cluster: &KVCluster| cluster.check_reason("Available", "False", "VolumesMissing", "delete");
-    stage.await_check("it is reported as unavailable", "orders", TIMEOUT, look).await?;
+    let check = |cluster: &KVCluster| cluster.check_reason("Available", "False", "VolumesMissing", "delete");
+    stage.await_check("it is reported as unavailable", "orders", TIMEOUT, check).await?;
     stage.await_event("orders", "VolumesMissing", TIMEOUT).await?;
     let claims = stage.claims("orders").await?;
     let used = claims.iter().filter(|claim| claim.labels().contains_key(NODE_ID)).count();

@@ -71,21 +71,21 @@ async fn upgrade(stage: &Stage) -> anyhow::Result<()> {
     let operator = stage.kube.operator_pod().await?;
     let image = pods::image(&operator).unwrap_or_default();
     ensure!(image.ends_with(":next"), "the operator is still {image}");
-    let look = |set: &StatefulSet| {
+    let check = |set: &StatefulSet| {
         let template = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
         ensure!(grace_period(template) != Some(OLDER_GRACE_SECONDS), "the template is still the older one");
         Ok(())
     };
-    stage.await_check("the template is that of the new operator", "orders-main", TIMEOUT, look).await?;
+    stage.await_check("the template is that of the new operator", "orders-main", TIMEOUT, check).await?;
     // The new operator applies this change without a restart. After that it has also checked the
     // pods.
     let patch = json!({ "spec": { "listeners": { "service": { "annotations": { "by": "next" } } } } });
     stage.patch::<KVCluster>("orders", &patch).await?;
-    let look = |service: &Service| {
+    let check = |service: &Service| {
         ensure!(service.annotations().contains_key("by"), "the annotation is missing");
         Ok(())
     };
-    stage.await_check("the new operator has applied a change", "orders", TIMEOUT, look).await?;
+    stage.await_check("the new operator has applied a change", "orders", TIMEOUT, check).await?;
     stage.await_settled("orders", TIMEOUT).await?;
     chart::test().await
 }

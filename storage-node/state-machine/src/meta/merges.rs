@@ -63,7 +63,7 @@ impl MetaState {
         let reject = |why: &str| Err(Rejection::MergeRejected(format!("partition {source} {why}")));
         let birth = self.bootstraps.get(&source).ok_or(Rejection::UnknownPartition(source))?;
         let table = birth.table;
-        let Some(join) = birth.merge.filter(|join| join.stage == from) else {
+        let Some(merge) = birth.merge.filter(|merge| merge.stage == from) else {
             return reject("is not at this stage of the merge: another scheduler has advanced it");
         };
         if ![0, self.next_epoch(source).0].contains(&advance.epoch) {
@@ -71,13 +71,13 @@ impl MetaState {
         }
         match (from, to) {
             (Stage::Gathering, Stage::Freezing) => {
-                let both = [source, join.into].map(|id| self.map.partitions.get(&id));
+                let both = [source, merge.into].map(|id| self.map.partitions.get(&id));
                 let [Some(upper), Some(lower)] = both else {
                     return reject("has no partition to merge with");
                 };
                 let moving = self.moving();
                 if nodes_of(lower) != nodes_of(upper)
-                    || [source, join.into].iter().any(|id| moving.contains(id))
+                    || [source, merge.into].iter().any(|id| moving.contains(id))
                 {
                     return reject("has replicas on other nodes than the surviving partition");
                 }
@@ -85,13 +85,13 @@ impl MetaState {
             (Stage::Gathering | Stage::Thawing, Stage::Aborted)
             | (Stage::Freezing, Stage::Absorbing | Stage::Thawing) => {}
             (Stage::Absorbing, Stage::Merged) => {
-                self.merge_in_map(source, join.into, advance.log_index);
+                self.merge_in_map(source, merge.into, advance.log_index);
                 return Ok(CommandOutcome::done());
             }
             _ => return reject("does not allow this change of the stage"),
         }
         if let Some(birth) = self.bootstraps.get_mut(&source) {
-            birth.merge = (to != Stage::Aborted).then_some(PendingMerge { stage: to, ..join });
+            birth.merge = (to != Stage::Aborted).then_some(PendingMerge { stage: to, ..merge });
             if from == Stage::Thawing {
                 birth.epoch = epoch_after_thaw(birth.epoch);
                 birth.reshaped_at = birth.reshaped_at.max(advance.log_index);
@@ -141,10 +141,10 @@ impl MetaState {
         let Some(birth) = self.bootstraps.get(&order.partition()) else { return false };
         match *order {
             Move::TransferLeader { .. } => birth.split.is_none(),
-            Move::Replace { from, to, .. } => birth.merge.is_some_and(|join| {
-                let into = self.map.partitions.get(&join.into);
+            Move::Replace { from, to, .. } => birth.merge.is_some_and(|merge| {
+                let into = self.map.partitions.get(&merge.into);
                 let has = |node| into.is_some_and(|into| into.replica_on(node).is_some());
-                join.stage == Stage::Gathering && has(to) && !has(from)
+                merge.stage == Stage::Gathering && has(to) && !has(from)
             }),
             Move::Add { .. } | Move::Remove { .. } => false,
         }
