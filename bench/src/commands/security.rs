@@ -27,8 +27,9 @@ const KEY_SIZE: usize = 16;
 const VALUE_SIZE: usize = 256;
 const WARM_UP: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The ports of the second cluster, after those of the first.
-const SECOND_PORT_OFFSET: u16 = 1_000;
+/// The ports of the second cluster, after those of the first. With about 1,000, its Redis ports would be
+/// the gRPC ports of the first.
+const SECOND_PORT_OFFSET: u16 = 100;
 
 /// Flags of `security`.
 #[derive(Debug, clap::Args)]
