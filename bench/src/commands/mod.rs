@@ -1,5 +1,6 @@
 //! The subcommands, one file for each, and their common flags.
 
+mod backups;
 mod clients;
 mod compare;
 mod failover;
@@ -61,6 +62,8 @@ pub enum Command {
     Scans(scans::ScansArguments),
     /// Measure how much TLS and users slow down puts and gets.
     Security(security::SecurityArguments),
+    /// Measure backups and restores beside `cp`, and how much they slow down puts.
+    Backups(backups::BackupsArguments),
     /// Kill the leader and measure the write outage, for Trilith and etcd.
     Failover(failover::FailoverArguments),
     /// Run a no-op server, to measure the overhead of tonic itself.
@@ -83,6 +86,7 @@ impl Command {
             Self::Indexes(arguments) => indexes::run(arguments).await,
             Self::Scans(arguments) => scans::run(arguments).await,
             Self::Security(arguments) => security::run(arguments).await,
+            Self::Backups(arguments) => backups::run(arguments).await,
             Self::Failover(arguments) => failover::run(arguments).await,
             Self::Noop(arguments) => noop::run(arguments).await,
         }

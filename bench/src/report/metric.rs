@@ -13,6 +13,8 @@ use crate::load::latency::LatencySummary;
 pub enum Unit {
     /// Operations per second: higher is better.
     PerSecond,
+    /// Megabytes per second: higher is better.
+    MegabytesPerSecond,
     /// Milliseconds: lower is better.
     Milliseconds,
     /// Seconds: lower is better.
@@ -31,6 +33,7 @@ impl Unit {
     fn show(self, value: f64) -> String {
         match self {
             Self::PerSecond => format!("{}/s", thousands(value)),
+            Self::MegabytesPerSecond => format!("{} MB/s", thousands(value)),
             Self::Milliseconds if value >= 100.0 => format!("{} ms", thousands(value)),
             Self::Milliseconds => format!("{value:.2} ms"),
             Self::Seconds => format!("{value:.2} s"),
