@@ -112,6 +112,11 @@ e2e-processes: binaries test-prerequisites ## Run the scenarios with real nodes 
 	@$(MAKE) clients ARGS=
 	@RUST_TEST_THREADS=3 cargo test --locked --workspace --exclude simulation --test '*' -- $(ARGS)
 
+.PHONY: e2e-backups
+e2e-backups: ## Run the slow scenarios of backups, and all of them with an S3 server; Azure needs Node.js
+	@$(MAKE) e2e-processes ARGS='backup:: --ignored'
+	@E2E_BACKUP_STORE=s3 $(MAKE) e2e-processes ARGS='backup:: --include-ignored --skip azure --skip store_failures'
+
 # The seed of `make simulate`, `make torture` and `make torture-kube`. It determines all random
 # decisions.
 SEED ?=
@@ -135,7 +140,7 @@ torture-kube: binaries ## Inject faults into a cluster on Kubernetes, for exampl
 # arguments select only among them.
 .PHONY: e2e
 e2e: ## Run all scenarios: with processes, in a browser, and on a real Kubernetes cluster
-	@$(MAKE) e2e-processes console-tests ARGS=
+	@$(MAKE) e2e-processes e2e-backups console-tests ARGS=
 	@$(MAKE) e2e-kubernetes
 
 .PHONY: e2e-kubernetes
@@ -242,6 +247,10 @@ bench-clients: optimised test-prerequisites ## Compare the clients in all langua
 	@$(MAKE) clients ARGS=
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' bench/clients/build.sh
 	@'$(OPTIMISED)/trilith-bench' clients $(ARGS)
+
+.PHONY: bench-backups
+bench-backups: optimised ## Measure backups and restores beside cp, and their effect on puts
+	@'$(OPTIMISED)/trilith-bench' backups $(ARGS)
 
 .PHONY: bench-node
 bench-node: optimised ## Measure one node by gRPC, the Redis protocol and REST, for example: make bench-node ARGS=--markdown

@@ -4,6 +4,8 @@
 #
 # The versions are pinned, and a second run with the same versions does nothing. An interrupted
 # download is repeated. Outside of CI, Go and Node.js are optional.
+#
+# With the argument `azurite`, it downloads only this emulator of Azure's storage, which is large.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -33,16 +35,22 @@ install_kafka() { install_jars kafka "$1"; }
 
 install_go() { (cd "$here/go" && go build -o "$1" .); }
 
-install_node() {
-    cp "$here"/node/package*.json "$1"
-    (cd "$1" && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error)
+install_packages() {
+    cp "$here/$1"/package*.json "$2"
+    (cd "$2" && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error)
 }
+install_node() { install_packages node "$1"; }
+install_azurite() { install_packages azurite "$1"; }
 
 skip() {
     echo "$1 is not tested: this needs $2 or newer" >&2
     [ "${CI:-}" != true ]
 }
 
+if [ "${1:-}" = azurite ]; then
+    prepare azurite package-lock.json
+    exit
+fi
 echo "python $("$here/../../scripts/python.sh" clients/python "$here/python/requirements.txt")"
 prepare jedis pom.xml
 prepare spring pom.xml

@@ -2,8 +2,8 @@
 //! as a file, which tests can damage.
 
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -16,14 +16,15 @@ use crate::{network, until};
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 const BUCKET: &str = "backups";
 const ACCESS_KEY: &str = "test";
-const SECRET_KEY: &str = "test-secret";
 
 /// A running versitygw with one bucket. Dropping it stops the process, and deletes the objects.
 #[derive(Debug)]
 pub struct S3Server {
-    process: Process,
+    process: Option<Process>,
     address: SocketAddr,
+    /// Has the log and the credentials.
     folder: TempDir,
+    objects: TempDir,
 }
 
 impl S3Server {
@@ -32,25 +33,30 @@ impl S3Server {
         program().is_ok_and(|program| program.is_file())
     }
 
-    /// Starts a server on a free loopback port.
-    pub async fn start() -> anyhow::Result<Self> {
-        Self::start_at(IpAddr::V4(Ipv4Addr::LOCALHOST)).await
+    /// Starts a server on a free port of this address. Its objects are in a new folder below `parent`.
+    pub async fn start(address: IpAddr, parent: &Path) -> anyhow::Result<Self> {
+        let folder = tempfile::Builder::new().prefix("trilith-s3-").tempdir()?;
+        let objects = tempfile::Builder::new().prefix("trilith-s3-objects-").tempdir_in(parent)?;
+        // A folder is a bucket.
+        fs::create_dir(objects.path().join(BUCKET))?;
+        let address = SocketAddr::from((address, network::free_port()?));
+        let mut server = Self { process: None, address, folder, objects };
+        fs::create_dir(server.credentials())?;
+        fs::write(server.credentials().join("aws_access_key_id"), ACCESS_KEY)?;
+        server.restart().await?;
+        Ok(server)
     }
 
-    /// Starts a server on a free port of this address.
-    pub async fn start_at(address: IpAddr) -> anyhow::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("trilith-s3-").tempdir()?;
-        let (objects, credentials) = (folder.path().join("objects"), folder.path().join("credentials"));
-        // A folder is a bucket.
-        fs::create_dir_all(objects.join(BUCKET))?;
-        fs::create_dir(&credentials)?;
-        fs::write(credentials.join("aws_access_key_id"), ACCESS_KEY)?;
-        fs::write(credentials.join("aws_secret_access_key"), SECRET_KEY)?;
-        let address = SocketAddr::from((address, network::free_port()?));
+    /// Starts the server again with a new secret key, and writes that to the folder with the credentials.
+    pub async fn restart(&mut self) -> anyhow::Result<()> {
+        self.kill();
+        let secret_key = format!("secret-{}", rand::random::<u64>());
+        self.set_client_secret(&secret_key)?;
+        let address = self.address;
         let command = [
             "env".to_owned(),
             format!("ROOT_ACCESS_KEY={ACCESS_KEY}"),
-            format!("ROOT_SECRET_KEY={SECRET_KEY}"),
+            format!("ROOT_SECRET_KEY={secret_key}"),
             program()?.display().to_string(),
             "--port".to_owned(),
             address.to_string(),
@@ -58,18 +64,28 @@ impl S3Server {
             "/health".to_owned(),
             "--quiet".to_owned(),
             "posix".to_owned(),
-            objects.display().to_string(),
+            self.objects.path().display().to_string(),
         ];
-        let process = Process::start("versitygw", &command, &folder.path().join("log"))?;
-        let server = Self { process, address, folder };
+        let process = Process::start("versitygw", &command, &self.folder.path().join("log"))?;
         until("the S3 server responds", START_TIMEOUT, async || {
             let response = curl(&[&format!("http://{address}/health")]).await;
-            let status = response.with_context(|| server.process.log_tail())?.status;
+            let status = response.with_context(|| process.log_tail())?.status;
             ensure!(status == 200, "the status is {status}");
             Ok(())
         })
         .await?;
-        Ok(server)
+        self.process = Some(process);
+        Ok(())
+    }
+
+    /// Changes the secret key in the folder with the credentials, but not that of the server.
+    pub fn set_client_secret(&self, secret_key: &str) -> anyhow::Result<()> {
+        Ok(fs::write(self.credentials().join("aws_secret_access_key"), secret_key)?)
+    }
+
+    /// The address of the server.
+    pub fn address(&self) -> SocketAddr {
+        self.address
     }
 
     /// The URL of a folder in the bucket, as a backup store.
@@ -84,17 +100,17 @@ impl S3Server {
 
     /// The folder with the objects.
     pub fn objects(&self) -> PathBuf {
-        self.folder.path().join("objects").join(BUCKET)
+        self.objects.path().join(BUCKET)
     }
 
     /// Stops the server with SIGSTOP. Its connections stay open.
     pub fn pause(&self) -> anyhow::Result<()> {
-        self.process.pause()
+        self.process.as_ref().context("the server does not run")?.pause()
     }
 
-    /// Continues a paused server.
-    pub fn resume(&self) -> anyhow::Result<()> {
-        self.process.resume()
+    /// Ends the server. Its objects stay.
+    pub fn kill(&mut self) {
+        self.process = None;
     }
 }
 

@@ -1,6 +1,7 @@
-//! Scenario 22. A `KVBackup` completes, and a dropped table is created from it. Then the whole namespace
-//! is deleted with all volumes. A new `KVCluster` of the same name gets its data from the backup, although
-//! the operator crashes right after the start of the restore. No table of the backup is created empty.
+//! Scenario 22. A `KVBackup` completes with changed credentials, and a dropped table is created from it.
+//! Then the whole namespace is deleted with all volumes. A new `KVCluster` of the same name gets its data
+//! from the backup, although the operator crashes right after the start of the restore. No table of the
+//! backup is created empty.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,11 +24,12 @@ const PEOPLE: &str = "people";
 const CREDENTIALS: &str = "backup-credentials";
 const FAULT: &str = "after:restore";
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// The kubelet updates the files of a Secret within about a minute and a half.
+const SECRET_TIMEOUT: Duration = Duration::from_secs(240);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     ensure!(S3Server::is_installed(), "the S3 server is missing: run `e2e/cluster/cluster tool versitygw`");
-    let store = S3Server::start_at(stage.kube.test_address().await?).await?;
-    let credentials = credentials(&store)?;
+    let mut store = S3Server::start(stage.kube.test_address().await?, &std::env::temp_dir()).await?;
     let mut orders = samples::cluster("orders", 3);
     let secret = Some(CREDENTIALS.to_owned());
     orders.spec.backup = Some(Backup {
@@ -38,14 +40,25 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         test_schedule: None,
     });
 
-    stage.declare(&credentials).await?;
+    stage.declare(&credentials(&store)?).await?;
     let checker = stage.start_cluster(&orders, &samples::table("before", "orders"), TIMEOUT).await?;
     stage.declare(&people(&Value::Null)?).await?;
     stage.await_condition::<KVTable>(PEOPLE, "Ready", "True", TIMEOUT).await?;
     checker.load(&Load { table: PEOPLE.to_owned(), items: ITEMS }, TIMEOUT).await?;
+    let processes = async || {
+        let statuses =
+            stage.pods("orders").await?.into_iter().filter_map(|pod| pod.status?.container_statuses);
+        anyhow::Ok(statuses.flatten().map(|status| status.container_id).collect::<Vec<_>>())
+    };
+    let before = processes().await?;
+    // The server has another secret key after this.
+    store.restart().await?;
+    stage.declare(&credentials(&store)?).await?;
     let spec = KVBackupSpec { cluster: "orders".to_owned(), deletion_policy: Retention::Retain };
     stage.declare(&KVBackup::new("on-request", spec)).await?;
-    stage.await_condition::<KVBackup>("on-request", "Complete", "True", TIMEOUT).await?;
+    stage.await_condition::<KVBackup>("on-request", "Complete", "True", SECRET_TIMEOUT).await?;
+    ensure!(processes().await? == before, "nodes were restarted for the changed Secret");
+    stage.log("the backup has used the changed Secret");
 
     stage.delete::<KVTable>(PEOPLE).await?;
     stage.await_gone::<KVTable>(PEOPLE, TIMEOUT).await?;
@@ -59,7 +72,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.log("the namespace is lost");
     stage.kube.set_fault(FAULT).await?;
     orders.spec.restore = Some(Restore { store: store.url(), credentials: None, backup: None });
-    stage.declare(&credentials).await?;
+    stage.declare(&credentials(&store)?).await?;
     stage.declare(&orders).await?;
     stage.declare(&people(&Value::Null)?).await?;
     stage.declare(&samples::table("after", "orders")).await?;

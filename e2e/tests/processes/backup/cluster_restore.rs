@@ -2,14 +2,14 @@
 
 use anyhow::ensure;
 use e2e::commands::trilith;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, Scenario, until};
 
 use super::{BackupStore, TIMEOUT, admin, back_up, contents, fill};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_gets_everything_from_a_backup() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-cluster").await?;
-    let store = BackupStore::folder()?;
+    let store = BackupStore::start().await?;
     let lost = store.cluster(4).await?;
     let endpoints = lost.endpoints();
     lost.create_table("orders", 2).await?;
@@ -24,12 +24,13 @@ async fn a_new_cluster_gets_everything_from_a_backup() -> anyhow::Result<()> {
     back_up(&admin(&lost)?).await?;
     lost.finish()?;
 
-    let mut cluster =
-        Cluster::start_nodes(ClusterOptions { partitions: 0, ..ClusterOptions::default() }).await?;
+    let mut cluster = Cluster::start_nodes(store.cluster_options()).await?;
     let (first, url) = (cluster.endpoint(0)?, store.url());
-    let missing = format!("{url}/missing");
-    let wrong = trilith(&first, &["cluster", "init", "--restore", &missing]).await?;
-    wrong.failed_with(1, "/missing: No such file")?;
+    let (missing, status, reason) = match store {
+        BackupStore::Folder(_) => (format!("{url}/missing"), 1, "/missing: No such file"),
+        BackupStore::S3(_) => (url.replace('?', "/missing?"), 3, "the backup store has no backup"),
+    };
+    trilith(&first, &["cluster", "init", "--restore", &missing]).await?.failed_with(status, reason)?;
     scenario.log("a restore from a wrong URL fails, and can be repeated with the right one");
     let init = ["cluster", "init", "--restore", &url];
     // The tables need three replicas, so the restore waits for the other nodes.

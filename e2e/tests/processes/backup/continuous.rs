@@ -6,15 +6,17 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use client::{Admin, Error, PutOptions, Table};
+use e2e::disk::Disk;
 use e2e::reshape::{await_partition_count, set_partition_count};
 use e2e::{Scenario, until};
 use k8s_openapi::jiff::Timestamp;
-use proto::v1::{
-    AlterTableRequest, CreateTableRequest, HistorySettings, ListBackupsRequest, MarkBackupRequest,
-    RestoreRequest, VerifyBackupRequest,
-};
+use proto::v1::problem::Kind;
+use proto::v1::{AlterTableRequest, HistorySettings, MarkBackupRequest, RestoreRequest, VerifyBackupRequest};
 
-use super::{BackupStore, TIMEOUT, admin, await_table, back_up, contents, set};
+use super::{
+    BackupStore, TIMEOUT, admin, await_restorable, await_table, back_up, check_restored, contents,
+    create_continuous_table, fill, set,
+};
 
 const TABLE: &str = "orders";
 const KEYS: usize = 40;
@@ -25,10 +27,10 @@ const PAUSE: Duration = Duration::from_millis(3);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_is_restored_to_any_time() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-continuous").await?;
-    let (store, new_store) = (BackupStore::folder()?, BackupStore::folder()?);
+    let (store, new_store) = (BackupStore::start().await?, BackupStore::folder(&std::env::temp_dir())?);
     let mut cluster = store.cluster(1).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);
-    create_table(&admin).await?;
+    create_continuous_table(&admin, TABLE, 4).await?;
     let table = client.table(TABLE).with_deadline(TIMEOUT);
     write(&table, "first").await?;
     // The first backup starts by itself.
@@ -92,17 +94,50 @@ async fn a_table_is_restored_to_any_time() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// Creates a table with continuous backup.
-async fn create_table(admin: &Admin) -> anyhow::Result<()> {
-    let request = CreateTableRequest {
-        name: TABLE.to_owned(),
-        partitions: 4,
-        history: Some(HistorySettings { backup: true, ..HistorySettings::default() }),
-        wait: true,
-        ..CreateTableRequest::default()
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes two minutes: `make e2e-backups` runs it"]
+async fn a_gap_after_a_long_outage_of_the_store_is_reported_and_closed() -> anyhow::Result<()> {
+    let scenario = Scenario::start("backup-gap").await?;
+    // The node keeps at most 32 MiB of unsaved changes for the partition.
+    let Some(disk) = Disk::mount_or_skip(&scenario, 512) else { return Ok(()) };
+    let mut store = BackupStore::start().await?;
+    let cluster = store.node_on(&disk).await?;
+    let (admin, table) = (admin(&cluster)?, cluster.client()?.table(TABLE).with_deadline(TIMEOUT));
+    create_continuous_table(&admin, TABLE, 1).await?;
+    await_restorable(&admin, Timestamp::now()).await?;
+    write(&table, "before").await?;
+    let before = state_now(&table).await?;
+    await_restorable(&admin, Timestamp::now()).await?;
+
+    store.take_away()?;
+    fill(&table, 1_500).await?;
+    let (gap, _) = state_now(&table).await?;
+    fill(&table, 1_500).await?;
+    let await_problem = async |is_expected: bool| {
+        until("the problem is reported only while it lasts", TIMEOUT, async || {
+            let problems = cluster.status_of(0).await?.problems;
+            let is_late = problems.iter().any(|problem| problem.kind() == Kind::ContinuousBackupLate);
+            ensure!(is_late == is_expected, "{problems:?}");
+            Ok(())
+        })
+        .await
     };
-    admin.create_table(request).await?;
-    Ok(())
+    await_problem(true).await?;
+    scenario.log("writes have continued without the store, and the problem is reported");
+    store.bring_back().await?;
+    await_problem(false).await?;
+    write(&table, "after").await?;
+    let after = state_now(&table).await?;
+    await_restorable(&admin, Timestamp::now()).await?;
+
+    let error = restore(&admin, "gap", &gap).await.err().context("a time without changes was restored")?;
+    ensure!(error.to_string().contains("the nearest times are"), "{error}");
+    scenario.log(format_args!("a backup has closed the gap: {error}"));
+    for (name, (to, expected)) in [("before", before), ("after", after)] {
+        restore(&admin, name, &to).await?;
+        check_restored(&cluster, name, &expected).await?;
+    }
+    cluster.finish()
 }
 
 /// Gives all keys a value.
@@ -123,17 +158,6 @@ async fn state_now(table: &Table) -> anyhow::Result<(String, BTreeMap<Bytes, Byt
     let now = Timestamp::now().to_string();
     tokio::time::sleep(PAUSE).await;
     Ok((now, contents(table).await?))
-}
-
-/// Waits until the table can be restored to a time from the newest backup.
-async fn await_restorable(admin: &Admin, time: Timestamp) -> anyhow::Result<()> {
-    until("the time can be restored", TIMEOUT, async || {
-        let backups = admin.list_backups(ListBackupsRequest::default()).await?.backups;
-        let until_ms = backups.first().context("there is no backup")?.restorable_until_ms;
-        ensure!(i128::from(until_ms) >= i128::from(time.as_millisecond()), "restorable until {until_ms}");
-        Ok(())
-    })
-    .await
 }
 
 async fn restore(admin: &Admin, name: &str, to: &str) -> anyhow::Result<()> {

@@ -4,12 +4,15 @@ use std::fs::{self, OpenOptions};
 
 use anyhow::{Context as _, ensure};
 use client::{Admin, Error};
+use e2e::Scenario;
 use e2e::commands::trilith;
 use e2e::files::flip_in_the_middle;
-use e2e::{Scenario, until};
-use proto::v1::{DescribeTableRequest, DropTableRequest, VerifyBackupRequest};
+use proto::v1::VerifyBackupRequest;
 
-use super::{BackupStore, TIMEOUT, admin, back_up, create_tables, id_of, restore, start_restore};
+use super::{
+    BackupStore, admin, await_restore_problem, back_up, create_tables, drop_table, id_of, restore,
+    start_restore,
+};
 
 /// Each table is damaged in another way, except for the last one.
 const TABLES: [&str; 4] = ["changed", "truncated", "missing", "whole"];
@@ -17,7 +20,7 @@ const TABLES: [&str; 4] = ["changed", "truncated", "missing", "whole"];
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_backups_are_not_restored() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-damage").await?;
-    let store = BackupStore::folder()?;
+    let store = BackupStore::start().await?;
     let cluster = store.cluster(0).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);
     create_tables(&cluster, &TABLES.map(|name| (name, 64))).await?;
@@ -54,22 +57,11 @@ async fn damaged_backups_are_not_restored() -> anyhow::Result<()> {
     for name in ["changed", "truncated", "missing"] {
         let copy = format!("{name}-copy");
         start_restore(&admin, name, &copy).await?;
-        let problem = until("the restore reports the damage", TIMEOUT, async || {
-            let described = admin
-                .describe_table(DescribeTableRequest {
-                    name: copy.clone(),
-                    ..DescribeTableRequest::default()
-                })
-                .await?;
-            let progress = described.restore.context("the damaged table is visible")?;
-            ensure!(!progress.problem.is_empty(), "{progress:?}");
-            Ok(progress.problem)
-        })
-        .await?;
+        let problem = await_restore_problem(&admin, &copy).await?;
         ensure!(problem.contains(&backup), "the file is not named: {problem}");
         let read = client.table(&copy).get("key-00000").await;
         ensure!(matches!(read, Err(Error::UnknownTable(_))), "{copy} is visible: {read:?}");
-        admin.drop_table(DropTableRequest { name: copy }).await?;
+        drop_table(&admin, &copy).await?;
     }
     restore(&admin, "whole", "whole-copy").await?;
     scenario.log("only the undamaged table can be restored");

@@ -12,13 +12,13 @@ use super::{BackupStore, admin, back_up, id_of};
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_commands_work_with_a_folder() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup").await?;
-    run_commands(&scenario, &BackupStore::folder()?).await
+    run_commands(&scenario, &BackupStore::folder(&std::env::temp_dir())?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_commands_work_with_s3() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-s3").await?;
-    match BackupStore::s3(&scenario).await? {
+    match BackupStore::s3(&scenario, &std::env::temp_dir()).await? {
         Some(store) => run_commands(&scenario, &store).await,
         None => Ok(()),
     }
@@ -50,6 +50,12 @@ async fn run_commands(scenario: &Scenario, store: &BackupStore) -> anyhow::Resul
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<BTreeSet<_>>();
     ensure!(lines(&read) == lines(&exported), "`backup read` prints {read}\n`export` prints {exported}");
     ensure!(read.lines().count() == 2, "{read}");
+
+    let mut audited = 0;
+    for node in cluster.running() {
+        audited += cluster.log_of(node)?.matches(r#"call="StartBackup""#).count();
+    }
+    ensure!(audited == 1, "the audit log has {audited} lines for one backup");
 
     let taken = trilith(&endpoints, &["restore", "default"]).await?;
     ensure!(taken.status != Some(0) && taken.stderr.contains("already exists"), "{taken:?}");

@@ -8,11 +8,10 @@ use std::time::SystemTime;
 use anyhow::ensure;
 use client::{Admin, Client};
 use e2e::{Cluster, Scenario, until};
-use proto::v1::DropTableRequest;
 
 use super::{
-    BackupStore, TIMEOUT, admin, await_job, await_table, contents, create_tables, limit_rate, progress,
-    start_backup, start_restore,
+    BackupStore, TIMEOUT, admin, await_job, await_table, contents, create_tables, drop_table, limit_rate,
+    progress, start_backup, start_restore,
 };
 
 /// The tables with their items of 16 KiB. At the lowest rate, backups and restores take some seconds. The
@@ -23,7 +22,7 @@ const TABLES: [(&str, usize); 6] =
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_and_restores_survive_kills() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-kills").await?;
-    let store = BackupStore::folder()?;
+    let store = BackupStore::start().await?;
     let mut cluster = store.cluster(0).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);
     create_tables(&cluster, &TABLES).await?;
@@ -87,11 +86,6 @@ async fn check_copy(client: &Client, admin: &Admin, name: &str, items: usize) ->
     let found = contents(&client.table(&copy).with_deadline(TIMEOUT)).await?;
     ensure!(expected.len() == items, "{name} has {} items", expected.len());
     ensure!(found == expected, "{copy} has {} items, or some differ", found.len());
-    Ok(())
-}
-
-async fn drop_table(admin: &Admin, name: &str) -> anyhow::Result<()> {
-    admin.drop_table(DropTableRequest { name: name.to_owned() }).await?;
     Ok(())
 }
 

@@ -1,107 +1,41 @@
 //! Backups and restores with real nodes. Start reading at `documented`.
+//!
+//! `make e2e-backups` also runs the slow scenarios, and repeats all with an S3 server.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use client::{Admin, PutOptions, ScanOptions, Table};
-use e2e::s3::S3Server;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, until};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use k8s_openapi::jiff::Timestamp;
+use proto::v1::history_settings::Keep;
 use proto::v1::{
-    BackupJob, BackupSource, BackupSummary, ChangeSettingsRequest, DescribeTableRequest, ListBackupsRequest,
-    RestoreRequest, SettingUpdate, StartBackupRequest, StartBackupResponse,
+    BackupJob, BackupSource, BackupSummary, ChangeSettingsRequest, CreateTableRequest, DescribeTableRequest,
+    DropTableRequest, HistorySettings, ListBackupsRequest, RestoreProgress, RestoreRequest, SettingUpdate,
+    StartBackupRequest, StartBackupResponse,
 };
-use tempfile::TempDir;
 
+use self::store::BackupStore;
+
+mod azure;
 mod cluster_restore;
 mod continuous;
 mod damage;
 mod documented;
 mod kills;
-mod measurement;
 mod moment;
+mod recovery_point;
 mod restore_test;
-mod schedule;
+mod restores;
+mod retention;
+mod store;
 mod store_failures;
 mod tables;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-
-/// The store of a scenario's backups.
-enum BackupStore {
-    Folder(TempDir),
-    S3(S3Server),
-}
-
-impl BackupStore {
-    fn folder() -> anyhow::Result<Self> {
-        Ok(Self::Folder(tempfile::Builder::new().prefix("trilith-backups-").tempdir()?))
-    }
-
-    /// An S3 server. None: it is not installed, and the scenario is skipped.
-    async fn s3(scenario: &Scenario) -> anyhow::Result<Option<Self>> {
-        if !S3Server::is_installed() {
-            scenario.log("skipped: versitygw is missing. `make test-prerequisites` builds it with Go");
-            return Ok(None);
-        }
-        Ok(Some(Self::S3(S3Server::start().await?)))
-    }
-
-    fn url(&self) -> String {
-        match self {
-            Self::Folder(folder) => format!("file://{}", folder.path().display()),
-            Self::S3(server) => server.url(),
-        }
-    }
-
-    /// Starts a cluster that can use the store, and sets it.
-    async fn cluster(&self, partitions: u32) -> anyhow::Result<Cluster> {
-        let arguments = match self {
-            Self::Folder(_) => Vec::new(),
-            Self::S3(server) => {
-                vec!["--backup-credentials".to_owned(), server.credentials().display().to_string()]
-            }
-        };
-        let cluster =
-            Cluster::form(ClusterOptions { partitions, arguments, ..ClusterOptions::default() }).await?;
-        set(&admin(&cluster)?, "backup_store", &self.url()).await?;
-        Ok(cluster)
-    }
-
-    /// The complete data files of a backup.
-    fn data_files(&self, id: &str) -> anyhow::Result<Vec<PathBuf>> {
-        let root = match self {
-            Self::Folder(folder) => folder.path().to_owned(),
-            Self::S3(server) => server.objects(),
-        };
-        let mut files = Vec::new();
-        collect_files(&root, &mut files)?;
-        let folder = format!("/data/{id}/");
-        // `#` is in the names of incomplete files.
-        files.retain(|file| {
-            let path = file.to_string_lossy();
-            path.contains(&folder) && !path.contains('#')
-        });
-        files.sort();
-        Ok(files)
-    }
-}
-
-fn collect_files(folder: &Path, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            collect_files(&path, files)?;
-        } else {
-            files.push(path);
-        }
-    }
-    Ok(())
-}
 
 fn admin(cluster: &Cluster) -> anyhow::Result<Admin> {
     Ok(cluster.client()?.admin().with_deadline(TIMEOUT))
@@ -181,10 +115,8 @@ async fn start_restore(admin: &Admin, table: &str, name: &str) -> anyhow::Result
 
 async fn await_table(admin: &Admin, name: &str) -> anyhow::Result<()> {
     until("the restored table is complete", TIMEOUT, async || {
-        let described = admin
-            .describe_table(DescribeTableRequest { name: name.to_owned(), ..DescribeTableRequest::default() })
-            .await?;
-        ensure!(described.restore.is_none(), "{:?}", described.restore);
+        let progress = restore_progress(admin, name).await?;
+        ensure!(progress.is_none(), "{progress:?}");
         Ok(())
     })
     .await
@@ -221,4 +153,68 @@ async fn contents(table: &Table) -> anyhow::Result<BTreeMap<Bytes, Bytes>> {
         all.extend(page?.items.into_iter().map(|item| (item.key, item.value)));
     }
     Ok(all)
+}
+
+/// Creates a table with continuous backup. It keeps hardly any changes that are saved already.
+async fn create_continuous_table(admin: &Admin, name: &str, partitions: u32) -> anyhow::Result<()> {
+    let (keep, keep_ms, keep_bytes) = (Keep::Bounded.into(), 600_000, 1 << 20);
+    let request = CreateTableRequest {
+        name: name.to_owned(),
+        partitions,
+        history: Some(HistorySettings { keep, keep_ms, keep_bytes, backup: true, before: false }),
+        wait: true,
+        ..CreateTableRequest::default()
+    };
+    admin.create_table(request).await?;
+    Ok(())
+}
+
+/// Waits until a time can be restored from the newest backup. Returns the latest such time.
+async fn await_restorable(admin: &Admin, time: Timestamp) -> anyhow::Result<Timestamp> {
+    until("the time can be restored", TIMEOUT, async || {
+        let backups = admin.list_backups(ListBackupsRequest::default()).await?.backups;
+        let until_ms = backups.first().context("there is no backup")?.restorable_until_ms;
+        let latest = Timestamp::from_millisecond(until_ms.cast_signed())?;
+        ensure!(latest > time, "restorable until {latest}");
+        Ok(latest)
+    })
+    .await
+}
+
+/// The ids of all complete backups, newest first.
+async fn backup_ids(admin: &Admin) -> anyhow::Result<Vec<String>> {
+    Ok(admin.list_backups(ListBackupsRequest::default()).await?.backups.iter().map(id_of).collect())
+}
+
+/// The progress of a restore. None: the table is complete.
+async fn restore_progress(admin: &Admin, name: &str) -> anyhow::Result<Option<RestoreProgress>> {
+    let request = DescribeTableRequest { name: name.to_owned(), ..DescribeTableRequest::default() };
+    Ok(admin.describe_table(request).await?.restore)
+}
+
+/// Waits until a restore reports a problem, and returns it.
+async fn await_restore_problem(admin: &Admin, name: &str) -> anyhow::Result<String> {
+    until("the restore reports a problem", TIMEOUT, async || {
+        let progress = restore_progress(admin, name).await?.context("the table is visible")?;
+        ensure!(!progress.problem.is_empty(), "{progress:?}");
+        Ok(progress.problem)
+    })
+    .await
+}
+
+async fn drop_table(admin: &Admin, name: &str) -> anyhow::Result<()> {
+    admin.drop_table(DropTableRequest { name: name.to_owned() }).await?;
+    Ok(())
+}
+
+/// Waits for a restored table, which must have these items.
+async fn check_restored(
+    cluster: &Cluster,
+    name: &str,
+    expected: &BTreeMap<Bytes, Bytes>,
+) -> anyhow::Result<()> {
+    await_table(&admin(cluster)?, name).await?;
+    let found = contents(&cluster.client()?.table(name).with_deadline(TIMEOUT)).await?;
+    ensure!(found == *expected, "{name} has {} of {} items, or some differ", found.len(), expected.len());
+    Ok(())
 }

@@ -28,22 +28,10 @@ const BALANCE: i64 = 1_000;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_has_one_moment() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-moment").await?;
-    check_sums(&scenario, &BackupStore::folder()?).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_in_s3_has_one_moment() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-moment-s3").await?;
-    match BackupStore::s3(&scenario).await? {
-        Some(store) => check_sums(&scenario, &store).await,
-        None => Ok(()),
-    }
-}
-
-async fn check_sums(scenario: &Scenario, store: &BackupStore) -> anyhow::Result<()> {
+    let store = BackupStore::start().await?;
     let cluster = store.cluster(8).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);
-    let transfers = Transfers::start(scenario, &client.table(TABLE).with_deadline(TIMEOUT)).await?;
+    let transfers = Transfers::start(&scenario, &client.table(TABLE).with_deadline(TIMEOUT)).await?;
     for round in 0..3 {
         transfers.await_more().await?;
         let backup = back_up(&admin).await?;
@@ -70,7 +58,7 @@ async fn check_sums(scenario: &Scenario, store: &BackupStore) -> anyhow::Result<
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_continues_while_partitions_change() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-reshape").await?;
-    let store = BackupStore::folder()?;
+    let store = BackupStore::start().await?;
     let mut cluster = store.cluster(2).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);
     cluster.create_table("fixed", 2).await?;

@@ -3,6 +3,7 @@
 use anyhow::{Context as _, ensure};
 use client::Admin;
 use e2e::commands::trilith;
+use e2e::curl::curl;
 use e2e::files::flip_in_the_middle;
 use e2e::{Scenario, until};
 use proto::v1::problem::Kind;
@@ -20,7 +21,7 @@ const TABLES: [(&str, usize); 3] = [("one", 256), ("two", 256), ("three", 256)];
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_test_passes_only_for_an_intact_backup() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-restore-test").await?;
-    let store = BackupStore::folder()?;
+    let store = BackupStore::start().await?;
     let mut cluster = store.cluster(0).await?;
     let admin = admin(&cluster)?;
     create_tables(&cluster, &TABLES).await?;
@@ -70,6 +71,10 @@ async fn a_restore_test_passes_only_for_an_intact_backup() -> anyhow::Result<()>
         let status = cluster.status_of(0).await?;
         let problem = status.problems.iter().find(|problem| problem.kind() == Kind::RestoreTestFailed);
         ensure!(problem.context("there is no problem")?.message.contains("table two"), "{status:?}");
+        let metrics = format!("http://{}/metrics", cluster.http_address(cluster.leader_of(0).await?)?);
+        let page = curl(&[&metrics]).await?.text();
+        let mut series = page.lines().filter(|line| line.starts_with("trilith_problems{"));
+        ensure!(series.any(|line| line.contains("restore_test_failed") && line.ends_with(" 1")), "no metric");
         Ok(())
     })
     .await?;

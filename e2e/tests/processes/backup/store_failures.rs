@@ -1,73 +1,127 @@
-//! The store stops responding, or rejects requests. Writes continue, the reason is shown, and the backup
-//! is completed later.
+//! The store fails in several ways. Writes continue, the reason is shown, and the backup is completed
+//! later.
 
-use std::fs;
+use std::env;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use client::PutOptions;
+use e2e::disk::Disk;
 use e2e::{Scenario, until};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 
-use super::{BackupStore, TIMEOUT, admin, await_job, progress, start_backup};
+use super::{
+    BackupStore, TIMEOUT, admin, await_job, check_restored, contents, progress, start_backup, start_restore,
+};
 
 /// The longest write while the store fails. It includes the moment of the backup.
 const MAX_WRITE: Duration = Duration::from_secs(1);
+const REASON_TIMEOUT: Duration = Duration::from_secs(60);
+const DISK_MIB: u64 = 64;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_waits_for_a_store_that_rejects_requests() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-rejected").await?;
-    let store = BackupStore::folder()?;
-    let BackupStore::Folder(folder) = &store else { anyhow::bail!("the store is not a folder") };
-    let (path, moved) = (folder.path().to_owned(), folder.path().with_extension("moved"));
-    // Permissions would not stop root, but a file in place of the folder does.
-    let fail = || {
-        fs::rename(&path, &moved)?;
-        fs::write(&path, "")?;
-        anyhow::Ok(())
-    };
-    let repair = || {
-        fs::remove_file(&path)?;
-        fs::rename(&moved, &path)?;
-        anyhow::Ok(())
-    };
-    check(&scenario, &store, fail, repair).await
+#[derive(Debug, Clone, Copy)]
+enum Fault<'a> {
+    Away,
+    Paused,
+    Overloaded,
+    WrongSecret,
+    Full(&'a Disk),
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_waits_for_a_store_that_does_not_respond() -> anyhow::Result<()> {
+async fn a_backup_waits_for_a_folder_that_is_away_or_full() -> anyhow::Result<()> {
+    let scenario = Scenario::start("backup-failing-folder").await?;
+    let Some(disk) = Disk::mount_or_skip(&scenario, DISK_MIB) else { return Ok(()) };
+    let faults = [(Fault::Away, "cannot be opened"), (Fault::Full(&disk), "No space left")];
+    check(&scenario, BackupStore::folder(disk.path())?, &faults).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_waits_for_an_s3_server_that_does_not_respond() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-paused").await?;
-    let Some(store) = BackupStore::s3(&scenario).await? else { return Ok(()) };
-    let BackupStore::S3(server) = &store else { anyhow::bail!("the store is not an S3 server") };
-    check(&scenario, &store, || server.pause(), || server.resume()).await
+    let Some(store) = BackupStore::s3(&scenario, &env::temp_dir()).await? else { return Ok(()) };
+    check(&scenario, store, &[(Fault::Paused, "respond")]).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute: `make e2e-backups` runs it"]
+async fn a_backup_waits_for_an_s3_server_that_rejects_requests() -> anyhow::Result<()> {
+    let scenario = Scenario::start("backup-failing-s3").await?;
+    let Some(disk) = Disk::mount_or_skip(&scenario, DISK_MIB) else { return Ok(()) };
+    let Some(store) = BackupStore::s3(&scenario, disk.path()).await? else { return Ok(()) };
+    let faults = [
+        (Fault::Away, "refused"),
+        (Fault::Overloaded, "503 Service Unavailable"),
+        (Fault::WrongSecret, "403 Forbidden"),
+        (Fault::Full(&disk), "507 Insufficient Storage"),
+    ];
+    check(&scenario, store, &faults).await
+}
+
+/// Creates a backup during each fault. Its reason must contain the text.
 async fn check(
     scenario: &Scenario,
-    store: &BackupStore,
-    fail: impl Fn() -> anyhow::Result<()>,
-    repair: impl Fn() -> anyhow::Result<()>,
+    mut store: BackupStore,
+    faults: &[(Fault<'_>, &str)],
 ) -> anyhow::Result<()> {
     let cluster = store.cluster(8).await?;
-    let admin = admin(&cluster)?;
-    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
-    table.put("a", "1", PutOptions::default()).await?;
-    fail()?;
-    let id = start_backup(&admin).await?;
-    let mut longest = Duration::ZERO;
-    let problem = until("the reason is shown", TIMEOUT, async || {
-        let began = Instant::now();
-        table.put("a", "2", PutOptions::default()).await?;
-        longest = longest.max(began.elapsed());
-        let (response, job) = progress(&admin, &id).await?;
-        ensure!(job.ended_ms == 0, "the job has ended: {job:?}");
-        ensure!(!response.problem.is_empty(), "no problem is shown");
-        Ok(response.problem)
-    })
-    .await?;
-    scenario.log(format_args!("the longest write took {longest:?}; the reason is {problem:?}"));
-    ensure!(longest < MAX_WRITE, "a write waited for {longest:?}");
-    repair()?;
-    await_job(&admin, &id).await?;
-    scenario.log("the backup was completed when the store was available again");
+    let (admin, table) = (admin(&cluster)?, cluster.client()?.table("default").with_deadline(TIMEOUT));
+    for (number, (fault, text)) in faults.iter().enumerate() {
+        table.put(format!("key-{number}"), "1", PutOptions::default()).await?;
+        table.put("a", "1", PutOptions::default()).await?;
+        let mut tasks = JoinSet::new();
+        match (fault, &mut store) {
+            (Fault::Full(disk), _) => disk.fill(0)?,
+            (Fault::Paused, BackupStore::S3(server)) => server.pause()?,
+            (Fault::WrongSecret, BackupStore::S3(server)) => server.set_client_secret("wrong")?,
+            (Fault::Overloaded, BackupStore::S3(server)) => {
+                server.kill();
+                tasks.spawn(reject_all(server.address()));
+            }
+            (_, store) => store.take_away()?,
+        }
+        let id = start_backup(&admin).await?;
+        let mut longest = Duration::ZERO;
+        let problem = until("the reason is shown", REASON_TIMEOUT, async || {
+            let began = Instant::now();
+            table.put("a", "1", PutOptions::default()).await?;
+            longest = longest.max(began.elapsed());
+            let (response, job) = progress(&admin, &id).await?;
+            ensure!(job.ended_ms == 0, "the job has ended: {job:?}");
+            ensure!(response.problem.contains(text), "the reason for {fault:?} is {:?}", response.problem);
+            Ok(response.problem)
+        })
+        .await?;
+        scenario
+            .log(format_args!("{fault:?}: the longest write took {longest:?}; the reason is {problem:?}"));
+        ensure!(longest < MAX_WRITE, "a write waited for {longest:?}");
+        tasks.shutdown().await;
+        match fault {
+            Fault::Full(disk) => disk.clear()?,
+            _ => store.bring_back().await?,
+        }
+        await_job(&admin, &id).await?;
+    }
+    start_restore(&admin, "default", "copy").await?;
+    check_restored(&cluster, "copy", &contents(&table).await?).await?;
     cluster.finish()
+}
+
+/// Responds to all requests as an overloaded S3 does.
+async fn reject_all(address: SocketAddr) -> anyhow::Result<()> {
+    let listener = TcpListener::bind(address).await?;
+    loop {
+        let (mut stream, _) = listener.accept().await?;
+        tokio::spawn(async move {
+            stream.read_u8().await?;
+            stream
+                .write_all(b"HTTP/1.1 503 Slow Down\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
+                .await?;
+            // With unread data, closing would reset the connection.
+            tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+        });
+    }
 }

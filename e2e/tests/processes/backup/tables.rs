@@ -24,7 +24,7 @@ const TOLERANCE_MS: u64 = 60_000;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_table_returns_completely() -> anyhow::Result<()> {
     let scenario = Scenario::start("backup-tables").await?;
-    let store = BackupStore::folder()?;
+    let store = BackupStore::start().await?;
     let cluster = store.cluster(0).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);
     let values = ValueSettings {

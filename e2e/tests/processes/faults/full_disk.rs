@@ -123,7 +123,7 @@ async fn deletes_free_space_on_a_small_disk_that_was_full() -> anyhow::Result<()
     const MEBIBYTES: u64 = 1024;
     const ITEM_BYTES: usize = 512 << 10;
     let scenario = Scenario::start("full disk, emptied").await?;
-    let Some(disk) = disk_of(&scenario, MEBIBYTES) else { return Ok(()) };
+    let Some(disk) = Disk::mount_or_skip(&scenario, MEBIBYTES) else { return Ok(()) };
     let mut cluster =
         Cluster::start_nodes(ClusterOptions { nodes: 0, partitions: 0, ..ClusterOptions::default() }).await?;
     let node = cluster.start_node(Some(disk.path().join("node")), &[]).await?;
@@ -168,7 +168,7 @@ async fn a_stopped_node_does_not_fill_the_disks_of_others() -> anyhow::Result<()
     const ROUNDS: usize = 3;
     const CONCURRENT_WRITES: usize = 8;
     let scenario = Scenario::start("full disks of others").await?;
-    let disks: Option<Vec<_>> = (0..3).map(|_| disk_of(&scenario, MEBIBYTES)).collect();
+    let disks: Option<Vec<_>> = (0..3).map(|_| Disk::mount_or_skip(&scenario, MEBIBYTES)).collect();
     let Some(disks) = disks else { return Ok(()) };
     let mut cluster = Cluster::start_nodes(ClusterOptions { nodes: 0, ..ClusterOptions::default() }).await?;
     for disk in &disks {
@@ -215,15 +215,7 @@ async fn a_stopped_node_does_not_fill_the_disks_of_others() -> anyhow::Result<()
 }
 
 fn small_disk(scenario: &Scenario) -> Option<Disk> {
-    disk_of(scenario, DISK_MIB)
-}
-
-fn disk_of(scenario: &Scenario, mebibytes: u64) -> Option<Disk> {
-    let mounted = Disk::mount(mebibytes);
-    if let Err(error) = &mounted {
-        scenario.log(format_args!("skipped: a small file system cannot be mounted here: {error:#}"));
-    }
-    mounted.ok()
+    Disk::mount_or_skip(scenario, DISK_MIB)
 }
 
 /// Writes until a write is rejected, and returns the error.

@@ -1,0 +1,69 @@
+//! Restores while the cluster changes, and on a disk without room.
+
+use anyhow::ensure;
+use client::PutOptions;
+use e2e::disk::Disk;
+use e2e::reshape::{await_partition_count, set_partition_count};
+use e2e::{Scenario, replicas};
+use proto::v1::NodeRequest;
+
+use super::{
+    BackupStore, TIMEOUT, admin, await_restore_problem, back_up, check_restored, contents, fill, limit_rate,
+    restore_progress, start_restore,
+};
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute: `make e2e-backups` runs it"]
+async fn a_restore_continues_while_partitions_and_nodes_change() -> anyhow::Result<()> {
+    let scenario = Scenario::start("restore-reshape").await?;
+    let store = BackupStore::start().await?;
+    let mut cluster = store.cluster(4).await?;
+    let (admin, table) = (admin(&cluster)?, cluster.client()?.table("default").with_deadline(TIMEOUT));
+    // At the lowest rate, the restore takes a minute.
+    fill(&table, 4_000).await?;
+    let expected = contents(&table).await?;
+    back_up(&admin).await?;
+
+    limit_rate(&admin, "1MiB").await?;
+    start_restore(&admin, "default", "copy").await?;
+    for partitions in [8, 2] {
+        set_partition_count(&admin, "default", partitions).await?;
+        await_partition_count(&cluster, "default", partitions).await?;
+    }
+    cluster.add_node().await?;
+    admin.drain_node(NodeRequest { node: "node-1".to_owned() }).await?;
+    ensure!(restore_progress(&admin, "copy").await?.is_some(), "the restore has ended too early");
+    scenario.log("partitions were split and merged, a node has joined, and another one is being drained");
+    limit_rate(&admin, "0").await?;
+    cluster.drain("node-1", TIMEOUT).await?;
+    check_restored(&cluster, "copy", &expected).await?;
+    replicas::check_equal(&cluster, "copy").await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute: `make e2e-backups` runs it"]
+async fn a_restore_without_room_waits_and_other_tables_accept_writes() -> anyhow::Result<()> {
+    let scenario = Scenario::start("restore-full-disk").await?;
+    let Some(disk) = Disk::mount_or_skip(&scenario, 1_024) else { return Ok(()) };
+    let store = BackupStore::start().await?;
+    let cluster = store.node_on(&disk).await?;
+    cluster.create_table("default", 1).await?;
+    let (admin, table) = (admin(&cluster)?, cluster.client()?.table("default").with_deadline(TIMEOUT));
+    // 125 MiB.
+    fill(&table, 8_000).await?;
+    let expected = contents(&table).await?;
+    back_up(&admin).await?;
+
+    // 64 MiB are left until the disk is nearly full.
+    disk.fill((512 + 64) << 20)?;
+    start_restore(&admin, "default", "copy").await?;
+    let problem = await_restore_problem(&admin, "copy").await?;
+    ensure!(problem.contains("no room for the restore"), "{problem}");
+    scenario.log(problem);
+    table.put("a", "1", PutOptions::default()).await?;
+    ensure!(!cluster.log_of(0)?.contains("writes are rejected"), "the restore has filled the disk");
+    disk.clear()?;
+    check_restored(&cluster, "copy", &expected).await?;
+    cluster.finish()
+}
