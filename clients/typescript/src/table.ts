@@ -107,7 +107,9 @@ export class Table {
   /** Reads an item. The read is linearizable: it sees every write that was acknowledged before. */
   async get(key: Bytes, options: GetOptions = {}): Promise<Item | null> {
     const { item } = await this.attempts(key, 'read_only', options).unary(methods.get, () => ({
-      ...this.keyMessage(key),
+      // A spread of `keyMessage` would take 3 % of the call's time.
+      table: this.name,
+      key: unlessEmpty(key),
       stale: unlessDefault(options.stale),
       paths: options.paths,
     }));
