@@ -6,7 +6,7 @@ use anyhow::bail;
 use bench::report::{Machine, Metric, Report};
 
 use super::{
-    Launcher, ReportFiles, failover, idle, progress, restart,
+    Launcher, ReportFiles, failover, idle, large, progress, restart,
     speed::{self, SpeedOptions},
     system::DEFAULT_CONNECTIONS,
 };
@@ -18,8 +18,10 @@ pub enum Part {
     Speed,
     /// The write outage after a leader is killed.
     Failover,
-    /// The resource usage of idle partitions.
+    /// The resource usage of idle tables.
     Idle,
+    /// Random reads of many keys.
+    Large,
     /// The restart time of a node with many keys.
     Restart,
 }
@@ -59,13 +61,13 @@ struct RunSettings {
     seconds: u64,
     warm_up: u64,
     idle_seconds: u64,
-    restart_keys: u64,
+    many_keys: u64,
 }
 
 const FULL: RunSettings =
-    RunSettings { rounds: 3, seconds: 10, warm_up: 2, idle_seconds: 20, restart_keys: 5_000_000 };
+    RunSettings { rounds: 3, seconds: 10, warm_up: 2, idle_seconds: 20, many_keys: 5_000_000 };
 const QUICK: RunSettings =
-    RunSettings { rounds: 1, seconds: 2, warm_up: 1, idle_seconds: 5, restart_keys: 100_000 };
+    RunSettings { rounds: 1, seconds: 2, warm_up: 1, idle_seconds: 5, many_keys: 100_000 };
 
 /// Runs `compare`.
 pub async fn run(arguments: CompareArguments) -> anyhow::Result<()> {
@@ -84,10 +86,11 @@ pub async fn run(arguments: CompareArguments) -> anyhow::Result<()> {
         failures: Vec::new(),
     };
     let selected = |part| arguments.only.is_empty() || arguments.only.contains(&part);
+    let duration = Duration::from_secs(arguments.seconds.unwrap_or(settings.seconds).max(1));
     if selected(Part::Speed) {
         let options = SpeedOptions {
             rounds,
-            duration: Duration::from_secs(arguments.seconds.unwrap_or(settings.seconds).max(1)),
+            duration,
             warm_up: Duration::from_secs(settings.warm_up),
             connections: arguments.connections,
         };
@@ -106,10 +109,13 @@ pub async fn run(arguments: CompareArguments) -> anyhow::Result<()> {
     }
     if selected(Part::Idle) {
         let over = Duration::from_secs(settings.idle_seconds);
-        report.add("idle", idle::measure(launcher, 300, over).await);
+        report.add("idle", idle::measure(launcher, idle::TABLES, over).await);
+    }
+    if selected(Part::Large) {
+        report.add("large", large::measure(launcher, settings.many_keys * 2, rounds, duration).await);
     }
     if selected(Part::Restart) {
-        report.add("restart", restart::measure(launcher, settings.restart_keys, rounds).await);
+        report.add("restart", restart::measure(launcher, settings.many_keys, rounds).await);
     }
     arguments.files.write(&report)?;
     if report.failures.is_empty() {

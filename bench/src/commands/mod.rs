@@ -6,6 +6,7 @@ mod compare;
 mod failover;
 mod idle;
 mod indexes;
+mod large;
 mod load;
 mod node;
 mod noop;
@@ -50,7 +51,7 @@ pub enum Command {
     Clients(clients::ClientsArguments),
     /// Measure one node with one copy of the data, by gRPC, the Redis protocol and REST.
     Node(node::NodeArguments),
-    /// Measure the CPU time and memory of idle partitions.
+    /// Measure the CPU time and memory of idle tables.
     Idle(idle::IdleArguments),
     /// Measure how long a node with many keys takes to restart.
     Restart(restart::RestartArguments),

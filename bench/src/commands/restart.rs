@@ -23,8 +23,7 @@ use super::{Launcher, print, progress};
 
 const VALUE_SIZE: usize = 100;
 const RESTART_TIMEOUT: Duration = Duration::from_mins(10);
-/// The node that is restarted. All nodes are equivalent: each is the leader of a share of the
-/// partitions.
+/// The node that is restarted.
 const NODE: usize = 1;
 
 /// Flags of `restart`.
@@ -51,10 +50,10 @@ pub async fn run(arguments: RestartArguments) -> anyhow::Result<()> {
 
 /// Measures the restart time after `SIGTERM` and after `SIGKILL`.
 pub async fn measure(launcher: &Launcher, keys: u64, rounds: usize) -> anyhow::Result<Vec<Metric>> {
-    let started = launcher.start_trilith(8, true).await?;
+    let started = launcher.start_trilith(1, true).await?;
     let cluster = started.cluster;
     progress(&format!("writing {} keys", thousands(keys as f64)));
-    fill(&cluster, keys).await?;
+    fill(&cluster, "", keys).await?;
     let name = |signal: &str| format!("restart with {} keys after {signal}", thousands(keys as f64));
     let mut terminated = Metric::new(name("SIGTERM"), Unit::Seconds);
     let mut killed = Metric::new(name("SIGKILL"), Unit::Seconds);
@@ -67,12 +66,17 @@ pub async fn measure(launcher: &Launcher, keys: u64, rounds: usize) -> anyhow::R
     Ok(vec![terminated, killed])
 }
 
-async fn fill(cluster: &TrilithCluster, keys: u64) -> anyhow::Result<()> {
-    let workload =
-        Workload::new(Keys::new(keys, 16, Distribution::Sequential), (VALUE_SIZE, VALUE_SIZE), 0.0, 1);
-    let mut load = Load::closed(4, Duration::from_hours(1), workload).with_window(256);
+/// Puts of small values.
+pub fn workload(keys: u64, distribution: Distribution, seed: u64) -> Workload {
+    Workload::new(Keys::new(keys, 16, distribution), (VALUE_SIZE, VALUE_SIZE), 0.0, seed)
+}
+
+/// Writes each key once.
+pub async fn fill(cluster: &TrilithCluster, table: &str, keys: u64) -> anyhow::Result<()> {
+    let mut load = Load::closed(4, Duration::from_hours(1), workload(keys, Distribution::Sequential, 1))
+        .with_window(256);
     load.operations = Some(keys);
-    let target = TrilithStream::open(&cluster.endpoints(), 4, "", Routing::Leader).await?;
+    let target = TrilithStream::open(&cluster.endpoints(), 4, table, Routing::Leader).await?;
     let measured = load::run(&Arc::new(target), &load).await?;
     anyhow::ensure!(
         measured.failed == 0,

@@ -15,6 +15,8 @@ pub enum Unit {
     PerSecond,
     /// Megabytes per second: higher is better.
     MegabytesPerSecond,
+    /// Microseconds: lower is better.
+    Microseconds,
     /// Milliseconds: lower is better.
     Milliseconds,
     /// Seconds: lower is better.
@@ -34,6 +36,7 @@ impl Unit {
         match self {
             Self::PerSecond => format!("{}/s", thousands(value)),
             Self::MegabytesPerSecond => format!("{} MB/s", thousands(value)),
+            Self::Microseconds => format!("{} µs", thousands(value)),
             Self::Milliseconds if value >= 100.0 => format!("{} ms", thousands(value)),
             Self::Milliseconds => format!("{value:.2} ms"),
             Self::Seconds => format!("{value:.2} s"),

@@ -19,15 +19,18 @@ use anyhow::Context as _;
 use bench::{
     cluster::{
         EtcdCluster, SingleLeaderCluster, TrilithCluster, UnderTest,
-        process::{cpu_share, wait_until_idle},
+        process::{Usage, cpu_share, wait_until_idle},
     },
-    load::{self, Distribution, Keys, Load, LoadResult, Workload},
+    load::{self, Distribution, Keys, Load, LoadModel, LoadResult, Workload},
     report::{Metric, Unit, metric::Sample},
     target::{Etcd, Routing, Trilith, TrilithStream},
 };
 
+use futures::future::try_join_all;
+
 use super::{Launcher, progress};
-use steps::{MANY_PARTITIONS, PUT_64, Shape, Step, steps};
+pub use steps::ratio;
+use steps::{BUSY_TABLES, Figure, MANY_PARTITIONS, PUT_64, Shape, Step, steps};
 
 /// All keys are written before the first measurement, so that every read finds a value.
 const KEYS: u64 = 10_000;
@@ -75,6 +78,9 @@ pub async fn measure(launcher: &Launcher, options: SpeedOptions) -> anyhow::Resu
     let trilith = launcher.start_trilith(1, false).await?;
     let etcd = launcher.start_etcd(None).await?;
     trilith.cluster.create_table(MANY_PARTITIONS, 64).await?;
+    for number in 0..BUSY_TABLES {
+        trilith.cluster.create_table(&busy_table(number), 1).await?;
+    }
     trilith.cluster.wait_for_leaders("default").await?;
     let processes = [trilith.cluster.process_ids()?, etcd.cluster.processes()?].concat();
     let mut rig =
@@ -98,10 +104,7 @@ impl Rig<'_> {
         let steps = steps();
         let mut metrics: Vec<Metric> = steps
             .iter()
-            .map(|step| {
-                let unit = if step.by_latency { Unit::Milliseconds } else { Unit::PerSecond };
-                Metric { goal: step.goal, ..Metric::new(step.name, unit) }
-            })
+            .map(|step| Metric { goal: step.goal, ..Metric::new(step.name, step.figure.unit()) })
             .collect();
         let mut fsyncs = Metric::new("log fsyncs per put and node, 64 clients", Unit::FsyncsPerWrite);
         for round in 0..self.options.rounds {
@@ -111,13 +114,15 @@ impl Rig<'_> {
                 for turn in 0..2 {
                     let trilith_turn = (turn + round) % 2 == 0;
                     let before = if count_fsyncs { self.fsyncs(trilith_turn).await? } else { 0.0 };
-                    let Some(measured) = self.measure_step(step, trilith_turn).await? else { continue };
+                    let Some((sample, measured)) = self.measure_step(step, trilith_turn).await? else {
+                        continue;
+                    };
                     let (samples, syncs) = if trilith_turn {
                         (&mut metric.trilith, &mut fsyncs.trilith)
                     } else {
                         (&mut metric.baseline, &mut fsyncs.baseline)
                     };
-                    samples.push(sample(step, &measured));
+                    samples.push(sample);
                     if count_fsyncs {
                         let synced = self.fsyncs(trilith_turn).await? - before;
                         let writes = measured.succeeded as f64 * bench::cluster::NODES as f64;
@@ -131,19 +136,27 @@ impl Rig<'_> {
     }
 
     /// Measures one system in a step. Returns `None` if the step does not apply to the system.
-    async fn measure_step(&mut self, step: &Step, trilith: bool) -> anyhow::Result<Option<LoadResult>> {
+    async fn measure_step(
+        &mut self,
+        step: &Step,
+        trilith: bool,
+    ) -> anyhow::Result<Option<(Sample, LoadResult)>> {
         let shape = if trilith { Some(step.trilith) } else { step.etcd };
         let Some(shape) = shape else { return Ok(None) };
         wait_until_idle(&self.processes, IDLE_TIMEOUT).await?;
         let workload = workload(Distribution::Uniform).with_read_share(shape.read_share);
-        let load = Load::closed(shape.clients, self.options.duration, workload)
+        let mut load = Load::closed(shape.clients, self.options.duration, workload)
             .with_window(shape.window)
             .with_warm_up(self.options.warm_up);
+        load.model = shape.rate.map_or(LoadModel::Closed, |per_second| LoadModel::Open { per_second });
+        let nodes = if trilith { self.trilith.process_ids()? } else { self.etcd.processes()? };
+        let before = Usage::of(&nodes)?.cpu_seconds;
         let measured = if trilith {
             self.load_trilith(shape, &load).await?
         } else {
             self.load_etcd(shape, &load).await?
         };
+        let cpu_seconds = Usage::of(&nodes)?.cpu_seconds - before;
         let system = if trilith { "Trilith" } else { "etcd" };
         if measured.failed > 0 {
             let why = measured.last_failure.clone().unwrap_or_default();
@@ -153,11 +166,36 @@ impl Rig<'_> {
         if measured.missing > 0 {
             self.notes.push(format!("{}: {} reads of {system} found no value", step.name, measured.missing));
         }
-        Ok(Some(measured))
+        let value = match step.figure {
+            Figure::Throughput => measured.per_second,
+            Figure::Latency => measured.latency.p50_us as f64 / 1e3,
+            Figure::CpuTime => cpu_seconds * 1e6 / measured.succeeded as f64,
+        };
+        Ok(Some((Sample { value, latency: Some(measured.corrected) }, measured)))
+    }
+
+    /// Runs a load in equal parts on several tables. The result has the latencies of the slowest part.
+    async fn load_tables(&self, tables: usize, load: &Load) -> anyhow::Result<LoadResult> {
+        let (endpoints, connections) = (self.trilith.endpoints(), self.options.connections);
+        let part = Load { clients: load.clients / BUSY_TABLES, ..load.clone() };
+        let mut targets = Vec::new();
+        for number in 0..BUSY_TABLES {
+            let table = busy_table(number % tables);
+            targets.push(Arc::new(Trilith::open(&endpoints, connections, &table, Routing::Leader).await?));
+        }
+        let parts = try_join_all(targets.iter().map(|target| load::run(target, &part))).await?;
+        let per_second = parts.iter().map(|part| part.per_second).sum();
+        let failed = parts.iter().map(|part| part.failed).sum();
+        let slowest =
+            parts.into_iter().max_by_key(|part| part.corrected.p99_us).context("there is no load")?;
+        Ok(LoadResult { per_second, failed, ..slowest })
     }
 
     async fn load_trilith(&self, shape: Shape, load: &Load) -> anyhow::Result<LoadResult> {
-        let Shape { table, routing, .. } = shape;
+        let Shape { table, routing, busy_tables, .. } = shape;
+        if let Some(tables) = busy_tables {
+            return self.load_tables(tables, load).await;
+        }
         let (endpoints, connections) = (self.trilith.endpoints(), self.options.connections);
         if shape.window > 1 {
             let target = TrilithStream::open(&endpoints, connections, table, routing).await?;
@@ -224,9 +262,6 @@ fn workload(distribution: Distribution) -> Workload {
     Workload::new(Keys::new(KEYS, KEY_SIZE, distribution), (VALUE_SIZE, VALUE_SIZE), 0.0, 1)
 }
 
-fn sample(step: &Step, measured: &LoadResult) -> Sample {
-    if step.by_latency {
-        return Sample { value: measured.latency.p50_us as f64 / 1_000.0, latency: Some(measured.corrected) };
-    }
-    Sample { value: measured.per_second, latency: Some(measured.corrected) }
+fn busy_table(number: usize) -> String {
+    format!("busy-{number}")
 }
