@@ -52,6 +52,8 @@ async fn security_changes_without_interruption() -> anyhow::Result<()> {
             rotations.tick().await;
             let before = cluster.certificate_expiries().await?;
             certificates.issue(issuer, &trusted).await?;
+            // Certificates of the same second have the same expiry, and would not look new.
+            rotations.reset();
             until("all nodes use their new certificates", TIMEOUT, async || {
                 let now = cluster.certificate_expiries().await?;
                 let changed = before.iter().zip(&now).filter(|(before, now)| before != now).count();
