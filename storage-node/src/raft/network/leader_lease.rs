@@ -80,6 +80,11 @@ impl LeaderLease {
         committed.min((self.applied_up_to)())
     }
 
+    /// Whether the leader has applied an entry.
+    pub fn has_applied(&self, entry: LogId) -> bool {
+        (self.applied_up_to)() >= Some(entry)
+    }
+
     /// Records that a replica has acknowledged a message which was sent at `sent` in this term. The
     /// replica votes for no other leader for `lease_ms`.
     pub fn record_acknowledgement(&self, replica: u64, term: u64, sent: Instant, lease_ms: u32) {

@@ -10,6 +10,11 @@
 //! both. The append also waits until the leader has applied as much: see
 //! [`leader_lease`](super::leader_lease).
 //!
+//! Each append costs a follower a sync and several wake-ups, however few entries it has. A commit
+//! needs only a majority. So a follower whose response came after the commit gets its next entries
+//! a moment later, several in one append. If its response comes first, it gets them at once again.
+//! See `docs/decisions/0048`.
+//!
 //! The pipeline ends with an error if the connection fails, if its send queue is full, or if no
 //! response arrives within the configured timeout. openraft then backs off and opens another one.
 //! It also ends if entries that the follower is missing are about to be purged.
@@ -56,8 +61,42 @@ const MAX_APPEND_BYTES: usize = 4 << 20;
 /// delayed. Linearizable reads do not use it, but watches do.
 const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(4);
 
+/// The interval between appends to a follower that commits do not wait for. If another follower
+/// fails, one commit takes longer by this time.
+const BATCH_INTERVAL: Duration = Duration::from_millis(4);
+
 /// The result type that openraft expects.
 pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+
+/// Delays the entries for a follower that the majority does not need.
+struct Batching {
+    /// Whether the last entries were committed without this follower.
+    is_behind_majority: bool,
+    /// Whether all appends of openraft were taken. A backlog is sent without pauses.
+    is_drained: bool,
+    /// When entries were last sent.
+    last_entries_at: Instant,
+    due: Pin<Box<Sleep>>,
+}
+
+impl Batching {
+    fn new(now: Instant) -> Self {
+        let due = Box::pin(tokio::time::sleep_until(now));
+        Self { is_behind_majority: false, is_drained: false, last_entries_at: now, due }
+    }
+
+    /// Whether new entries wait.
+    fn waits(&mut self, context: &mut Context<'_>) -> bool {
+        if !self.is_behind_majority || !self.is_drained {
+            return false;
+        }
+        let due = self.last_entries_at + BATCH_INTERVAL;
+        if self.due.deadline() != due {
+            self.due.as_mut().reset(due);
+        }
+        self.due.poll_unpin(context).is_pending()
+    }
+}
 
 /// A stream of results for a stream of appends.
 pub(super) struct Pipeline<S> {
@@ -72,6 +111,7 @@ pub(super) struct Pipeline<S> {
     /// An append without entries that waits for one with entries.
     notice: Option<AppendEntriesRequest<TypeConfig>>,
     notice_due: Pin<Box<Sleep>>,
+    batching: Batching,
     lease: Arc<LeaderLease>,
     /// The appends in flight. The first one is acknowledged next.
     in_flight: VecDeque<AppendInFlight>,
@@ -129,6 +169,7 @@ where
             responses,
             notice: None,
             notice_due: Box::pin(tokio::time::sleep_until(now)),
+            batching: Batching::new(now),
             lease,
             in_flight: VecDeque::new(),
             bytes_in_flight: 0,
@@ -156,10 +197,12 @@ where
                 self.send(part)?;
                 continue;
             }
-            if self.input_ended {
+            if self.input_ended || self.batching.waits(context) {
                 return Ok(());
             }
-            match self.input.poll_next_unpin(context) {
+            let next = self.input.poll_next_unpin(context);
+            self.batching.is_drained = next.is_pending();
+            match next {
                 Poll::Ready(Some(append)) => self.take(append),
                 Poll::Ready(None) => self.input_ended = true,
                 Poll::Pending => {
@@ -201,6 +244,9 @@ where
         let body = Body::Append(wire::encode_append(&append, self.id, place));
         // Before the append can be sent: the follower's lease starts when it processes the append.
         let at = clock::now();
+        if bytes > 0 {
+            self.batching.last_entries_at = at;
+        }
         self.stream.send_queue().push(self.route.message(place, body)).map_err(|why| why.to_string())?;
         if self.in_flight.is_empty() {
             self.last_progress = at;
@@ -226,10 +272,13 @@ where
             }
             _ => {}
         }
+        let bytes = sent.map_or(0, |sent| sent.bytes);
         if let Ok(Ok(Some(flushed))) = &result {
             self.matched = Some(flushed.index());
+            if bytes > 0 {
+                self.batching.is_behind_majority = self.lease.has_applied(*flushed);
+            }
         }
-        let bytes = sent.map_or(0, |sent| sent.bytes);
         self.bytes_in_flight -= bytes;
         self.stream.in_flight.fetch_sub(bytes, Ordering::Relaxed);
         self.next_response += 1;
@@ -375,6 +424,18 @@ mod tests {
 
     use super::*;
     use crate::raft::type_config::{EntryData, LogId, Vote};
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_wait_only_for_a_follower_behind_the_majority_that_has_no_backlog() {
+        let mut context = Context::from_waker(std::task::Waker::noop());
+        let mut batching = Batching::new(clock::now());
+        for (is_behind_majority, is_drained) in [(false, true), (true, false), (true, true)] {
+            (batching.is_behind_majority, batching.is_drained) = (is_behind_majority, is_drained);
+            assert_eq!(batching.waits(&mut context), is_behind_majority && is_drained);
+        }
+        tokio::time::sleep(2 * BATCH_INTERVAL).await;
+        assert!(!batching.waits(&mut context));
+    }
 
     #[test]
     fn a_large_append_is_split_into_consecutive_parts() {
