@@ -21,6 +21,11 @@ impl BucketDigest {
         self.items += 1;
     }
 
+    /// The SHA-256 of the items.
+    pub fn finish(self) -> [u8; 32] {
+        self.hash.finalize().into()
+    }
+
     /// How the items differ from those of a saved bucket. None: they are the same.
     pub fn difference(self, saved: &BackupBucket) -> Option<String> {
         if self.items != saved.items {

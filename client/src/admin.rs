@@ -91,6 +91,10 @@ calls! {
     transfer_leaders(NodeRequest) -> TransferLeadersResponse, |_| Effect::Idempotent;
     /// Compacts the next range of a node's data.
     compact_node(CompactNodeRequest) -> CompactNodeResponse, |_| Effect::Idempotent;
+    /// Starts a scrub, or returns its progress.
+    scrub(ScrubRequest) -> ScrubResponse, |request| {
+        if request.start { Effect::Idempotent } else { Effect::ReadOnly }
+    };
     /// Raises the active cluster version.
     set_cluster_version(SetClusterVersionRequest) -> SetClusterVersionResponse, |_| Effect::Idempotent;
     /// Lists the cluster-wide settings and their values.

@@ -333,6 +333,14 @@ impl Cluster {
         self.fault_injection(node)?.set_disk(fault)
     }
 
+    /// Makes a node forget its damaged files and disk errors, so that the next one is not the second.
+    pub fn forget_damage(&self, node: usize) -> anyhow::Result<()> {
+        match std::fs::remove_file(self.data(node)?.join("damage.yaml")) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
     fn fault_injection(&self, node: usize) -> anyhow::Result<&FaultInjection> {
         self.node(node)?.faults.as_ref().context("the cluster was created without fault injection")
     }

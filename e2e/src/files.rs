@@ -1,4 +1,4 @@
-//! Damages the files of stopped nodes, and measures disk usage.
+//! Damages the files of nodes, and measures disk usage.
 
 use std::fs::{self, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
@@ -48,6 +48,18 @@ pub fn flip_text(files: &[PathBuf], text: &str) -> anyhow::Result<(PathBuf, u64)
         }
     }
     anyhow::bail!("none of {files:?} holds {text:?}")
+}
+
+/// Inverts a byte of the index block of an SST file. That block precedes the properties.
+pub fn flip_index_block(file: &Path) -> anyhow::Result<()> {
+    const FIRST_PROPERTY: &[u8] = b"rocksdb.block.based.table.";
+    let at = fs::read(file)?.windows(FIRST_PROPERTY.len()).position(|part| part == FIRST_PROPERTY);
+    flip(file, at.context("the file has no properties")? as u64 - 200)
+}
+
+/// The name of a file, without its folder.
+pub fn name_of(file: &Path) -> String {
+    file.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// Inverts a byte. Doing it twice restores the file.

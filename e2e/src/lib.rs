@@ -39,6 +39,7 @@
 //! scenario.
 
 pub mod browser;
+pub mod bulk_data;
 pub mod cluster;
 pub mod commands;
 pub mod curl;

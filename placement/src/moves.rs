@@ -70,6 +70,9 @@ pub struct Policy {
     pub balance_leaders: bool,
     /// Unreachable nodes. They keep their replicas unless they are leaving, and receive nothing.
     pub unreachable: BTreeSet<NodeId>,
+    /// Nodes whose disks have little room or are failing. They receive a replica only if no other node
+    /// can.
+    pub full: BTreeSet<NodeId>,
     /// The loads of busy partitions. Their leaders are balanced by load first.
     pub leader_loads: LeaderLoads,
 }
@@ -80,6 +83,7 @@ impl Default for Policy {
             balance_replicas: true,
             balance_leaders: true,
             unreachable: BTreeSet::new(),
+            full: BTreeSet::new(),
             leader_loads: LeaderLoads::new(),
         }
     }

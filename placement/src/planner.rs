@@ -50,7 +50,7 @@ use nodes::Nodes;
 /// the first moves and plan again. A partition with a learner has a move in progress and gets no
 /// other one.
 pub fn plan(map: &PartitionMap, leaders: &Leaders, policy: &Policy) -> Vec<Move> {
-    let nodes = Nodes::of(map, &policy.unreachable);
+    let nodes = Nodes::of(map, policy);
     let budget = |balance: bool| if balance { Budget::Moves } else { Budget::Nothing };
 
     let mut layout = Layout::of(map, leaders, &nodes);

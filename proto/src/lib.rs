@@ -15,6 +15,7 @@ pub mod v1 {
 pub mod code;
 pub mod convert;
 mod credential;
+mod disk;
 pub mod failure;
 pub mod json;
 pub mod latencies;
@@ -31,6 +32,8 @@ pub const USERS_CLUSTER_VERSION: u32 = 2;
 pub const BACKUP_CLUSTER_VERSION: u32 = 3;
 /// The first cluster version in which the meta group stores events.
 pub const EVENTS_CLUSTER_VERSION: u32 = 4;
+/// The first cluster version with scrubs.
+pub const SCRUB_CLUSTER_VERSION: u32 = 5;
 
 /// The compiled descriptors of all services, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptors.bin");

@@ -41,6 +41,16 @@ pub enum Bug {
     LostIncrement,
     /// A restore to a time includes later changes.
     LaterChangesRestored,
+    /// The log of a replica is deleted together with its damaged state.
+    RepairForgetsLog,
+    /// The vote of a replica is deleted together with its damaged state.
+    RepairForgetsVote,
+    /// A damaged replica accepts a copy that is older than its log.
+    RepairFromOldCopy,
+    /// A replica that is known to differ is copied.
+    RepairFromDamagedReplica,
+    /// A scrub compares the current states of replicas, which are at different entries.
+    DigestsOfDifferentEntries,
 }
 
 /// Records that a disk reports as synced although they are not.
@@ -73,6 +83,9 @@ impl Bug {
             Self::UncheckedClock => Some(Rule::ClocksAreCompared),
             Self::LeaseTooLong => Some(Rule::FollowersLimitLease),
             Self::LaterChangesRestored => Some(Rule::RestoresEndAtTheirTime),
+            Self::RepairFromOldCopy => Some(Rule::CopiesReachTheLog),
+            Self::RepairFromDamagedReplica => Some(Rule::CopiesAreFromHealthyReplicas),
+            Self::DigestsOfDifferentEntries => Some(Rule::DigestsAreOfOneEntry),
             _ => None,
         }
     }
@@ -86,6 +99,18 @@ impl Bug {
     /// Whether only a cluster with backups shows it.
     pub(crate) fn needs_backups(self) -> bool {
         matches!(self, Self::LostIncrement | Self::LaterChangesRestored)
+    }
+
+    /// Whether only a run with damaged data and scrubs shows it.
+    pub(crate) fn needs_damage(self) -> bool {
+        matches!(
+            self,
+            Self::RepairForgetsLog
+                | Self::RepairForgetsVote
+                | Self::RepairFromOldCopy
+                | Self::RepairFromDamagedReplica
+                | Self::DigestsOfDifferentEntries
+        )
     }
 
     /// The error of the clients.

@@ -3,15 +3,20 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use placement::{BucketCount, TableId};
+use placement::{BucketCount, NodeState, ReplicaId, TableId};
 use proto::v1::{BucketRun, GroupReport};
+use state_machine::engine::StateView;
 use state_machine::item::StoredItem;
 use state_machine::keys;
+use state_machine::meta::MetaState;
 use state_machine::partition::expiry::is_stale_expiry_entry;
 use storage_node::raft::Group;
+use storage_node::raft::health::Health;
 use storage_node::raft::raft_state_machine::applied_in;
+use storage_node::raft::type_config::position_of;
 
 use crate::clients::transfers;
 use crate::moments::Moment;
@@ -28,6 +33,10 @@ pub struct Checks {
     leaders: BTreeMap<(u64, u64), u64>,
     /// The contents of a partition after an entry, and the node on which they were first observed.
     states: BTreeMap<(u64, u64), (Contents, String)>,
+    /// The latest term of each replica on its disk, and the last entry there that it knew to be committed.
+    promises: BTreeMap<ReplicaId, (u64, u64)>,
+    /// The node with a silent change, until it is repaired.
+    pub changed_node: Option<String>,
 }
 
 /// All keys and values of a replica.
@@ -59,6 +68,53 @@ impl Checks {
         Ok(())
     }
 
+    /// Checks that no disk loses a vote or a committed entry, that each log continues its state, and that only
+    /// damaged data is repaired.
+    pub fn check_disks(&mut self, sites: &[Rc<Site>]) -> anyhow::Result<()> {
+        for site in sites {
+            let member = site.node().and_then(|node| node.member().ok());
+            let groups = member.as_ref().map(|member| member.groups.all()).unwrap_or_default();
+            for (replica, positions) in site.disk.positions()? {
+                let group = groups.iter().find(|group| group.replica == replica);
+                if let Some((group, purged)) = group.zip(positions.purged) {
+                    let applied = applied_in(group.group, &*site.disk.state().memory)?;
+                    ensure!(
+                        applied.is_some_and(|applied| applied.index() >= purged.index()),
+                        "replica {replica} on {} has a gap between its state and its log",
+                        site.name
+                    );
+                }
+                let term = positions.vote.map_or(0, |vote| vote.leader_id().term);
+                let (last, committed) =
+                    (positions.last.as_ref().map(position_of), positions.committed.as_ref().map(position_of));
+                let promised = self.promises.entry(replica).or_default();
+                ensure!(term >= promised.0, "replica {replica} on {} has forgotten its vote", site.name);
+                let last = last.unwrap_or_default();
+                ensure!(
+                    last.index >= promised.1,
+                    "replica {replica} on {} has lost committed entries",
+                    site.name
+                );
+                let held = committed
+                    .filter(|committed| committed.term == last.term && committed.index <= last.index);
+                *promised = (term, promised.1.max(held.unwrap_or_default().index));
+            }
+            let is_repairing = member.is_some_and(|member| !member.groups.damaged().is_empty())
+                || groups.iter().any(|group| !is_healthy(group));
+            ensure!(
+                site.may_have_damage.get() || !is_repairing,
+                "{} repairs data that was never damaged",
+                site.name
+            );
+        }
+        let differing = meta_state(sites).and_then(|state| state.differences().next().cloned());
+        ensure!(
+            self.changed_node.is_some() || differing.is_none(),
+            "a scrub reports equal replicas as different: {differing:?}"
+        );
+        Ok(())
+    }
+
     /// Checks that replicas with the same applied index have the same contents, even if one of them
     /// has applied entries again after a crash. Returns whether all replicas have the same applied
     /// index.
@@ -66,14 +122,21 @@ impl Checks {
         let mut applied_by_group = BTreeMap::new();
         let mut equal = true;
         for (site, group) in replicas(sites) {
-            let applied = applied_in(group.group, group.engine())?.map_or(0, |id| id.index());
+            // Not through the node, which would notice damage.
+            let state = site.disk.state();
+            let applied = applied_in(group.group, &*state.memory)?.map_or(0, |id| id.index());
             equal &= *applied_by_group.entry(group.group).or_insert(applied) == applied;
             // Skip new replicas, which have no entry or snapshot yet, and frozen ones, whose data
             // may have been merged into another partition and changed there.
-            if applied == 0 || group.applied().is_frozen() {
+            if applied == 0
+                || group.applied().is_frozen()
+                || !is_healthy(&group)
+                || self.changed_node.as_ref() == Some(&site.name)
+            {
                 continue;
             }
-            let here = contents(&group).with_context(|| format!("the state of {}", site.name))?;
+            let here =
+                contents(&group, &*state.memory).with_context(|| format!("the state of {}", site.name))?;
             match self.states.entry((group.group.0, applied)) {
                 Entry::Occupied(entry) => {
                     let (there, other) = entry.get();
@@ -122,9 +185,11 @@ fn number_at(sites: &[Rc<Site>], moment: &Moment, table: u32, key: &str) -> anyh
         members.find(|member| member.node == *node)?.node_calls.saver.pinned_state(&moment.id)
     });
     let Some(state) = state else { return Ok(None) };
-    let Some(stored) = state.get(&keys::item(TableId(table), bucket, key.as_bytes()))? else {
-        return Ok(Some(0));
+    let stored = match state.get(&keys::item(TableId(table), bucket, key.as_bytes())) {
+        Err(error) if error.is_damage() => return Ok(None),
+        stored => stored?,
     };
+    let Some(stored) = stored else { return Ok(Some(0)) };
     Ok(Some(std::str::from_utf8(&StoredItem::decode(stored)?.value)?.parse()?))
 }
 
@@ -134,7 +199,13 @@ pub fn why_not_settled(sites: &[Rc<Site>]) -> Option<String> {
         let Some(member) = site.node().and_then(|node| node.member().ok()) else {
             return Some(format!("{} has not restarted", site.name));
         };
+        if site.disk.is_damaged() || !member.groups.all().iter().all(|group| is_healthy(group)) {
+            return Some(format!("{} has not repaired its damage", site.name));
+        }
         let map = member.router.map();
+        if map.map().nodes.values().filter(|node| node.state != NodeState::Removed).count() != sites.len() {
+            return Some("the old id of a node was not removed".to_owned());
+        }
         let expected: BTreeMap<_, _> =
             map.replicas_on(member.node).map(|(partition, replica)| (partition.id, replica.id)).collect();
         let held: BTreeMap<_, _> =
@@ -149,7 +220,7 @@ pub fn why_not_settled(sites: &[Rc<Site>]) -> Option<String> {
 
 /// Finds an unfinished move, split or merge. All replicas must have applied the same entries.
 fn unfinished_change(sites: &[Rc<Site>]) -> Option<String> {
-    let state = replicas(sites).find_map(|(_, group)| group.applied().meta().borrow().clone())?;
+    let state = meta_state(sites)?;
     let moves = state.active_moves().map(|record| format!("move {} ({})", record.id, record.order));
     let splits =
         state.active_splits().map(|(partition, _)| format!("the split of partition {}", partition.id));
@@ -160,7 +231,18 @@ fn unfinished_change(sites: &[Rc<Site>]) -> Option<String> {
     pending.map(|pending| format!("{pending} is not finished"))
 }
 
-fn replicas(sites: &[Rc<Site>]) -> impl Iterator<Item = (&Site, std::sync::Arc<Group>)> {
+/// The state of the meta group on some node.
+pub fn meta_state(sites: &[Rc<Site>]) -> Option<Arc<MetaState>> {
+    replicas(sites).find_map(|(_, group)| group.applied().meta().borrow().clone())
+}
+
+/// Whether no damage of a replica is known.
+pub fn is_healthy(group: &Group) -> bool {
+    group.applied().health().get() == Health::Healthy
+}
+
+/// All running replicas.
+pub fn replicas(sites: &[Rc<Site>]) -> impl Iterator<Item = (&Site, Arc<Group>)> {
     sites.iter().flat_map(|site| {
         let member = site.node().and_then(|node| node.member().ok());
         let mut groups = member.map(|member| member.groups.all()).unwrap_or_default();
@@ -169,14 +251,13 @@ fn replicas(sites: &[Rc<Site>]) -> impl Iterator<Item = (&Site, std::sync::Arc<G
     })
 }
 
-fn contents(group: &Group) -> anyhow::Result<Contents> {
+fn contents(group: &Group, state: &dyn StateView) -> anyhow::Result<Contents> {
     let mut contents = Contents::new();
     let owned = group.applied().descriptor();
     for range in group.applied().ranges() {
-        let mut cursor = group.engine().iterate(&range, false)?;
+        let mut cursor = state.iterate(&range, false)?;
         while let Some((key, value)) = cursor.current() {
-            let remains =
-                owned.map(|owned| is_stale_expiry_entry(group.engine(), &owned, key)).transpose()?;
+            let remains = owned.map(|owned| is_stale_expiry_entry(state, &owned, key)).transpose()?;
             if remains != Some(true) {
                 contents.insert(key.to_vec(), value.to_vec());
             }

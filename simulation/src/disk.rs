@@ -1,31 +1,30 @@
 //! A simulated disk: only synced data survives a crash.
 //!
 //! The storage engines are those of the node, in memory. This module adds the behaviour of a disk:
-//! latency, loss of data that was not synced, and failed syncs.
+//! latency, loss of data that was not synced, failed syncs, and damaged files.
 
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use placement::{PartitionId, ReplicaId};
-use state_machine::engine::{Changes, StateEngine as _, StateResult, StateView as _};
-use state_machine::keys::{self, GroupRecord, KeyRange};
-use state_machine::memory::MemoryState;
+use state_machine::engine::{Changes, PinnedState, StateEngine as _, StateResult, StateView as _};
+use state_machine::keys::{self, GroupRecord};
+use storage_node::node::Node;
 use storage_node::node::databases::{Databases, Storage};
-use storage_node::node::{MemberError, Node};
-use storage_node::raft::log::engine::{LogEngine, Positions, Record, ReplicaRecord};
+use storage_node::raft::log::engine::{LogEngine, Positions, Record, ReplicaRecord, ReplicaState};
 use storage_node::raft::log::error::LogError;
 use storage_node::raft::log::memory::MemoryEngine;
 use storage_node::raft::log::{Log, LogOptions};
-use storage_node::raft::type_config::Entry;
+use storage_node::raft::type_config::{Entry, Vote};
 use storage_node::seams::runtime::random_between;
 
 use crate::bugs::{Bug, FalseSync};
+use crate::state_disk::{QuarantinedStates, StateDisk, all_keys};
 
 /// An upper bound of the number of groups in a run.
 const MAX_GROUPS: u64 = 64;
@@ -33,7 +32,9 @@ const MAX_GROUPS: u64 = 64;
 /// The disk of a node, which survives crashes.
 pub struct Disk {
     log: Mutex<Arc<LogDisk>>,
-    state: Arc<MemoryState>,
+    has_damaged_log: AtomicBool,
+    state: Mutex<Arc<StateDisk>>,
+    quarantined: QuarantinedStates,
     /// The maximum latency of each step of a write.
     latency_ms: Arc<AtomicU64>,
     bug: Option<Bug>,
@@ -42,9 +43,12 @@ pub struct Disk {
 impl Disk {
     /// Creates an empty disk.
     pub fn new(bug: Option<Bug>) -> Self {
+        let quarantined = QuarantinedStates::default();
         Self {
             log: Mutex::new(Arc::new(LogDisk::new(MemoryEngine::default(), bug))),
-            state: MemoryState::new(),
+            has_damaged_log: AtomicBool::new(false),
+            state: Mutex::new(StateDisk::new(&quarantined)),
+            quarantined,
             latency_ms: Arc::new(AtomicU64::new(1)),
             bug,
         }
@@ -59,8 +63,9 @@ impl Disk {
             Some(Bug::PurgedBeforeFlush) => delete_all(),
             _ => Changes::default(),
         };
-        self.state.crash();
-        if let Err(error) = self.state.write(changed) {
+        let state = self.state();
+        state.memory.crash();
+        if let Err(error) = state.memory.write(changed) {
             panic!("cannot write to the engine in memory: {error}");
         }
     }
@@ -70,7 +75,7 @@ impl Disk {
         let mut changes = Changes::default();
         for key in (0..MAX_GROUPS).map(|group| keys::group_record(PartitionId(group), GroupRecord::Progress))
         {
-            if let Ok(Some(value)) = self.state.get(&key) {
+            if let Ok(Some(value)) = self.state().memory.get(&key) {
                 changes.put(key, value);
             }
         }
@@ -94,24 +99,80 @@ impl Disk {
 
     /// Flushes the state from memory, as a database does in the background.
     pub fn flush_state(&self) -> StateResult<()> {
-        self.state.flush()
+        self.state().memory.flush()
+    }
+
+    /// The state.
+    pub fn state(&self) -> Arc<StateDisk> {
+        Arc::clone(&self.state.lock())
+    }
+
+    /// The positions in the log of each replica.
+    pub fn positions(&self) -> Result<Vec<(ReplicaId, Positions)>, LogError> {
+        let log = self.log.lock();
+        log.replica_records()?
+            .iter()
+            .map(|record| Ok((record.replica, log.positions(record.replica)?)))
+            .collect()
+    }
+
+    /// Damages the log, so that it does not open again.
+    pub fn damage_log(&self) {
+        self.has_damaged_log.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the log or the state is damaged.
+    pub fn is_damaged(&self) -> bool {
+        self.has_damaged_log.load(Ordering::Relaxed) || self.state().is_damaged()
     }
 }
 
 impl Storage for Disk {
-    fn open(&self, _node: &Node) -> Result<Databases, MemberError> {
+    fn open_log(&self, node: &Node) -> Result<Arc<Log>, LogError> {
+        if self.has_damaged_log.load(Ordering::Relaxed) {
+            return Err(LogError::Damaged {
+                file: PathBuf::from("raft"),
+                offset: 0,
+                what: "a wrong checksum",
+            });
+        }
         let engine: Arc<dyn LogEngine> = self.log.lock().clone();
         let slowness_ms = Arc::clone(&self.latency_ms);
         let pause = move || Duration::from_millis(random_between(0, slowness_ms.load(Ordering::Relaxed)));
-        let log = Log::simulated(engine, &LogOptions::default(), Box::new(pause))?;
-        Ok(Databases { log, state: Arc::clone(&self.state) as _ })
+        let options = LogOptions { damage: Arc::clone(&node.damage), ..LogOptions::default() };
+        Log::simulated(engine, &options, Box::new(pause))
+    }
+
+    fn open_state(&self, node: &Node, log: Arc<Log>) -> StateResult<Databases> {
+        let state = self.state();
+        state.open(Arc::clone(&node.damage))?;
+        Ok(Databases { log, files: Arc::clone(&state) as _, state })
+    }
+
+    fn set_log_aside(&self, _node: &Node, to: &Path) -> io::Result<()> {
+        if self.has_damaged_log.swap(false, Ordering::Relaxed) {
+            *self.log.lock() = Arc::new(LogDisk::new(MemoryEngine::default(), self.bug));
+        }
+        std::fs::create_dir_all(to)
+    }
+
+    fn set_state_aside(&self, _node: &Node, to: &Path) -> io::Result<()> {
+        let state = std::mem::replace(&mut *self.state.lock(), StateDisk::new(&self.quarantined));
+        self.quarantined.lock().insert(to.to_owned(), state);
+        std::fs::create_dir_all(to)
+    }
+
+    fn open_quarantined_state(&self, _node: &Node, folder: &Path) -> StateResult<Arc<dyn PinnedState>> {
+        let state = self.quarantined.lock().get(folder).cloned().unwrap_or_default();
+        state.open(Arc::default())?;
+        Ok(state.pin())
     }
 }
 
 /// Deletes the whole state, as if it had never been flushed.
 fn delete_all() -> Changes {
     let mut changes = Changes::default();
-    changes.delete_range(KeyRange { start: Bytes::new(), end: Bytes::from_static(&[0xff; 8]) });
+    changes.delete_range(all_keys());
     changes
 }
 
@@ -121,6 +182,7 @@ struct LogDisk {
     fails: AtomicBool,
     has_failed: AtomicBool,
     false_sync: Option<FalseSyncLog>,
+    bug: Option<Bug>,
 }
 
 /// A disk that reports records as synced although they are not.
@@ -137,7 +199,19 @@ impl LogDisk {
             synced: engine.crash(),
             unsynced: Mutex::default(),
         });
-        Self { engine, fails: AtomicBool::new(false), has_failed: AtomicBool::new(false), false_sync }
+        Self { engine, fails: AtomicBool::new(false), has_failed: AtomicBool::new(false), false_sync, bug }
+    }
+
+    /// What the injected bug deletes together with the damaged state of a replica.
+    fn forgotten(&self, record: &Record) -> Option<Record> {
+        let Record::Replica(ReplicaRecord { replica, state: ReplicaState::Damaged, .. }) = *record else {
+            return None;
+        };
+        match self.bug? {
+            Bug::RepairForgetsLog => Some(Record::Truncate { replica, from: 0 }),
+            Bug::RepairForgetsVote => Some(Record::Vote { replica, vote: Vote::new(0, replica.0) }),
+            _ => None,
+        }
     }
 
     fn after_crash(&self) -> MemoryEngine {
@@ -167,6 +241,10 @@ impl LogEngine for LogDisk {
             return Err(LogError::File { path: PathBuf::from("raft"), source });
         }
         self.engine.write(records)?;
+        records
+            .iter()
+            .filter_map(|record| self.forgotten(record))
+            .try_for_each(|record| self.engine.write(&[record]))?;
         self.false_sync.as_ref().map_or(Ok(()), |liar| liar.write(records))
     }
 

@@ -7,6 +7,8 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::backup_store::StoreFault;
+use crate::bugs::Bug;
+use crate::damage::{DiskDamage, SilentChange};
 
 /// A temporary fault. Nodes are given by their index.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub enum Fault {
     CutOneWay(usize, usize),
     /// A node cannot reach any other node. Clients can still reach it.
     Isolated(usize),
+    /// Data on the disk of a node is damaged, until the node repairs it.
+    Damage(usize, DiskDamage),
     /// The backup store fails or is slow.
     BackupStore(StoreFault),
 }
@@ -79,6 +83,7 @@ impl fmt::Display for Fault {
                 write!(f, "messages from {} to {} are lost", name(from), name(to))
             }
             Self::Isolated(node) => write!(f, "{} is isolated from all other nodes", name(node)),
+            Self::Damage(node, damage) => write!(f, "{} has {damage}", name(node)),
             Self::BackupStore(fault) => fault.fmt(f),
         }
     }
@@ -186,6 +191,61 @@ fn node_fault(random: &mut StdRng, nodes: usize) -> Fault {
         7 => Fault::Clock(one, random.random_range(-3_600_000..3_600_000)),
         _ => Fault::Flush(one),
     }
+}
+
+/// Adds the damage of a run to its faults: on one node among them, or on two nodes after them. Or returns a
+/// silent change for the end.
+pub fn add_damage(
+    plan: &mut Vec<ScheduledFault>,
+    random: &mut StdRng,
+    nodes: usize,
+    within: Duration,
+    bug: Option<Bug>,
+) -> Option<SilentChange> {
+    let node = random.random_range(0..nodes);
+    let at = |from: Duration, node, damage| ScheduledFault {
+        from,
+        to: from + Duration::from_millis(1),
+        fault: Fault::Damage(node, damage),
+    };
+    let any_time = Duration::from_millis(random.random_range(0..within.as_millis() as u64));
+    let faults = match (bug, random.random_range(0..10)) {
+        (Some(Bug::RepairFromDamagedReplica), _) | (None, 0) => {
+            let all = [SilentChange::WithLostState, SilentChange::WithoutMajority, SilentChange::Alone];
+            return all.get(if bug.is_some() { 0 } else { random.random_range(0..3) }).copied();
+        }
+        (Some(_), _) | (None, 1) => {
+            // Another node falls behind, and only the damaged one can reach it. The end of another
+            // fault would connect it again.
+            plan.clear();
+            let (behind, from) = ((node + random.random_range(1..nodes)) % nodes, any_time / 10);
+            // Until then the log is purged several times.
+            let (damaged_at, to) = (within, within + Duration::from_secs(2));
+            let others = (0..nodes).filter(|other| ![node, behind].contains(other));
+            let cuts = others.map(|other| ScheduledFault { from, to, fault: Fault::Cut(behind, other) });
+            cuts.chain([at(damaged_at, node, DiskDamage::Manifest)]).collect()
+        }
+        (None, 2 | 3) => vec![at(any_time, node, DiskDamage::Log)],
+        (None, 4 | 5) => {
+            // The third replica must have caught up.
+            let (from, other) =
+                (within + Duration::from_secs(5), (node + random.random_range(1..nodes)) % nodes);
+            [node, other].map(|node| at(from, node, DiskDamage::random_of_state(random))).into()
+        }
+        (None, _) => {
+            let damage = at(any_time, node, DiskDamage::random_of_state(random));
+            // A crash at some step of the repair.
+            let from = any_time + Duration::from_millis(random.random_range(0..1_500));
+            let crash = ScheduledFault {
+                from,
+                to: from + Duration::from_millis(20),
+                fault: Fault::Crash(vec![node]),
+            };
+            [damage].into_iter().chain(random.random::<bool>().then_some(crash)).collect()
+        }
+    };
+    plan.extend(faults);
+    None
 }
 
 #[cfg(test)]

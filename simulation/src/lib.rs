@@ -4,11 +4,12 @@
 //! ```text
 //!   world              a run: the main loop                       start reading here
 //!     ├─ site          a node that crashes and restarts           ─▶ storage-node
-//!     │    └─ disk     keeps only synced data
+//!     │    └─ disk     keeps only synced data; state_disk can have a damaged file
 //!     ├─ backup_store  the store of some clusters, in memory
 //!     ├─ clients       workloads and administrative changes       ─▶ client, and the histories of e2e
 //!     ├─ moments       the state of all partitions at one moment, as in a backup
 //!     ├─ faults        the schedule, generated before the run
+//!     ├─ damage        damaged and silently changed data, in some runs
 //!     └─ checks        invariants that must always hold
 //!   bugs               known bugs that can be injected, to test the simulation
 //! ```
@@ -30,12 +31,14 @@ mod backup_store;
 mod bugs;
 mod checks;
 mod clients;
+mod damage;
 mod disk;
 mod faults;
 mod moments;
 mod network;
 mod panics;
 mod site;
+mod state_disk;
 mod trace;
 mod world;
 

@@ -42,6 +42,12 @@ pub struct Site {
     pub name: String,
     /// The disk.
     pub disk: Arc<Disk>,
+    /// Whether its data was ever damaged.
+    pub may_have_damage: Cell<bool>,
+    /// Whether the process has ended to be started again.
+    pub must_restart: Cell<bool>,
+    /// The time between two scrubs; none: there are none.
+    pub scrub_interval: Cell<Option<Duration>>,
     /// A moment that this node has just taken.
     pub moment: RefCell<Option<Moment>>,
     folder: PathBuf,
@@ -102,6 +108,9 @@ impl Site {
         Rc::new(Self {
             name: format!("node-{number}"),
             disk: Arc::new(Disk::new(bug)),
+            may_have_damage: Cell::new(false),
+            must_restart: Cell::new(false),
+            scrub_interval: Cell::new(None),
             moment: RefCell::default(),
             folder,
             first: number == 1,
@@ -162,18 +171,28 @@ impl Site {
         let peers = rpc::server().add_service(rpc::service(peer_service)).serve_with_incoming(connections);
         let public = grpc::server(&node).serve_with_incoming(public);
         tokio::spawn(futures::future::join(peers, public));
+        tokio::select! {
+            () = node.damage.restart.cancelled() => {}
+            () = self.work(&node) => {}
+        }
+        node.leave().await;
+        self.must_restart.set(true);
+        std::future::pending().await
+    }
+
+    /// What the process does besides serving. It never ends.
+    async fn work(&self, node: &Arc<Node>) {
         if self.first {
             // After a crash, this either finishes the creation or finds the existing cluster.
             while node.init(Some(CLUSTER)).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
-        drop(node);
         // Only one moment at a time can be taken, and backups take their own.
         if self.first && self.backup_store.is_none() && Bug::has_moments(self.bug) {
             self.take_moments().await;
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     /// Takes moments until the process crashes.
@@ -203,6 +222,7 @@ impl Site {
         };
         let mut config = config::validate(settings, &UnknownMachine).context("invalid settings of a node")?;
         config.storage.raft_log_buffer_bytes = LOG_BUFFER_BYTES;
+        config.storage.scrub_interval = self.scrub_interval.get();
         if self.backup_store.is_some() {
             config.backup.store = Some("s3://simulation".parse()?);
         }

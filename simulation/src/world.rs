@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{anyhow, bail, ensure};
+use placement::PartitionId;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use storage_node::seams::simulation;
@@ -16,10 +17,13 @@ use crate::backup_store::BackupStore;
 use crate::bugs::Bug;
 use crate::checks::{self, Checks};
 use crate::clients::Clients;
+use crate::damage::DiskDamage;
 use crate::faults::{self, Fault, ScheduledFault};
 use crate::site::Site;
 use crate::trace::Trace;
 use crate::{network, panics};
+
+mod silent_change;
 
 /// The duration of the workload.
 pub const WORKLOAD_DURATION: Duration = Duration::from_secs(30);
@@ -34,6 +38,13 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
 const MIN_CLIENT_PAUSE: Duration = Duration::from_millis(40);
 /// Every tenth cluster has backups, because such a run takes longer.
 const BACKUP_SEED_INTERVAL: u64 = 10;
+/// Every third run has damaged data, and scrubs with this interval.
+const DAMAGE_SEED_INTERVAL: u64 = 3;
+const SCRUB_INTERVAL: Duration = Duration::from_secs(3);
+/// The time in which a cluster must recover after the faults. Moves to a node whose log was damaged are given
+/// up only after half a minute.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
+const SETTLE_TIMEOUT_WITH_DAMAGE: Duration = Duration::from_secs(70);
 const LEADER_CHECK_STEPS: usize = 50;
 const STATE_CHECK_STEPS: usize = 2_000;
 /// The simulated date, 2026-01-01.
@@ -156,10 +167,18 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     if has_backups {
         plan.extend(faults::plan_for_store(&mut random, FAULT_DURATION));
     }
+    let mut silent_change = None;
+    if bug.map_or(seed.is_multiple_of(DAMAGE_SEED_INTERVAL), Bug::needs_damage) {
+        sites.iter().for_each(|site| site.scrub_interval.set(Some(SCRUB_INTERVAL)));
+        silent_change = faults::add_damage(&mut plan, &mut random, nodes, FAULT_DURATION, bug);
+    }
     let checks = Checks::default();
     let mut world = World { sim, sites, backup_store, trace: Rc::clone(trace), checks, steps: 0 };
     world.run_workload(&clients, &plan)?;
     world.settle()?;
+    if let Some(change) = silent_change {
+        world.change_silently(change, &mut random)?;
+    }
     let history = clients.history.borrow();
     history.lines().iter().for_each(|line| trace.note(line));
     let violations = history.violations();
@@ -205,7 +224,9 @@ impl World<'_> {
     /// Waits until every node has the replicas of the partition map, and all replicas have applied
     /// the same entries.
     fn settle(&mut self) -> anyhow::Result<()> {
-        let deadline = self.sim.elapsed() + Duration::from_secs(20);
+        let has_damage = self.sites.iter().any(|site| site.may_have_damage.get());
+        let deadline =
+            self.sim.elapsed() + if has_damage { SETTLE_TIMEOUT_WITH_DAMAGE } else { SETTLE_TIMEOUT };
         loop {
             let equal = self.checks.check_states(&self.sites)?;
             let behind = (!equal).then(|| "some replicas lag behind".to_owned());
@@ -227,6 +248,10 @@ impl World<'_> {
         let done = stepped.map_err(|_| anyhow!("a node ended without an error"))?;
         let done = done.map_err(|error| anyhow!("{error}"))?;
         self.stop_failed_nodes()?;
+        if let Some(node) = self.sites.iter().position(|site| site.must_restart.take()) {
+            self.trace.say(format_args!("{} restarts by itself", self.sites[node].name));
+            self.restart(node);
+        }
         if let Some(moment) = self.sites.first().and_then(|site| site.moment.take()) {
             let tables = checks::check_moment(&self.sites, &moment)?;
             self.trace.note(("a moment", tables));
@@ -234,6 +259,7 @@ impl World<'_> {
         self.steps += 1;
         if self.steps.is_multiple_of(LEADER_CHECK_STEPS) {
             self.checks.check_leaders(&self.sites, &self.trace)?;
+            self.checks.check_disks(&self.sites)?;
         }
         if self.steps.is_multiple_of(STATE_CHECK_STEPS) {
             self.checks.check_states(&self.sites)?;
@@ -281,6 +307,7 @@ impl World<'_> {
             Fault::Isolated(node) => {
                 self.others(*node).for_each(|other| self.sim.partition(name(node), other));
             }
+            Fault::Damage(node, damage) => self.damage(*node, *damage)?,
             Fault::BackupStore(fault) => {
                 self.backup_store.iter().for_each(|store| store.set_fault(Some(*fault)));
             }
@@ -296,7 +323,7 @@ impl World<'_> {
             Fault::FailedSync(node) => self.restart(*node),
             Fault::SlowDisk(node, _) => self.sites[*node].disk.set_latency(TICK),
             Fault::Clock(node, _) => self.sites[*node].shift_clock(0),
-            Fault::Flush(_) => {}
+            Fault::Flush(_) | Fault::Damage(..) => {}
             Fault::Hold(one, other) => self.sim.release(name(one), name(other)),
             Fault::Cut(one, other) | Fault::CutOneWay(one, other) => {
                 self.sim.repair(name(one), name(other));
@@ -306,6 +333,20 @@ impl World<'_> {
             }
             Fault::BackupStore(_) => self.backup_store.iter().for_each(|store| store.set_fault(None)),
         }
+    }
+
+    fn damage(&mut self, node: usize, damage: DiskDamage) -> anyhow::Result<()> {
+        // The meta group of a new cluster may not have grown yet.
+        let metas = checks::replicas(&self.sites).filter(|(_, group)| group.group == PartitionId::META);
+        if metas.filter(|(_, group)| group.report().voters.len() >= 3).count() < 2 {
+            self.trace.say("the damage is left out");
+            return Ok(());
+        }
+        damage.apply(&self.sites[node])?;
+        if damage.needs_restart() && self.sites[node].is_running() {
+            self.restart(node);
+        }
+        Ok(())
     }
 
     fn restart(&mut self, node: usize) {

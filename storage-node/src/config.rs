@@ -264,6 +264,8 @@ pub struct Storage {
     pub background_bytes_per_second: u64,
     /// The rate limit of sent Raft snapshots; 0: none.
     pub snapshot_bytes_per_second: u64,
+    /// The time between two scrubs; none: they only run on request.
+    pub scrub_interval: Option<Duration>,
 }
 
 /// Backups.
@@ -512,6 +514,7 @@ impl From<&NodeConfig> for Settings {
             memory_mapped_reads: Some(config.storage.memory_mapped_reads.into()),
             background_bytes_per_second: Some(ByteSize(config.storage.background_bytes_per_second)),
             snapshot_bytes_per_second: Some(ByteSize(config.storage.snapshot_bytes_per_second)),
+            scrub_interval: Some(config.storage.scrub_interval.map(TimeSpan::from).into()),
             backup_store: Some(config.backup.store.clone().into()),
             backup_schedule: Some(config.backup.schedule.clone().into()),
             backup_test_schedule: Some(config.backup.test_schedule.clone().into()),

@@ -64,7 +64,7 @@ impl DiskMonitor {
     }
 
     /// The disk is nearly full if less than this is free.
-    fn min_free_bytes(&self) -> u64 {
+    pub fn min_free_bytes(&self) -> u64 {
         let total = self.total_bytes();
         match u64::from(self.percent()) {
             0 => 0,
@@ -160,7 +160,8 @@ impl DiskMonitor {
     }
 }
 
-fn folder_size(folder: &Path) -> u64 {
+/// The size of all files in a folder.
+pub fn folder_size(folder: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
     entries
         .flatten()

@@ -15,6 +15,7 @@ pub mod access;
 pub mod backups;
 pub mod config;
 pub mod control;
+pub mod damage;
 pub mod disk;
 pub mod node;
 pub mod observability;

@@ -24,6 +24,7 @@ use crate::control::identity::{DataFolder, DefaultTable, FolderError, Identity, 
 use crate::control::node_clock::NodeClock;
 use crate::control::node_settings::{SharedSettings, StartupSettings};
 use crate::control::{SUPPORTED_CLUSTER_VERSION, join};
+use crate::damage::Damage;
 use crate::disk::DiskMonitor;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
@@ -44,6 +45,9 @@ mod memory_metrics;
 mod meta_recovery;
 mod metrics_recorder;
 pub mod peer_service;
+mod quarantine;
+mod repair;
+mod replacement;
 mod settings;
 mod status;
 mod table_description;
@@ -80,6 +84,10 @@ pub struct Node {
     pub addresses: Addresses,
     /// The disk usage.
     pub disk: Arc<DiskMonitor>,
+    /// The damaged files, and the errors of the disk.
+    pub damage: Arc<Damage>,
+    /// Why this node is no member although it belongs to a cluster.
+    unusable_data: Mutex<Option<String>>,
     /// The clock that timestamps log entries.
     pub clocks: NodeClock,
     /// The cluster settings.
@@ -173,7 +181,18 @@ impl Node {
             move || certificates.report().certificate_expires_ms / 1_000,
         );
         let stores = Stores::new(environment.stores, config.backup.clone());
+        let damage = Arc::new(Damage::open(&config.data, environment.clock.clone()));
+        let counted = Arc::clone(&damage);
+        metrics.registry().counter_fn(
+            "trilith_damage_found_total",
+            "Damaged files and disk errors that the node has found.",
+            &[],
+            move || counted.incidents(),
+        );
+        let settings = Arc::new(SharedSettings::new(environment.startup_settings, &config));
         let node = Arc::new(Self {
+            damage,
+            unusable_data: Mutex::default(),
             stores,
             access,
             tls,
@@ -186,7 +205,7 @@ impl Node {
             addresses,
             disk,
             clocks: NodeClock::new(environment.clock),
-            settings: Arc::new(SharedSettings::new(environment.startup_settings)),
+            settings,
             storage: environment.storage,
             started_at: began,
             member: RwLock::default(),
@@ -197,15 +216,7 @@ impl Node {
             tasks: Mutex::default(),
         });
         match node.folder.identity()? {
-            Some(identity) if identity.cluster.is_some() => {
-                let member = node.become_member(&identity).await?;
-                if identity.is_creating_cluster {
-                    node.resume_creation(Arc::clone(&member));
-                }
-                if identity.default_table.is_some() {
-                    node.continue_default_table(member);
-                }
-            }
+            Some(identity) if identity.cluster.is_some() => node.rejoin(identity).await?,
             _ => node.join_as_configured(),
         }
         Ok(node)
@@ -217,6 +228,7 @@ impl Node {
         if let Some(member) = known() {
             return Ok(member);
         }
+        self.check_data()?;
         // The node may be in the maps of other nodes before it has finished joining.
         let Ok(_idle) = self.membership_lock.try_lock() else {
             return Err(failure::retry_after("this node is joining its cluster: use another node", 50));
@@ -261,6 +273,7 @@ impl Node {
         requested: Option<ClusterId>,
         default_table: Option<DefaultTable>,
     ) -> Result<InitResponse, Failure> {
+        self.check_data()?;
         let _becoming = self.membership_lock.lock().await;
         let founding = self.cluster_in_creation()?;
         if let Ok(member) = self.member() {
@@ -313,6 +326,7 @@ impl Node {
             granted_lease_ms: lease_ms,
             lost_nodes: BTreeSet::new(),
             default_table,
+            replacement: None,
         };
         self.folder.write_identity(&identity).map_err(folder_failed)?;
         Ok(identity)
@@ -385,6 +399,7 @@ impl Node {
                 "the address is missing: use the gRPC address or peer address of any node of the cluster",
             ));
         }
+        self.check_data()?;
         let _becoming = self.membership_lock.lock().await;
         if let Ok(member) = self.member() {
             return self.check_repeated_join(&member, address).await;
@@ -393,8 +408,8 @@ impl Node {
         let outside = join::discover(address).await?;
         // Write the identity first, so that a repeated join uses the same node id.
         let pending = self.new_identity(None, None)?;
-        let registered =
-            join::register(&self.entry(pending.node), outside.cluster, &outside.peers, deadline).await?;
+        let request = join::registration(self.entry(pending.node), outside.cluster);
+        let registered = join::register(&request, &outside.peers, deadline).await?;
         let known = registered
             .nodes
             .iter()

@@ -62,6 +62,7 @@ implement_only_map! {
     can_restart: NodeRequest => CanRestartResponse,
     transfer_leaders: NodeRequest => TransferLeadersResponse,
     compact_node: v1::CompactNodeRequest => v1::CompactNodeResponse,
+    scrub: v1::ScrubRequest => v1::ScrubResponse,
     set_cluster_version: SetClusterVersionRequest => SetClusterVersionResponse,
     list_settings: ListSettingsRequest => ListSettingsResponse,
     change_settings: ChangeSettingsRequest => ChangeSettingsResponse,

@@ -14,6 +14,7 @@ use self::events::Events;
 use self::nodes::{name_of, node_columns, node_json, status_json, status_text};
 use self::partitions::{partition_columns, partition_json, partitions_from_map};
 use self::recover::Recover;
+use self::scrub::Scrub;
 use self::security::security_text;
 use self::slow::Slow;
 use self::version::Version;
@@ -29,6 +30,7 @@ pub mod events;
 pub mod nodes;
 pub mod partitions;
 pub mod recover;
+pub mod scrub;
 mod security;
 pub mod slow;
 pub mod version;
@@ -63,6 +65,7 @@ pub enum ClusterCommand {
     Partitions(Partitions),
     /// Show or raise the cluster version.
     Version(Version),
+    Scrub(Scrub),
     Recover(Recover),
 }
 
@@ -174,6 +177,7 @@ impl ClusterCommand {
                 )?;
             }
             Self::Version(version) => return version.run(global, out).await,
+            Self::Scrub(scrub) => return scrub.run(global, out).await,
             Self::Recover(recover) => return recover.run(global, out).await,
             Self::Partitions(partitions) => {
                 let table = if global.table_is_given { global.table.clone() } else { partitions.of };

@@ -313,6 +313,7 @@ not_scripted! {
     can_restart, NodeRequest, CanRestartResponse;
     transfer_leaders, NodeRequest, TransferLeadersResponse;
     compact_node, CompactNodeRequest, CompactNodeResponse;
+    scrub, ScrubRequest, ScrubResponse;
     set_cluster_version, SetClusterVersionRequest, SetClusterVersionResponse;
     list_settings, ListSettingsRequest, ListSettingsResponse;
     change_settings, ChangeSettingsRequest, ChangeSettingsResponse;

@@ -11,6 +11,7 @@ export type Event = Schemas['ClusterEvent'];
 /** The view of the node or table that an event is about. */
 function pathOf({ kind, subject, problem }: Event): string | null {
   if (!subject || subject.includes(' ')) return null;
+  if (kind === 'disk' && subject.includes('/')) return tablePath(subject.split('/')[0] ?? '');
   if (['node', 'disk', 'drain'].includes(kind) || problem === 'write_queue_full') return nodePath(subject);
   return ['table', 'operations', 'split', 'index'].includes(kind) ? tablePath(subject.split('/')[0] ?? '') : null;
 }

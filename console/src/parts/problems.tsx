@@ -20,6 +20,8 @@ const CAUSES: Record<string, { name: string; to: string }> = {
   no_leader: { name: 'Show partitions', to: '/partitions?sort=-Status' },
   partitions_starting: { name: 'Show partitions', to: '/partitions?sort=-Status' },
   under_replicated: { name: 'Show partitions', to: '/partitions?sort=-Status' },
+  no_healthy_replica: { name: 'Show partitions', to: '/partitions?sort=-Status' },
+  replicas_differ: { name: 'Show partitions', to: '/partitions?sort=-Status' },
   slow_operations: { name: 'Slow operations', to: '/slow' },
   failed_operations: { name: 'Slow operations', to: '/slow' },
   no_metadata_leader: { name: 'Show nodes', to: '/nodes' },

@@ -10,8 +10,8 @@ use proto::v1::admin_client::AdminClient;
 use proto::v1::kv_client::KvClient;
 use proto::v1::peer_client::PeerClient;
 use proto::v1::{
-    GroupReport, GroupStatusRequest, MapRequest, NodeEntry, NodeRequest, NodeState, StatusRequest,
-    StatusResponse,
+    GroupReport, GroupStatusRequest, MapRequest, NodeEntry, NodeRequest, NodeState, ScrubRequest,
+    ScrubStatus, StatusRequest, StatusResponse,
 };
 use rustix::process::Pid;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -247,6 +247,17 @@ impl Cluster {
             Ok(())
         });
         healthy.await
+    }
+
+    /// Runs a scrub to its end.
+    pub async fn scrub(&self, timeout: Duration) -> anyhow::Result<ScrubStatus> {
+        let admin = self.client()?.admin();
+        admin.scrub(ScrubRequest { start: true, force: false }).await?;
+        until("the scrub ends", timeout, async || {
+            let status = admin.scrub(ScrubRequest::default()).await?.status;
+            status.filter(|status| status.ended_ms > 0).context("it is running")
+        })
+        .await
     }
 
     /// Checks that a node is ready.

@@ -216,6 +216,10 @@ impl Executor<'_> {
                 }
                 self.delete::<PersistentVolumeClaim>(claim, uid, false).await
             }
+            Step::DeleteFailingClaim { claim, uid, node } => {
+                self.check_drained(*node).await?;
+                self.delete::<PersistentVolumeClaim>(claim, uid, false).await
+            }
             Step::DeletePendingClaim { claim, uid } => self.delete_pending_claim(claim, uid).await,
             Step::ScaleStatefulSet { pool, from, to } => {
                 let gone = *to..from.unwrap_or(*to);

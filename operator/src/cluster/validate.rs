@@ -204,13 +204,14 @@ const RESERVED_SETTINGS: [&str; 11] = [
     "snapshot_bytes_per_second",
 ];
 /// Settings that nodes apply at runtime. If one is missing here, a change restarts the nodes.
-const RUNTIME_SETTINGS: [&str; 7] = [
+const RUNTIME_SETTINGS: [&str; 8] = [
     "backup_keep",
     "backup_schedule",
     "backup_store",
     "backup_test_schedule",
     "min_free_disk_percent",
     "log_level",
+    "scrub_interval",
     "slow_operation",
 ];
 /// The minimum update timeout. A node needs time to transfer leaders and to catch up.

@@ -100,6 +100,10 @@ pub struct NodeView {
     pub disk_total: u64,
     /// Whether the node rejects writes because its disk is nearly full.
     pub disk_nearly_full: bool,
+    /// The free bytes until the cluster moves replicas off this disk. None: its size is unknown.
+    pub disk_room: Option<u64>,
+    /// Whether its disk has failed twice within a week.
+    pub disk_failing: bool,
     /// When the first certificate of the node expires, in seconds since 1970; 0: it has none.
     pub certificate_expires: i64,
     /// The checksum of the certificates between nodes that the node has loaded; 0: it has none.

@@ -1,14 +1,12 @@
 //! Places the replicas of a new table.
 
-use std::collections::BTreeSet;
-
 use super::balance::{Budget, balance_loads};
 use super::layout::{Freedom, Layout, PartitionReplicas};
 use super::leaders::LeaderLayout;
 use super::nodes::Nodes;
 use crate::id::{NodeId, PartitionId, TableId};
 use crate::map::PartitionMap;
-use crate::moves::Leaders;
+use crate::moves::{Leaders, Policy};
 
 /// Why a table cannot be placed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -33,7 +31,7 @@ pub fn place_table(
     partitions: u16,
     replicas: u8,
 ) -> Result<Vec<Vec<NodeId>>, NotEnoughNodes> {
-    let nodes = Nodes::of(map, &BTreeSet::new());
+    let nodes = Nodes::of(map, &Policy::default());
     let serving = nodes.available.iter().count();
     if serving < usize::from(replicas) {
         return Err(NotEnoughNodes { replicas, serving });

@@ -5,6 +5,7 @@ use std::ops::{Index, IndexMut};
 
 use crate::id::NodeId;
 use crate::map::{Node, NodeState, PartitionMap};
+use crate::moves::Policy;
 
 /// The index of a node within one plan. Only [`Nodes`] creates it, so it is always valid there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +31,7 @@ pub(super) struct Nodes {
     pub leaving: NodeSet,
     /// The unreachable nodes, in any state.
     pub unreachable: NodeSet,
-    /// The number of replicas that each node has memory for.
+    /// The number of replicas that each node has room for.
     pub max_replicas: PerNode<usize>,
 }
 
@@ -43,7 +44,8 @@ struct FailureDomains(PerNode<NodeSet>);
 pub(super) type Crowding = (usize, usize);
 
 impl Nodes {
-    pub(super) fn of(map: &PartitionMap, unreachable: &BTreeSet<NodeId>) -> Self {
+    pub(super) fn of(map: &PartitionMap, policy: &Policy) -> Self {
+        let Policy { unreachable, full, .. } = policy;
         let held =
             map.partitions.values().flat_map(|partition| &partition.replicas).map(|replica| replica.node);
         let ids: Vec<NodeId> =
@@ -64,7 +66,9 @@ impl Nodes {
             available: chosen(&|id| serving(id) && !unreachable.contains(id)),
             leaving: chosen(&|id| !serving(id)),
             unreachable: chosen(&|id| unreachable.contains(id)),
-            max_replicas: PerNode(ids.iter().map(|id| max_replicas(known(id))).collect()),
+            max_replicas: PerNode(
+                ids.iter().map(|id| if full.contains(id) { 0 } else { max_replicas(known(id)) }).collect(),
+            ),
             ids,
         }
     }

@@ -2462,6 +2462,90 @@ pub mod kv_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScrubRequest {
+    /// Start a scrub, unless one is running.
+    #[prost(bool, tag = "1")]
+    pub start: bool,
+    /// With `start`: repair a replica that differs from a majority, even if a bug may be the cause.
+    #[prost(bool, tag = "2")]
+    pub force: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScrubResponse {
+    /// The running or last scrub. Absent: there was none.
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<ScrubStatus>,
+    /// The progress of the running scrub: what all nodes have read, and an estimate of the total.
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub total_bytes: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScrubStatus {
+    #[prost(uint64, tag = "1")]
+    pub started_ms: u64,
+    /// 0: it is running.
+    #[prost(uint64, tag = "2")]
+    pub ended_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub verified_files: u64,
+    /// Their nodes repair them.
+    #[prost(uint64, tag = "4")]
+    pub damaged_files: u64,
+    /// The nodes that did not verify all their files.
+    #[prost(uint64, tag = "5")]
+    pub skipped_nodes: u64,
+    /// The partitions whose replicas were all equal. The meta group counts as a partition.
+    #[prost(uint64, tag = "6")]
+    pub equal_partitions: u64,
+    /// Those in which a replica differed, and is repaired.
+    #[prost(uint64, tag = "7")]
+    pub repaired_partitions: u64,
+    /// Those in which not all replicas could be compared.
+    #[prost(uint64, tag = "8")]
+    pub skipped_partitions: u64,
+    /// The differences that were not repaired, also those of earlier scrubs. At most 32.
+    #[prost(message, repeated, tag = "9")]
+    pub differences: ::prost::alloc::vec::Vec<ReplicaDifference>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaDifference {
+    #[prost(uint64, tag = "1")]
+    pub partition: u64,
+    /// Which replicas differ, and why none is repaired.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+}
+/// Damaged data on a node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DamageReport {
+    /// The last damage or disk error within a week, with the name of the file. Empty: there was none.
+    #[prost(string, tag = "1")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub found_ms_ago: u64,
+    /// The node still has the damaged file, or cannot use its data.
+    #[prost(bool, tag = "3")]
+    pub is_pending: bool,
+    /// The replicas that wait for their repair.
+    #[prost(message, repeated, tag = "4")]
+    pub replicas: ::prost::alloc::vec::Vec<DamagedReplica>,
+    /// It was the second time within a week. The node repairs only replicas that a majority needs.
+    #[prost(bool, tag = "5")]
+    pub is_disk_failing: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DamagedReplica {
+    #[prost(uint64, tag = "1")]
+    pub partition: u64,
+    #[prost(uint64, tag = "2")]
+    pub replica: u64,
+    /// The node finds no healthy replica to copy from.
+    #[prost(bool, tag = "3")]
+    pub lacks_source: bool,
+}
 /// Where a backup is.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupSource {
@@ -3048,6 +3132,9 @@ pub struct NodeLoad {
     /// same idle processors.
     #[prost(uint64, tag = "12")]
     pub processor_free_ms: u64,
+    /// The disk is nearly full if less than this is free.
+    #[prost(uint64, tag = "13")]
+    pub disk_reserved_bytes: u64,
 }
 /// The security mode, the certificates and the insecure clients of a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3069,7 +3156,7 @@ pub struct SecurityReport {
     #[prost(fixed32, tag = "5")]
     pub peers_checksum: u32,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeStatus {
     #[prost(message, optional, tag = "1")]
     pub entry: ::core::option::Option<NodeEntry>,
@@ -3095,6 +3182,9 @@ pub struct NodeStatus {
     pub entries_behind: u64,
     #[prost(message, optional, tag = "15")]
     pub security: ::core::option::Option<SecurityReport>,
+    /// Absent: the node has found no damage recently.
+    #[prost(message, optional, tag = "16")]
+    pub damage: ::core::option::Option<DamageReport>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {
@@ -3240,6 +3330,16 @@ pub mod problem {
         FailedOperations = 19,
         /// More than 1 % of the recent operations on tables took over a second.
         SlowOperations = 20,
+        /// Nodes have damaged files or replicas, which are not repaired yet.
+        DamagedData = 21,
+        /// Partitions have a damaged replica, and no healthy one to repair it from.
+        NoHealthyReplica = 22,
+        /// Nodes have had damaged data or a disk error within the last hour, and have recovered from it.
+        DataRepaired = 23,
+        /// The disks of nodes have damaged data or failed twice within a week.
+        DiskFailing = 24,
+        /// The replicas of partitions differ, and the cluster does not repair them by itself.
+        ReplicasDiffer = 25,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3268,6 +3368,11 @@ pub mod problem {
                 Self::WriteQueueFull => "WRITE_QUEUE_FULL",
                 Self::FailedOperations => "FAILED_OPERATIONS",
                 Self::SlowOperations => "SLOW_OPERATIONS",
+                Self::DamagedData => "DAMAGED_DATA",
+                Self::NoHealthyReplica => "NO_HEALTHY_REPLICA",
+                Self::DataRepaired => "DATA_REPAIRED",
+                Self::DiskFailing => "DISK_FAILING",
+                Self::ReplicasDiffer => "REPLICAS_DIFFER",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3293,6 +3398,11 @@ pub mod problem {
                 "WRITE_QUEUE_FULL" => Some(Self::WriteQueueFull),
                 "FAILED_OPERATIONS" => Some(Self::FailedOperations),
                 "SLOW_OPERATIONS" => Some(Self::SlowOperations),
+                "DAMAGED_DATA" => Some(Self::DamagedData),
+                "NO_HEALTHY_REPLICA" => Some(Self::NoHealthyReplica),
+                "DATA_REPAIRED" => Some(Self::DataRepaired),
+                "DISK_FAILING" => Some(Self::DiskFailing),
+                "REPLICAS_DIFFER" => Some(Self::ReplicasDiffer),
                 _ => None,
             }
         }
@@ -3392,7 +3502,7 @@ pub mod cluster_event {
         Node = 1,
         /// Partitions or the meta group had no leader for more than five seconds.
         Election = 2,
-        /// Disks were nearly full, or did not complete writes.
+        /// Disks were nearly full, did not complete writes, or damaged data. Replicas differed.
         Disk = 3,
         /// Operations were slow, failed, or were rejected because of overload.
         Operations = 4,
@@ -4883,6 +4993,26 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("trilith.v1.Admin", "CompactNode"));
             self.inner.unary(req, path, codec).await
         }
+        /// Starts a scrub, or returns its progress. A scrub verifies the files of all nodes, and compares the
+        /// replicas of all partitions. It continues if the caller disconnects.
+        pub async fn scrub(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ScrubRequest>,
+        ) -> std::result::Result<tonic::Response<super::ScrubResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/trilith.v1.Admin/Scrub");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("trilith.v1.Admin", "Scrub"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Raises the active cluster version. Every node must support the new version.
         pub async fn set_cluster_version(
             &mut self,
@@ -5504,6 +5634,12 @@ pub mod admin_server {
             tonic::Response<super::CompactNodeResponse>,
             tonic::Status,
         >;
+        /// Starts a scrub, or returns its progress. A scrub verifies the files of all nodes, and compares the
+        /// replicas of all partitions. It continues if the caller disconnects.
+        async fn scrub(
+            &self,
+            request: tonic::Request<super::ScrubRequest>,
+        ) -> std::result::Result<tonic::Response<super::ScrubResponse>, tonic::Status>;
         /// Raises the active cluster version. Every node must support the new version.
         async fn set_cluster_version(
             &self,
@@ -6720,6 +6856,49 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
+                "/trilith.v1.Admin/Scrub" => {
+                    #[allow(non_camel_case_types)]
+                    struct ScrubSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::ScrubRequest>
+                    for ScrubSvc<T> {
+                        type Response = super::ScrubResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ScrubRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::scrub(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ScrubSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/trilith.v1.Admin/SetClusterVersion" => {
                     #[allow(non_camel_case_types)]
                     struct SetClusterVersionSvc<T: Admin>(pub Arc<T>);
@@ -7557,7 +7736,7 @@ pub mod admin_server {
 pub struct MetaCommand {
     #[prost(
         oneof = "meta_command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38"
     )]
     pub command: ::core::option::Option<meta_command::Command>,
 }
@@ -7622,6 +7801,9 @@ pub mod meta_command {
         /// Needs cluster version 4.
         #[prost(message, tag = "37")]
         RecordEvents(super::RecordEvents),
+        /// Replaces the record of the scrub. Needs cluster version 5.
+        #[prost(message, tag = "38")]
+        RecordScrub(super::StoredScrub),
     }
 }
 /// Creates the cluster. A repeated command with the same id has no effect.
@@ -8107,6 +8289,33 @@ pub struct StoredRestoreTests {
     pub tests: ::prost::alloc::vec::Vec<BackupJob>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredScrub {
+    /// The running or last scrub.
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<ScrubStatus>,
+    /// The next scrub is due one interval after this time.
+    #[prost(uint64, tag = "2")]
+    pub scheduled_from_ms: u64,
+    /// The running scrub has verified the files of all nodes.
+    #[prost(bool, tag = "3")]
+    pub has_verified_files: bool,
+    /// It has compared the partitions with lower ids.
+    #[prost(uint64, tag = "4")]
+    pub next_partition: u64,
+    /// See ScrubRequest.
+    #[prost(bool, tag = "5")]
+    pub force: bool,
+    /// When replicas last differed. 0: never.
+    #[prost(uint64, tag = "6")]
+    pub last_difference_ms: u64,
+    /// The software versions that nodes ran since the start of the last scrub that found all replicas equal.
+    #[prost(string, repeated, tag = "7")]
+    pub versions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same since the start of the running or last scrub.
+    #[prost(string, repeated, tag = "8")]
+    pub recent_versions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredPartition {
     #[prost(message, optional, tag = "1")]
     pub entry: ::core::option::Option<PartitionEntry>,
@@ -8422,7 +8631,7 @@ pub struct CommandBatch {
 pub struct Command {
     #[prost(
         oneof = "command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 12, 13, 14"
+        tags = "1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 12, 13, 14, 15"
     )]
     pub command: ::core::option::Option<command::Command>,
 }
@@ -8470,7 +8679,17 @@ pub mod command {
         /// Drops the client sessions that were not used for the longest time.
         #[prost(message, tag = "14")]
         TrimSessions(super::TrimSessions),
+        /// Each replica pins its state at the end of the entry, so that a scrub can compare them. The meta
+        /// group accepts it too. Needs cluster version 5.
+        #[prost(message, tag = "15")]
+        Digest(super::Digest),
     }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Digest {
+    /// A random number.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
 }
 /// From this entry on, the partition does not change and cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9338,6 +9557,36 @@ pub struct SnapshotHead {
     /// The node of the sender. Snapshots of removed nodes are rejected.
     #[prost(bytes = "bytes", tag = "7")]
     pub from_node: ::prost::bytes::Bytes,
+    /// Only in a fetched snapshot: the partition's descriptor in it, and its approximate size.
+    #[prost(message, optional, tag = "8")]
+    pub descriptor: ::core::option::Option<Descriptor>,
+    #[prost(uint64, tag = "9")]
+    pub bytes: u64,
+}
+/// What a snapshot must contain to replace the damaged state of a replica.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FetchSnapshotRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster: ::prost::bytes::Bytes,
+    /// The node and the id of the damaged replica.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub node: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub group: u64,
+    #[prost(uint64, tag = "4")]
+    pub replica: u64,
+    /// The last entry that was purged from its log.
+    #[prost(uint64, tag = "5")]
+    pub min_index: u64,
+    /// An older state would repeat a split or a merge.
+    #[prost(uint64, tag = "6")]
+    pub min_epoch: u64,
+    /// A frozen partition is only sent if this partition has not absorbed it, so still has at most this
+    /// epoch. 0: it is not sent.
+    #[prost(uint64, tag = "7")]
+    pub absorber: u64,
+    #[prost(uint64, tag = "8")]
+    pub absorber_epoch: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotFile {
@@ -9358,7 +9607,7 @@ pub struct SnapshotResponse {
     #[prost(message, optional, tag = "1")]
     pub vote: ::core::option::Option<Vote>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegisterRequest {
     #[prost(message, optional, tag = "1")]
     pub node: ::core::option::Option<NodeEntry>,
@@ -9368,6 +9617,13 @@ pub struct RegisterRequest {
     /// The version of the peer protocol. A node with another version cannot join.
     #[prost(uint32, tag = "3")]
     pub protocol_version: u32,
+    /// Only from a node that cannot use its data, and therefore sends no reports.
+    #[prost(message, optional, tag = "4")]
+    pub damage: ::core::option::Option<DamageReport>,
+    /// The former id of such a node. The metadata leader drains it before it registers the new id, and only
+    /// if all partitions keep their majority without it.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub replaces: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegisterResponse {
@@ -9483,6 +9739,9 @@ pub struct GroupReport {
     /// The number of reads that this replica has served since it started.
     #[prost(uint64, tag = "30")]
     pub reads: u64,
+    /// The state of this replica is damaged, or may be.
+    #[prost(bool, tag = "31")]
+    pub is_damaged: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IndexReport {
@@ -9540,6 +9799,9 @@ pub struct ReportRequest {
     /// The operations of clients, by table.
     #[prost(message, repeated, tag = "13")]
     pub operations: ::prost::alloc::vec::Vec<OperationsReport>,
+    /// Absent: the node has found no damage recently.
+    #[prost(message, optional, tag = "14")]
+    pub damage: ::core::option::Option<DamageReport>,
 }
 /// The operations on a table that a node received. The next three counts are those of the last ten seconds.
 /// If there were fewer than 20, they are those of the last 30 seconds.
@@ -9822,6 +10084,86 @@ pub struct CompactRangeRequest {
     #[prost(bytes = "bytes", tag = "2")]
     pub position: ::prost::bytes::Bytes,
 }
+/// Reads the next file of the called node's state from its disk, and verifies all checksums.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifyFileRequest {
+    /// The number of the previous file. 0: none.
+    #[prost(uint64, tag = "1")]
+    pub after: u64,
+    /// The number of the last file to verify. 0: the newest one.
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifyFileResponse {
+    /// The number of the file. 0: there was none left.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    #[prost(bool, tag = "4")]
+    pub is_damaged: bool,
+}
+/// One comparison of a partition's replicas. Each has pinned its state at the entry with this id.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DigestRef {
+    #[prost(uint64, tag = "1")]
+    pub partition: u64,
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+}
+/// Computes the digest of the next range of the pinned state.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DigestRangeRequest {
+    #[prost(message, optional, tag = "1")]
+    pub digest: ::core::option::Option<DigestRef>,
+    /// The first key. Empty: the first range.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start: ::prost::bytes::Bytes,
+    /// Also return the digest of each key.
+    #[prost(bool, tag = "3")]
+    pub with_keys: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DigestRangeResponse {
+    /// The start of the next range. Empty: this was the last one.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub end: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub sha256: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub keys: ::prost::alloc::vec::Vec<KeyDigest>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyDigest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub sha256: ::prost::bytes::Bytes,
+}
+/// Writes the keys of a range that differ from those of the majority to a file on the called node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeepDifferencesRequest {
+    #[prost(message, optional, tag = "1")]
+    pub digest: ::core::option::Option<DigestRef>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "3")]
+    pub majority: ::core::option::Option<DigestRangeResponse>,
+}
+/// Releases the pinned state.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndDigestRequest {
+    #[prost(message, optional, tag = "1")]
+    pub digest: ::core::option::Option<DigestRef>,
+    /// The replica differs from the majority, and must replace its state.
+    #[prost(bool, tag = "2")]
+    pub repair: bool,
+}
 /// Makes a surviving replica the only voter of its group, without a majority. Rejected if the Raft
 /// configuration has changed since.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -10090,6 +10432,31 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("trilith.v1.Peer", "Snapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
+        /// Returns a snapshot of the called node's replica, for a replica whose state was damaged.
+        pub async fn fetch_snapshot(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FetchSnapshotRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::SnapshotChunk>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/trilith.v1.Peer/FetchSnapshot",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("trilith.v1.Peer", "FetchSnapshot"));
+            self.inner.server_streaming(req, path, codec).await
+        }
         /// Registers a node with the metadata leader.
         pub async fn register(
             &mut self,
@@ -10275,6 +10642,20 @@ pub mod peer_server {
             tonic::Response<super::SnapshotResponse>,
             tonic::Status,
         >;
+        /// Server streaming response type for the FetchSnapshot method.
+        type FetchSnapshotStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::SnapshotChunk, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Returns a snapshot of the called node's replica, for a replica whose state was damaged.
+        async fn fetch_snapshot(
+            &self,
+            request: tonic::Request<super::FetchSnapshotRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::FetchSnapshotStream>,
+            tonic::Status,
+        >;
         /// Registers a node with the metadata leader.
         async fn register(
             &self,
@@ -10457,6 +10838,52 @@ pub mod peer_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/trilith.v1.Peer/FetchSnapshot" => {
+                    #[allow(non_camel_case_types)]
+                    struct FetchSnapshotSvc<T: Peer>(pub Arc<T>);
+                    impl<
+                        T: Peer,
+                    > tonic::server::ServerStreamingService<super::FetchSnapshotRequest>
+                    for FetchSnapshotSvc<T> {
+                        type Response = super::SnapshotChunk;
+                        type ResponseStream = T::FetchSnapshotStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FetchSnapshotRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::fetch_snapshot(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FetchSnapshotSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

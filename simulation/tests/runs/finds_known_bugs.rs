@@ -48,7 +48,7 @@ fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
     // About one run in 40 has this.
-    is_found("missing-vote-guard", 62, 200)
+    is_found("missing-vote-guard", 114, 200)
 }
 
 #[test]
@@ -84,4 +84,29 @@ fn finds_a_restarted_leader_that_keeps_its_term() -> anyhow::Result<()> {
 #[test]
 fn finds_expiry_by_a_clock_that_jumps() -> anyhow::Result<()> {
     is_found("unchecked-clock", 1, 10)
+}
+
+#[test]
+fn finds_a_repair_that_forgets_the_log() -> anyhow::Result<()> {
+    is_found("repair-forgets-log", 1, 40)
+}
+
+#[test]
+fn finds_a_repair_that_forgets_the_vote() -> anyhow::Result<()> {
+    is_found("repair-forgets-vote", 1, 40)
+}
+
+#[test]
+fn finds_a_repair_from_an_old_copy() -> anyhow::Result<()> {
+    is_found("repair-from-old-copy", 1, 40)
+}
+
+#[test]
+fn finds_a_repair_from_a_damaged_replica() -> anyhow::Result<()> {
+    is_found("repair-from-damaged-replica", 1, 40)
+}
+
+#[test]
+fn finds_digests_of_different_entries() -> anyhow::Result<()> {
+    is_found("digests-of-different-entries", 1, 40)
 }

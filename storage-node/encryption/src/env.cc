@@ -1,14 +1,18 @@
 // A RocksDB environment that encrypts all files, including the info log. The cipher is in Rust.
+// Also the verification of an SST file, encrypted or not.
 
 #include <cstddef>
 #include <cstdint>
+#include <cstdio>
 #include <memory>
 #include <string>
 
 #include "rocksdb/c.h"
+#include "rocksdb/convenience.h"
 #include "rocksdb/env.h"
 #include "rocksdb/env_encryption.h"
 #include "rocksdb/file_system.h"
+#include "rocksdb/table.h"
 
 using namespace ROCKSDB_NAMESPACE;
 
@@ -142,4 +146,28 @@ extern "C" rocksdb_env_t* trilith_encrypted_env(const trilith_cipher* functions)
   auto encrypted = NewEncryptedFS(FileSystem::Default(), provider);
   auto env = NewCompositeEnv(std::make_shared<Files>(encrypted));
   return new rocksdb_env_t{env.release(), false};
+}
+
+// Verifies all blocks of an SST file without the block cache. `functions` is null for a file that is not
+// encrypted; otherwise this takes ownership of the state of the cipher. After a failure, `error` has the
+// message of RocksDB.
+extern "C" bool trilith_verify_sst(const trilith_cipher* functions, const char* path, bool direct_reads,
+                                   char* error, size_t error_bytes) {
+  std::unique_ptr<Env> encrypted;
+  if (functions != nullptr) {
+    encrypted.reset(std::unique_ptr<rocksdb_env_t>(trilith_encrypted_env(functions))->rep);
+  }
+  Options options;
+  options.env = encrypted ? encrypted.get() : Env::Default();
+  BlockBasedTableOptions tables;
+  tables.no_block_cache = true;
+  options.table_factory.reset(NewBlockBasedTableFactory(tables));
+  EnvOptions file;
+  file.use_direct_reads = direct_reads;
+  ReadOptions reads;
+  // Larger reads would delay those of clients.
+  reads.readahead_size = 256 << 10;
+  const Status status = VerifySstFileChecksum(options, file, reads, path);
+  std::snprintf(error, error_bytes, "%s", status.ToString().c_str());
+  return status.ok();
 }

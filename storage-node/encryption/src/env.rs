@@ -1,8 +1,11 @@
-//! The encrypted environment of RocksDB. RocksDB calls these functions from any thread.
-#![expect(unsafe_code, reason = "RocksDB offers encryption only in C++")]
+//! The encrypted environment of RocksDB, and the verification of its files. RocksDB calls the functions of
+//! the cipher from any thread.
+#![expect(unsafe_code, reason = "RocksDB offers both only in C++")]
 
-use std::ffi::c_void;
-use std::slice;
+use std::ffi::{CStr, CString, c_char, c_void};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+use std::{ptr, slice};
 
 use aes::Aes256;
 use librocksdb_sys::rocksdb_env_t;
@@ -24,22 +27,49 @@ struct Functions {
 
 unsafe extern "C" {
     fn trilith_encrypted_env(functions: *const Functions) -> *mut rocksdb_env_t;
+    fn trilith_verify_sst(
+        functions: *const Functions,
+        path: *const c_char,
+        direct_reads: bool,
+        error: *mut u8,
+        error_bytes: usize,
+    ) -> bool;
+}
+
+/// Verifies the checksums of all blocks in an SST file. Direct reads bypass the page cache, but not all
+/// file systems support them. The error is the message of RocksDB.
+pub fn verify_sst(path: &Path, cipher: Option<&Cipher>, direct_reads: bool) -> Result<(), String> {
+    let path = CString::new(path.as_os_str().as_bytes()).map_err(|error| error.to_string())?;
+    let functions = cipher.map(Cipher::functions);
+    let functions = functions.as_ref().map_or(ptr::null(), ptr::from_ref);
+    let mut error = [0; 1024];
+    // SAFETY: all pointers are valid during the call, and C++ keeps none. It owns and releases the state.
+    if unsafe { trilith_verify_sst(functions, path.as_ptr(), direct_reads, error.as_mut_ptr(), error.len()) }
+    {
+        return Ok(());
+    }
+    Err(CStr::from_bytes_until_nul(&error).unwrap_or_default().to_string_lossy().into_owned())
 }
 
 impl Cipher {
     /// An environment for databases whose files are all encrypted. They cannot be memory-mapped.
     pub fn env(&self) -> Env {
-        let functions = Functions {
+        let functions = self.functions();
+        // SAFETY: C++ copies the functions and owns the state, until it releases it. The environment
+        // is new, and only `Env` deletes it.
+        unsafe { Env::from_raw(trilith_encrypted_env(&raw const functions)) }
+    }
+
+    /// The receiver must release the state.
+    fn functions(&self) -> Functions {
+        Functions {
             state: self.clone().into_raw().cast(),
             prefix_bytes: PREFIX_BYTES,
             release,
             create_prefix: create,
             read_prefix: read,
             apply,
-        };
-        // SAFETY: C++ copies the functions and owns the state, until it releases it. The environment
-        // is new, and only `Env` deletes it.
-        unsafe { Env::from_raw(trilith_encrypted_env(&raw const functions)) }
+        }
     }
 }
 

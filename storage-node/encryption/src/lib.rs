@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The cipher hides contents, but does not detect changes: all of these files have checksums. This
-//! is the only crate with unsafe code, in [`env`] and its C++ part.
+//! is the only crate with unsafe code, in [`env`] and its C++ part. So it also has [`verify_sst`].
 
 mod cipher;
 mod env;
@@ -18,5 +18,6 @@ mod key;
 mod tests;
 
 pub use cipher::{Cipher, NONCE_BYTES, NoRandomness};
+pub use env::verify_sst;
 pub use file::{DataFile, PREFIX_BYTES};
 pub use key::{KeyError, OpenedKey, UserKeys};

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -289,7 +290,7 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
         // The node also serves if its output is closed.
         let _ = std::io::stdout().write_all(info.as_bytes());
     }
-    let is_removed = wait_for_shutdown(&node, signals, ends_with_parent).await?;
+    let end = wait_for_shutdown(&node, signals, ends_with_parent).await?;
     reporter.set_not_serving::<KvServer<KvService>>().await;
     reporter.set_not_serving::<AdminServer<AdminService>>().await;
     node.leave().await;
@@ -303,8 +304,15 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
     for socket in sockets {
         let _ = std::fs::remove_file(socket);
     }
-    if is_removed {
-        node.retire()?;
+    match end {
+        End::Exit => {}
+        End::Removed => node.retire()?,
+        End::Restart => {
+            // The process keeps its id, so this needs no supervisor, and Kubernetes counts no crash.
+            let program = std::env::current_exe().context("cannot restart")?;
+            let error = std::process::Command::new(program).args(std::env::args_os().skip(1)).exec();
+            return Err(error).context("cannot restart");
+        }
     }
     tracing::info!("stopped");
     Ok(())
@@ -367,12 +375,21 @@ fn incoming(listener: TcpListener) -> TcpIncoming {
     TcpIncoming::from(listener).with_nodelay(Some(true))
 }
 
-/// Waits for a reason to shut down. Returns whether the cluster has removed this node.
+/// What follows the shutdown.
+enum End {
+    Exit,
+    /// The cluster has removed this node.
+    Removed,
+    /// The databases must be opened again.
+    Restart,
+}
+
+/// Waits for a reason to shut down.
 async fn wait_for_shutdown(
     node: &Arc<Node>,
     [mut interrupt, mut terminate]: [Signal; 2],
     with_parent: bool,
-) -> anyhow::Result<bool> {
+) -> anyhow::Result<End> {
     let parent = CancellationToken::new();
     let parent_ended = parent.clone();
     if with_parent {
@@ -389,8 +406,12 @@ async fn wait_for_shutdown(
         () = parent.cancelled() => tracing::info!("the parent process has exited: shutting down"),
         () = node.removed.cancelled() => {
             tracing::warn!("the cluster has removed this node: shutting down");
-            return Ok(true);
+            return Ok(End::Removed);
+        }
+        () = node.damage.restart.cancelled() => {
+            tracing::warn!("a damaged database must be opened again: restarting");
+            return Ok(End::Restart);
         }
     }
-    Ok(false)
+    Ok(End::Exit)
 }

@@ -56,6 +56,11 @@ impl Operations {
         self.node.member()
     }
 
+    /// Fails if the node belongs to a cluster, but cannot use its data.
+    pub fn check_data(&self) -> Result<(), Failure> {
+        self.node.check_data()
+    }
+
     /// The context of a request that times out after this duration.
     pub fn context(&self, timeout: Duration) -> Context {
         Context::with_timeout(self.protocol, timeout, self.caller.clone())

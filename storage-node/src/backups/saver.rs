@@ -273,6 +273,15 @@ impl Saver {
         partitions.collect()
     }
 
+    /// Releases all pinned states, because they have a damaged file. Other nodes save these buckets.
+    pub fn release_all(&self) {
+        let backup = self.state.lock().running.as_ref().map(|running| Arc::clone(&running.backup));
+        match backup {
+            Some(backup) => self.release_pins(&backup),
+            None => self.state.lock().pinned.clear(),
+        }
+    }
+
     /// Releases all pinned states. Complete files stay in the backup.
     fn release_pins(&self, backup: &Arc<NodeBackup>) {
         let mut state = self.state.lock();

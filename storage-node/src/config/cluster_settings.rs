@@ -25,13 +25,14 @@ pub const FILE_NAME: &str = "settings.yaml";
 /// The security mode.
 const SECURITY: &str = "security";
 /// Settings that running nodes apply immediately.
-const LIVE: [&str; 9] = [
+const LIVE: [&str; 10] = [
     "backup_keep",
     "backup_schedule",
     "backup_store",
     "backup_test_schedule",
     "min_free_disk_percent",
     "log_level",
+    "scrub_interval",
     SECURITY,
     "slow_operation",
     "snapshot_bytes_per_second",

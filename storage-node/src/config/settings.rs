@@ -1,6 +1,7 @@
 //! The settings as the user gives them. Every setting is optional in each source.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use backup::{Retention, Schedule, StoreUrl};
 use clap::{Args, ValueEnum};
@@ -239,6 +240,9 @@ pub struct Settings {
     /// The rate limit of Raft snapshots that this node sends, per second. 0: none.
     #[arg(long, env = "TRILITH_SNAPSHOT_BYTES_PER_SECOND", value_name = "SIZE", help_heading = "Storage")]
     pub snapshot_bytes_per_second: Option<ByteSize>,
+    /// The time between two scrubs. A scrub verifies the files of all nodes, and compares all replicas.
+    #[arg(long, env = "TRILITH_SCRUB_INTERVAL", value_name = "TIME|off", help_heading = "Storage")]
+    pub scrub_interval: Option<OrOff<TimeSpan>>,
 
     /// The store of backups: a folder that all nodes share (`file:///folder`), or an object store
     /// (`s3://bucket/folder`, `gs://…`, `az://…`). `trilith backup store` sets it, and checks that all
@@ -382,6 +386,7 @@ impl Settings {
             memory_mapped_reads: Some(Switch::Off),
             background_bytes_per_second: Some(ByteSize(0)),
             snapshot_bytes_per_second: Some(ByteSize::mib(200)),
+            scrub_interval: Some(OrOff::On(Duration::from_hours(14 * 24).into())),
             backup_store: Some(OrOff::Off),
             backup_schedule: Some(OrOff::Off),
             backup_test_schedule: Some(OrOff::Off),
@@ -470,6 +475,7 @@ impl Settings {
                 .background_bytes_per_second
                 .or(others.background_bytes_per_second),
             snapshot_bytes_per_second: self.snapshot_bytes_per_second.or(others.snapshot_bytes_per_second),
+            scrub_interval: self.scrub_interval.or(others.scrub_interval),
             backup_store: self.backup_store.or(others.backup_store),
             backup_schedule: self.backup_schedule.or(others.backup_schedule),
             backup_test_schedule: self.backup_test_schedule.or(others.backup_test_schedule),

@@ -22,7 +22,7 @@ use proto::v1::{
     DropTableResponse, Failure, HistorySettings, IndexStatus, ListMovesRequest, ListMovesResponse,
     ListNodesRequest, ListNodesResponse, ListPartitionsRequest, ListPartitionsResponse, ListTablesRequest,
     ListTablesResponse, MetaCommand, MetaResult, NodeList, NodeRequest, NodeResponse, PlanRebalanceRequest,
-    PlanRebalanceResponse, RegisterNode, RegisterRequest, RegisterResponse, RestoreRequest,
+    PlanRebalanceResponse, RegisterNode, RegisterRequest, RegisterResponse, RestoreRequest, ScrubRequest,
     SetClusterVersion, SetClusterVersionRequest, SetClusterVersionResponse, SetNodeState, StartBackupRequest,
     StartMoves, StartMovesRequest, StartMovesResponse, StatusRequest, StatusResponse, TableEntry,
     ValueSettings, index_status,
@@ -41,6 +41,7 @@ use super::meta_client::{Idempotence, MetaClient};
 use super::meta_leader::{MAX_LAG, MetaLeader, not_leader};
 use super::node_calls::{NodeCalls, handle};
 use super::node_clock::NodeClock;
+use super::scrub::Scrubber;
 use crate::access::{AccessControl, Action, log_change};
 use crate::backups::Stores;
 use crate::raft::network::transport::{PROTOCOL_VERSION, other_protocol_error};
@@ -75,6 +76,10 @@ pub struct ClusterAdmin {
     pub increments: Arc<Increments>,
     /// The node that is being compacted.
     pub compaction_turn: CompactionTurn,
+    /// Scrubs.
+    pub scrubber: Arc<Scrubber>,
+    /// Locked while a node gets the permission for a new id.
+    pub replacement_turn: tokio::sync::Mutex<()>,
     /// Whether the cluster was balanced at the last request for its status.
     pub balance: Mutex<status::BalanceCache>,
 }
@@ -162,6 +167,7 @@ impl ClusterAdmin {
             }
             "CanRestart" => handle(request, |request: NodeRequest| self.can_restart(request)).await,
             "CompactNode" => handle(request, |request| self.compact_node(request)).await,
+            "Scrub" => handle(request, |request| self.scrub(request)).await,
             "SetClusterVersion" => {
                 handle(request, |request: SetClusterVersionRequest| self.set_cluster_version(request)).await
             }
@@ -217,6 +223,9 @@ impl ClusterAdmin {
         let known = state.map().nodes.get(&node);
         if known.is_some_and(|known| known.state == NodeState::Removed) {
             return Ok(RegisterResponse { cluster: own, removed: true, ..RegisterResponse::default() });
+        }
+        if let Some(damage) = request.damage {
+            self.handle_damaged_node(node, NodeId::from_bytes(&request.replaces), damage).await?;
         }
         self.propose(Command::RegisterNode(RegisterNode { node: Some(entry) })).await?;
         let nodes = state.map().nodes.keys().filter_map(|node| state.node_entry(*node));
@@ -518,7 +527,9 @@ fn idempotence(method: &str, request: &Bytes) -> Idempotence {
         || AlterTableRequest::decode(&request[..]).is_ok_and(|request| request.drop_indexes.is_empty());
     let restores_to_time =
         || RestoreRequest::decode(&request[..]).is_ok_and(|request| !request.to.is_empty());
+    let starts_scrub = || ScrubRequest::decode(&request[..]).is_ok_and(|request| request.start);
     match method {
+        "Scrub" if starts_scrub() => Idempotence::Idempotent,
         "AlterTable" if drops_no_index() => Idempotence::Idempotent,
         // To find the time in the store can take longer than the interval of repetitions.
         "Restore" if restores_to_time() => Idempotence::NotIdempotent,
@@ -612,6 +623,10 @@ pub(super) fn new_table(
             .max(1),
         replicas => replicas,
     };
+    let full = meta.view().observed().policy(&map).full;
+    let with_room = without_unreachable(&map, &(&alive - &full));
+    let count = with_room.nodes.values().filter(|node| node.state == NodeState::Serving).count() as u32;
+    let map = if count >= replicas { with_room } else { map };
     let places = u8::try_from(replicas)
         .map_err(|_| failure::invalid(format!("{replicas} replicas are not supported: use 1, 3, 5 or 7")))
         .and_then(|replicas| {

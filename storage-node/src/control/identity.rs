@@ -11,6 +11,9 @@
 //!   *.sock           sockets for clients on this machine
 //!   raft/ state/     the databases
 //!   scratch/         Raft snapshots in transfer; emptied at each start
+//!   damage.yaml      damaged files and recent errors of the disk, see `crate::damage`
+//!   damaged/         damaged databases, until all their replicas are repaired
+//!   differences/     the keys in which replicas differed from the others
 //!   retired/<uuid>/  the data of a removed node; deleted when the node joins a cluster again
 //!   deleting/        the same data while it is being deleted
 //! ```
@@ -142,6 +145,24 @@ pub struct Identity {
     pub lost_nodes: BTreeSet<NodeId>,
     /// What the node still has to do with the table `default`, because it was started with `--create`.
     pub default_table: Option<DefaultTable>,
+    /// The change to a new id, because the log is damaged.
+    pub replacement: Option<Replacement>,
+}
+
+/// The stage of the change to a new id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "stage")]
+pub enum Replacement {
+    /// The node asks the metadata leader to register this id.
+    Requested {
+        /// The new id.
+        successor: Uuid,
+    },
+    /// The node has the new id. The databases may still be those of the old one, and must not be opened.
+    Permitted {
+        /// The old id.
+        predecessor: Uuid,
+    },
 }
 
 /// The stage of the table `default` of a cluster that was created with `--create`.
@@ -176,6 +197,8 @@ struct IdentityFile {
     lost_nodes: BTreeSet<Uuid>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     default_table: Option<DefaultTable>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replacement: Option<Replacement>,
 }
 
 /// Checks that a node can start with `--create`: the folder belongs to a node already, or is empty.
@@ -324,6 +347,7 @@ impl DataFolder {
             granted_lease_ms: stored.granted_lease_ms,
             lost_nodes: stored.lost_nodes.into_iter().map(NodeId).collect(),
             default_table: stored.default_table,
+            replacement: stored.replacement,
         }))
     }
 
@@ -352,6 +376,7 @@ impl DataFolder {
             granted_lease_ms: identity.granted_lease_ms,
             lost_nodes: identity.lost_nodes.iter().map(|node| node.0).collect(),
             default_table: identity.default_table,
+            replacement: identity.replacement,
         };
         self.replace(IDENTITY, serde_yaml::to_string(&stored))
     }
@@ -472,6 +497,7 @@ mod tests {
             granted_lease_ms: 400,
             lost_nodes: BTreeSet::from([NodeId(Uuid::from_u128(4))]),
             default_table: Some(DefaultTable::SingleReplica),
+            replacement: Some(Replacement::Requested { successor: Uuid::from_u128(5) }),
         }
     }
 

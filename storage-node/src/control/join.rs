@@ -61,14 +61,27 @@ fn not_in_a_cluster(address: &str) -> String {
     )
 }
 
+/// The request that registers a node, or updates its addresses.
+pub fn registration(entry: NodeEntry, cluster: ClusterId) -> RegisterRequest {
+    RegisterRequest {
+        node: Some(entry),
+        cluster: cluster.to_bytes().to_vec().into(),
+        protocol_version: PROTOCOL_VERSION.into(),
+        ..RegisterRequest::default()
+    }
+}
+
 /// Registers a node with the metadata leader, which is found through the peer addresses.
 pub async fn register(
-    entry: &NodeEntry,
-    cluster: ClusterId,
+    request: &RegisterRequest,
     peers: &[String],
     deadline: Instant,
 ) -> Result<RegisterResponse, Failure> {
-    let own = entry.addresses.as_ref().map(|addresses| addresses.peer.as_str());
+    let own = request
+        .node
+        .as_ref()
+        .and_then(|entry| entry.addresses.as_ref())
+        .map(|addresses| addresses.peer.as_str());
     let mut likely: Option<String> = None;
     let mut turn = 0;
     let mut last = "no other node is known".to_owned();
@@ -82,7 +95,7 @@ pub async fn register(
         }
         let address = likely.take().or_else(|| peers.get(turn % peers.len().max(1)).cloned());
         let Some(address) = address else { return Err(failure::retry_after(last, 500)) };
-        match register_at(&address, entry, cluster, left.min(Duration::from_secs(3))).await {
+        match register_at(&address, request.clone(), left.min(Duration::from_secs(3))).await {
             Ok(response) if response.not_leader => {
                 last = format!("{address} is not the metadata leader");
                 likely = Some(response.meta_leader_address).filter(|address| !address.is_empty());
@@ -107,18 +120,13 @@ pub async fn register(
 
 async fn register_at(
     address: &str,
-    entry: &NodeEntry,
-    cluster: ClusterId,
+    request: RegisterRequest,
     timeout: Duration,
 ) -> Result<RegisterResponse, Failure> {
     let channel = rpc::connect(address, CONNECT_TIMEOUT).await.map_err(|error| {
         Failure::new(Code::Unavailable, format!("{address}: {}", with_causes(&error)), None)
     })?;
-    let mut request = tonic::Request::new(RegisterRequest {
-        node: Some(entry.clone()),
-        cluster: cluster.to_bytes().to_vec().into(),
-        protocol_version: PROTOCOL_VERSION.into(),
-    });
+    let mut request = tonic::Request::new(request);
     request.set_timeout(timeout);
     let answer =
         rpc::client(channel).register(request).await.map_err(|status| Failure::from_status(&status))?;

@@ -19,6 +19,8 @@ use crate::seams::{fatal, runtime};
 /// The watch is restarted if the metadata leader sends nothing for this long. It sends at least one
 /// message per second.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(4);
+/// How often the map is applied again while damaged state prevents that.
+const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Keeps a node's map cache up to date.
 pub struct MapWatcher {
@@ -184,6 +186,10 @@ impl MapWatcher {
                 if stop.is_cancelled() {
                     // The log is closed. The next start continues from here.
                     return;
+                }
+                if error.is_damage() {
+                    tokio::time::sleep(DAMAGE_RETRY_INTERVAL).await;
+                    continue;
                 }
                 fatal::stop("this node's replicas cannot be adjusted to the map", &error);
             }

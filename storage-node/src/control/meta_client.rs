@@ -9,7 +9,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, PartitionId};
 use proto::failure;
-use proto::v1::{Failure, GroupReport, GroupStatusRequest, MetaCallRequest, MetaCallResponse};
+use proto::v1::{
+    ChangeReplicasRequest, ChangeReplicasResponse, Failure, GroupReport, GroupStatusRequest, MetaCallRequest,
+    MetaCallResponse,
+};
 use state_machine::meta::MapCache;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -23,6 +26,8 @@ use crate::raft::network::rpc;
 use crate::seams::{clock, runtime};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for a step of a move, split or merge.
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the report of a partition's leader, as a fixed time and as a number of leases;
 /// the longer one applies. A leader that has lost its majority needs several leases to notice.
 const MIN_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -147,6 +152,18 @@ impl MetaClient {
             MIN_REPORT_TIMEOUT.max(self.groups.timing().election_timeout_max * REPORT_TIMEOUT_LEASES),
         );
         rpc::client(channel).group_status(request).await.ok()?.into_inner().group
+    }
+
+    /// Sends a step of a move, split or merge to another node. None if it does not respond.
+    pub async fn change_replicas(
+        &self,
+        node: NodeId,
+        request: ChangeReplicasRequest,
+    ) -> Option<ChangeReplicasResponse> {
+        let channel = self.channel(&self.peer_address(node)?).await.ok()?;
+        let mut call = tonic::Request::new(request);
+        call.set_timeout(CHANGE_TIMEOUT);
+        Some(rpc::client(channel).change_replicas(call).await.ok()?.into_inner())
     }
 
     /// Calls a method on the node at a peer address.

@@ -10,8 +10,8 @@ use placement::{Leaders, NodeId, NodeState, PartitionId};
 use prost::Message;
 use proto::failure;
 use proto::v1::{
-    ClusterEvent, Failure, LeaderHint, MetaCommand, MetaResult, Problem, ReportRequest, ReportResponse,
-    command, meta_result::Outcome,
+    ClusterEvent, DamageReport, Failure, LeaderHint, MetaCommand, MetaResult, Problem, ReportRequest,
+    ReportResponse, command, meta_result::Outcome,
 };
 use state_machine::meta::events;
 use state_machine::meta::problems::{ProblemList, ReportedProblems};
@@ -200,6 +200,11 @@ impl MetaLeader {
     /// they can, or there are no such tables.
     pub fn record_late_changes(&self, late_ms: Option<u64>) {
         self.reports.lock().reports.late_changes_ms = late_ms;
+    }
+
+    /// Records the report of a node that cannot use its data.
+    pub fn record_damage(&self, node: NodeId, damage: DamageReport) {
+        self.reports.lock().reports.record_damage(node, Some(damage));
     }
 
     /// Records the age of the newest backup.

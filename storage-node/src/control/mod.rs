@@ -4,7 +4,8 @@
 //! ```text
 //!   identity ─▶ join ─▶ map_watcher ◀── map ── the metadata leader ◀── reports ── reporter
 //!                          │                    │
-//!                          ▼                    ├─ cluster_admin  the Admin API
+//!                          │                    ├─ cluster_admin  the Admin API
+//!                          ▼                    ├─ scrub          finds damaged files and replicas that differ
 //!                  Groups::apply_map            └─ scheduler      moves, splits, merges, drains, meta voters
 //! ```
 //!
@@ -25,8 +26,10 @@ pub mod node_calls;
 pub mod node_clock;
 pub mod node_settings;
 mod recovery;
+mod replacement;
 pub mod reporter;
 pub mod scheduler;
+pub mod scrub;
 mod settings;
 mod table_readiness;
 mod users;
@@ -36,4 +39,4 @@ mod users;
 /// Increase it for a feature that nodes of the previous release would reject or misread, such as a
 /// new command or record. Reject that feature while the `cluster_version()` of the `MapCache` or
 /// `MetaState` is lower.
-pub const SUPPORTED_CLUSTER_VERSION: u32 = 4;
+pub const SUPPORTED_CLUSTER_VERSION: u32 = 5;

@@ -11,6 +11,7 @@ use proto::v1::{Failure, ListSlowOperationsRequest, ListSlowOperationsResponse};
 
 use super::compaction::Compactor;
 use super::meta_client::MetaClient;
+use super::scrub::NodeScrub;
 use crate::backups::Saver;
 use crate::observability::history::History;
 use crate::observability::slow::SlowOperations;
@@ -28,6 +29,8 @@ pub struct NodeCalls {
     pub saver: Arc<Saver>,
     /// Compacts the data of this node.
     pub compactor: Compactor,
+    /// Verifies the data of this node.
+    pub scrub: NodeScrub,
     /// The metrics of this node.
     pub history: Arc<History>,
     /// The slow operations that this node received.
@@ -69,7 +72,7 @@ impl NodeCalls {
 
     /// Executes a request to this node. None: this is no such method.
     pub async fn execute(&self, method: &str, request: Bytes) -> Option<Result<Bytes, Failure>> {
-        let Self { groups, saver, compactor, history, slow, .. } = self;
+        let Self { groups, saver, compactor, scrub, history, slow, .. } = self;
         Some(match method {
             "HoldWrites" => handle(request, |request| saver.hold_writes(request)).await,
             "PinState" => handle(request, |request| saver.pin_state(request)).await,
@@ -77,6 +80,17 @@ impl NodeCalls {
             "SaveChanges" => handle(request, |request| saver.save_changes(request)).await,
             "CheckStore" => handle(request, |request| saver.check_store(request)).await,
             "CompactRange" => handle(request, |request| compactor.compact(request)).await,
+            "VerifyFile" => handle(request, |request| scrub.verify_file(request)).await,
+            "StartDigest" => handle(request, |request| scrub.start_digest(request)).await,
+            "DigestRange" => handle(request, |request| scrub.digest_range(request)).await,
+            "KeepDifferences" => handle(request, |request| scrub.keep_differences(request)).await,
+            "EndDigest" => {
+                handle(request, |request| async move {
+                    scrub.end_digest(request);
+                    Ok(())
+                })
+                .await
+            }
             "Metrics" => handle(request, |request| async move { Ok(history.read(request).await) }).await,
             "SlowOperations" => {
                 let recent = |_: ListSlowOperationsRequest| async move {

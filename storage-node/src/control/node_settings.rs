@@ -1,6 +1,8 @@
 //! The state of the cluster settings on this node.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use proto::v1::SettingsReport;
@@ -25,14 +27,20 @@ pub struct StartupSettings {
 pub struct SharedSettings {
     at_start: StartupSettings,
     report: Mutex<SettingsReport>,
+    /// The current time between two scrubs; none: they only run on request.
+    pub scrub_interval: Arc<Mutex<Option<Duration>>>,
 }
 
 impl SharedSettings {
     /// Creates the state at the start of a node.
-    pub fn new(at_start: StartupSettings) -> Self {
+    pub fn new(at_start: StartupSettings, config: &NodeConfig) -> Self {
         let overridden = cluster_settings::overridden(&at_start.node_settings).into_iter().collect();
         let report = SettingsReport { overridden, pending_restart: Vec::new() };
-        Self { at_start, report: Mutex::new(report) }
+        Self {
+            at_start,
+            report: Mutex::new(report),
+            scrub_interval: Arc::new(Mutex::new(config.storage.scrub_interval)),
+        }
     }
 
     /// Which cluster settings the node overrides, and which need a restart.

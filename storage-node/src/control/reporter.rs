@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::{ClusterId, NodeId, PartitionId, ReplicaId};
-use proto::v1::{GroupReport, NodeLoad, ReportRequest, ReportResponse, SecurityReport};
+use proto::v1::{
+    DamageReport, DamagedReplica, GroupReport, NodeLoad, ReportRequest, ReportResponse, SecurityReport,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::SUPPORTED_CLUSTER_VERSION;
@@ -16,6 +18,7 @@ use super::node_clock::NodeClock;
 use crate::access::AccessControl;
 use crate::backups::Restorer;
 use crate::control::node_settings::SharedSettings;
+use crate::damage::Damage;
 use crate::disk::DiskMonitor;
 use crate::observability::metrics::Metrics;
 use crate::observability::metrics::process::{self, ProcessorMeter};
@@ -52,6 +55,8 @@ pub struct Reporter {
     pub router: Arc<Router>,
     /// The disk usage.
     pub disk: Arc<DiskMonitor>,
+    /// The damaged files.
+    pub damage: Arc<Damage>,
     /// The log of all groups.
     pub log: Arc<Log>,
     /// The clock that timestamps log entries.
@@ -143,6 +148,7 @@ impl Reporter {
             leaders: leaders as u64,
             disk_free_bytes: self.disk.free_bytes(),
             disk_total_bytes: self.disk.total_bytes(),
+            disk_reserved_bytes: self.disk.min_free_bytes(),
             disk_used_bytes: self.disk.used_bytes(),
             memory_bytes: process::resident_bytes().unwrap_or(0),
             disk_nearly_full: self.disk.is_nearly_full(),
@@ -159,6 +165,7 @@ impl Reporter {
             cluster: self.cluster.to_bytes().to_vec().into(),
             node: self.node.to_bytes().to_vec().into(),
             load: Some(load),
+            damage: self.damage_report(&reports),
             groups: reports,
             clock_ms: self.clocks.wall_ms(),
             supports_version: SUPPORTED_CLUSTER_VERSION,
@@ -170,6 +177,19 @@ impl Reporter {
             restores: self.restorer.reports(),
             operations,
         }
+    }
+
+    fn damage_report(&self, running: &[GroupReport]) -> Option<DamageReport> {
+        let running =
+            running.iter().filter(|group| group.is_damaged).map(|group| (group.partition, group.replica));
+        let stopped = self.groups.damaged().into_iter().map(|damaged| (damaged.group.0, damaged.replica.0));
+        let replicas =
+            running.chain(stopped).collect::<BTreeSet<_>>().into_iter().map(|(partition, replica)| {
+                DamagedReplica { partition, replica, lacks_source: self.damage.lacks_source(partition) }
+            });
+        let report = DamageReport { replicas: replicas.collect(), ..self.damage.report() };
+        self.metrics.replicas_damaged.set(report.replicas.len() as u64);
+        Some(report).filter(|report| *report != DamageReport::default())
     }
 
     async fn send(&self, report: ReportRequest) -> Option<ReportResponse> {

@@ -11,8 +11,7 @@ use placement::{NodeId, NodeState, PartitionId, plan};
 use proto::v1::change_replicas_request::Step as Asked;
 use proto::v1::meta_command::Command;
 use proto::v1::{
-    ChangeReplicasRequest, ChangeReplicasResponse, LogId, MetaCommand, MoveStage, SetNodeState, StartMoves,
-    command,
+    ChangeReplicasRequest, ChangeReplicasResponse, LogId, MetaCommand, MoveStage, StartMoves, command,
 };
 use state_machine::meta::meta_voters::{self, MetaObserved};
 use state_machine::meta::move_records::MAX_ACTIVE_MOVES;
@@ -22,20 +21,20 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::merging::MergeState;
-use super::meta_client::MetaClient;
+use super::meta_client::{CHANGE_TIMEOUT, MetaClient};
 use super::meta_leader::{ClusterView, MAX_LAG, MetaLeader};
 use super::node_calls::NodeCalls;
-use crate::raft::network::{rpc, wire};
+use crate::raft::network::wire;
 use crate::raft::{Group, GroupError, Groups};
 use crate::seams::clock;
 
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that was silent for this long is considered lost, and its meta replica is replaced.
 const GONE_AFTER: Duration = Duration::from_secs(30);
 const MAX_CONCURRENT_STEPS: usize = 16;
 
+mod disks;
 mod merging;
 mod recovering;
 mod splitting;
@@ -52,6 +51,8 @@ pub struct Scheduler {
     merges: MergeState,
     /// When a split was last active.
     last_split: Option<Instant>,
+    /// When a replica was last moved off a full disk, or such a move was active.
+    last_eviction: Option<Instant>,
     /// Since when each moving partition has had no known leader.
     leaderless: HashMap<PartitionId, Instant>,
 }
@@ -73,6 +74,7 @@ impl Scheduler {
             attempts: HashMap::new(),
             merges: MergeState::default(),
             last_split: None,
+            last_eviction: None,
             leaderless: HashMap::new(),
         }
     }
@@ -110,6 +112,7 @@ impl Scheduler {
         let drained = self.drain(&state, &view).await;
         let recovered = self.recover(&state, &view).await;
         self.repair_groups(&state, &view).await;
+        self.relieve_disks(&state, &view).await;
         grew || moved || split || joined || drained || recovered
     }
 
@@ -218,10 +221,7 @@ impl Scheduler {
             let group = self.groups.get(PartitionId(request.group))?;
             return Some(change_replicas(&group, request).await);
         }
-        let channel = self.link.channel(&self.link.peer_address(leader)?).await.ok()?;
-        let mut call = tonic::Request::new(request);
-        call.set_timeout(REQUEST_TIMEOUT);
-        Some(rpc::client(channel).change_replicas(call).await.ok()?.into_inner())
+        self.link.change_replicas(leader, request).await
     }
 
     /// Starts the moves that drain nodes and replace lost ones, and records which nodes are drained.
@@ -232,10 +232,7 @@ impl Scheduler {
         let draining: Vec<NodeId> = leaving.iter().copied().filter(is_draining).collect();
         for node in &draining {
             if drain::is_empty(state, *node) {
-                let to = proto::v1::NodeState::Drained.into();
-                let node = proto::convert::node_bytes(*node);
-                let command = SetNodeState { node, state: to, presumed_dead: false };
-                self.propose(Command::SetNodeState(command)).await;
+                self.set_node_state(*node, proto::v1::NodeState::Drained).await;
             }
         }
         if leaving.is_empty() {
@@ -294,7 +291,7 @@ impl Scheduler {
 /// Limits the time of a change, so that a group without a quorum does not block the others. The
 /// step is requested again later.
 async fn with_timeout(change: impl Future<Output = Result<(), GroupError>>) -> Result<(), String> {
-    match tokio::time::timeout(REQUEST_TIMEOUT, change).await {
+    match tokio::time::timeout(CHANGE_TIMEOUT, change).await {
         Ok(changed) => changed.map_err(|error| error.to_string()),
         Err(_) => Err("the change was not committed in time".to_owned()),
     }

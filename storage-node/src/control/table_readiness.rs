@@ -102,12 +102,14 @@ mod tests {
     use crate::control::meta_leader::MetaLeader;
     use crate::control::node_calls::NodeCalls;
     use crate::control::node_clock::NodeClock;
+    use crate::control::scrub::{NodeScrub, Scrubber};
     use crate::disk::DiskMonitor;
     use crate::observability::history::History;
     use crate::observability::metrics::Registry;
     use crate::observability::slow::SlowOperations;
     use crate::raft::tests::host::Host;
     use crate::seams::clock::WallClock;
+    use crate::storage::{RocksState, RocksStateOptions};
 
     fn admin_of(host: &Host, folder: &std::path::Path) -> ClusterAdmin {
         let (node, groups) = (host.node.id, &host.groups);
@@ -119,7 +121,10 @@ mod tests {
         let disk = Arc::new(DiskMonitor::new(folder, 0).unwrap());
         let throttle = Arc::clone(&host.node.throttle);
         let saver = Saver::new(Arc::clone(groups), Arc::clone(&stores), throttle, Arc::clone(&disk));
-        let compactor = Compactor::new(Arc::clone(groups.engine()), disk);
+        let compactor = Compactor::new(Arc::clone(groups.engine()), Arc::clone(&disk));
+        let files = RocksState::open(&folder.join("state"), RocksStateOptions::default()).unwrap();
+        let differences = folder.join("differences");
+        let scrub = NodeScrub { groups: Arc::clone(groups), files, disk, differences, cipher: None };
         let (link, replicas) = (Arc::clone(&meta_client), Arc::clone(groups));
         let node_calls = Arc::new(NodeCalls {
             node,
@@ -127,16 +132,25 @@ mod tests {
             groups: replicas,
             saver,
             compactor,
+            scrub,
             history: Arc::new(History::open(folder, None, 0)),
             slow: Arc::new(SlowOperations::new(None, &Registry::default(), WallClock::default())),
         });
         let meta = MetaLeader::new(Arc::clone(groups));
         let increments = Increments::new(Arc::clone(&meta), Arc::clone(&node_calls), Arc::clone(&stores));
+        let clocks = NodeClock::new(WallClock::default());
         ClusterAdmin {
+            scrubber: Scrubber::new(
+                Arc::clone(&meta),
+                Arc::clone(&node_calls),
+                clocks.clone(),
+                Arc::default(),
+            ),
+            replacement_turn: tokio::sync::Mutex::default(),
             node,
             meta_client,
             meta,
-            clocks: NodeClock::new(WallClock::default()),
+            clocks,
             access: AccessControl::new(SecurityMode::Open),
             node_calls,
             stores,

@@ -1,14 +1,25 @@
 //! The two databases of a node.
 
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
-use state_machine::engine::StateEngine;
+use state_machine::engine::{PinnedState, StateEngine, StateResult};
 
+use super::quarantine::move_folder;
 use super::{MemberError, Node};
 use crate::config;
+use crate::damage::LogDamage;
+use crate::node::quarantine::Quarantine;
 use crate::node::{compaction_metrics, memory_metrics};
+use crate::raft::groups::mark_all_damaged;
+use crate::raft::log::error::LogError;
 use crate::raft::log::{Log, LogOptions};
-use crate::storage::{ReadCache, RocksState, RocksStateOptions};
+use crate::seams::threads;
+use crate::storage::{ReadCache, RocksState, RocksStateOptions, StateFiles};
+
+/// The block cache and the memtable size for reading a state that was set aside.
+const QUARANTINE_MEMORY_BYTES: usize = 4 << 20;
 
 /// The two databases of a node.
 pub struct Databases {
@@ -16,6 +27,45 @@ pub struct Databases {
     pub log: Arc<Log>,
     /// The applied state of all Raft groups.
     pub state: Arc<dyn StateEngine>,
+    /// The files of the state.
+    pub files: Arc<dyn StateFiles>,
+}
+
+impl Databases {
+    /// Opens the existing databases, or creates new ones. A state that is too damaged to be opened is set
+    /// aside, and all replicas wait for a copy.
+    pub(super) async fn open(node: &Arc<Node>) -> Result<Self, MemberError> {
+        let log = blocking(node, |node| node.storage.open_log(node)).await;
+        let log = log.inspect_err(|error| error.record_in(&node.damage, LogDamage::AtStart))?;
+        node.damage.resolve_log();
+        let open_state = || {
+            let log = Arc::clone(&log);
+            blocking(node, move |node| node.storage.open_state(node, log))
+        };
+        if !node.damage.is_state_unusable() {
+            match open_state().await {
+                Err(error) if error.is_damage() => node.damage.record_unusable_state(&error.to_string()),
+                opened => return Ok(opened?),
+            }
+        }
+        mark_all_damaged(&log).await?;
+        let quarantined = Quarantine::next_state(&node.folder).path(&node.folder);
+        tracing::warn!(quarantined = %quarantined.display(), "the state is damaged, and is set aside: all replicas keep their log, and need a copy");
+        blocking(node, move |node| node.storage.set_state_aside(node, &quarantined))
+            .await
+            .map_err(MemberError::SetAside)?;
+        node.damage.resolve_state();
+        Ok(open_state().await?)
+    }
+}
+
+/// Runs work on a node's data that blocks the thread.
+pub(super) fn blocking<T: Send + 'static, W: FnOnce(&Node) -> T + Send + 'static>(
+    node: &Arc<Node>,
+    work: W,
+) -> impl Future<Output = T> + use<T, W> {
+    let node = Arc::clone(node);
+    threads::blocking(move || work(&node))
 }
 
 /// The size of the read cache for single items. It is one eighth of the block cache setting.
@@ -30,10 +80,22 @@ pub fn with_read_cache(state: Arc<dyn StateEngine>, node: &Node) -> Arc<dyn Stat
     items
 }
 
-/// Opens the databases of a node.
+/// Where the databases of a node are. All methods block the thread.
 pub trait Storage: Send + Sync {
-    /// Opens the existing databases or creates new ones. Blocks the thread.
-    fn open(&self, node: &Node) -> Result<Databases, MemberError>;
+    /// Opens the existing log, or creates a new one.
+    fn open_log(&self, node: &Node) -> Result<Arc<Log>, LogError>;
+
+    /// The same for the state.
+    fn open_state(&self, node: &Node, log: Arc<Log>) -> StateResult<Databases>;
+
+    /// Moves the log to another folder, if it exists. It must be closed.
+    fn set_log_aside(&self, node: &Node, to: &Path) -> io::Result<()>;
+
+    /// The same for the state.
+    fn set_state_aside(&self, node: &Node, to: &Path) -> io::Result<()>;
+
+    /// Opens a state that was set aside, or a checkpoint, for reading.
+    fn open_quarantined_state(&self, node: &Node, folder: &Path) -> StateResult<Arc<dyn PinnedState>>;
 }
 
 /// RocksDB databases in the node's data folder.
@@ -41,29 +103,53 @@ pub trait Storage: Send + Sync {
 pub struct OnDisk;
 
 impl Storage for OnDisk {
-    fn open(&self, node: &Node) -> Result<Databases, MemberError> {
+    fn open_log(&self, node: &Node) -> Result<Arc<Log>, LogError> {
         let storage = node.config.storage;
-        let options = RocksStateOptions {
-            block_cache_bytes: storage.block_cache_bytes - read_cache_bytes(&storage),
-            write_buffer_bytes: storage.write_buffer_bytes,
-            // Memtables and block cache can share memory only if there is a total limit.
-            shares_write_buffers: storage.memory.is_some(),
-            compression: storage.compression,
-            bloom_bits: storage.bloom_bits,
-            memory_mapped_reads: storage.memory_mapped_reads && node.cipher.is_none(),
-            background_bytes_per_second: storage.background_bytes_per_second,
-            disk_bytes: Some(node.disk.total_bytes()),
+        let options = LogOptions {
             cipher: node.cipher.clone(),
-            ..RocksStateOptions::default()
-        };
-        let log_options = LogOptions {
-            cipher: node.cipher.clone(),
+            damage: Arc::clone(&node.damage),
             ..LogOptions::of(storage.raft_log_buffer_bytes, storage.raft_entry_cache_bytes)
         };
-        let log = Log::open(&node.folder.log(), &log_options)?;
-        let state = RocksState::open(&node.folder.state(), options)?;
+        Log::open(&node.folder.log(), &options)
+    }
+
+    fn open_state(&self, node: &Node, log: Arc<Log>) -> StateResult<Databases> {
+        let state = RocksState::open(&node.folder.state(), state_options(node))?;
         memory_metrics::export_usage(node.metrics.registry(), &log, &state);
         compaction_metrics::export(node.metrics.registry(), &state);
-        Ok(Databases { log, state })
+        Ok(Databases { log, files: Arc::clone(&state) as _, state })
+    }
+
+    fn set_log_aside(&self, node: &Node, to: &Path) -> io::Result<()> {
+        move_folder(&node.folder.log(), to)
+    }
+
+    fn set_state_aside(&self, node: &Node, to: &Path) -> io::Result<()> {
+        move_folder(&node.folder.state(), to)
+    }
+
+    fn open_quarantined_state(&self, node: &Node, folder: &Path) -> StateResult<Arc<dyn PinnedState>> {
+        let bytes = QUARANTINE_MEMORY_BYTES;
+        let options =
+            RocksStateOptions { block_cache_bytes: bytes, write_buffer_bytes: bytes, ..state_options(node) };
+        RocksState::open_read_only(folder, &options)
+    }
+}
+
+fn state_options(node: &Node) -> RocksStateOptions {
+    let storage = node.config.storage;
+    RocksStateOptions {
+        block_cache_bytes: storage.block_cache_bytes - read_cache_bytes(&storage),
+        write_buffer_bytes: storage.write_buffer_bytes,
+        // Memtables and block cache can share memory only if there is a total limit.
+        shares_write_buffers: storage.memory.is_some(),
+        compression: storage.compression,
+        bloom_bits: storage.bloom_bits,
+        memory_mapped_reads: storage.memory_mapped_reads && node.cipher.is_none(),
+        background_bytes_per_second: storage.background_bytes_per_second,
+        disk_bytes: Some(node.disk.total_bytes()),
+        cipher: node.cipher.clone(),
+        damage: Arc::clone(&node.damage),
+        ..RocksStateOptions::default()
     }
 }

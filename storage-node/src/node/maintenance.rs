@@ -13,6 +13,7 @@ use crate::config::MemoryBudget;
 use crate::disk::DiskMonitor;
 use crate::raft::groups::Groups;
 use crate::raft::log::Log;
+use crate::raft::raft_state_machine::is_damage;
 use crate::router::Router;
 use crate::seams::{clock, fatal, threads};
 
@@ -148,6 +149,8 @@ pub async fn purge_logs(groups: Arc<Groups>, log: Arc<Log>, disk: Arc<DiskMonito
         }
         match groups.purge_logs().await {
             Ok(groups) => tracing::debug!(groups, "the state was flushed and the logs were purged"),
+            // The node restarts.
+            Err(error) if is_damage(&error) => continue,
             Err(error) => fatal::stop("cannot flush the state", &error),
         }
         if let Err(error) = log.free_space().await {
@@ -172,6 +175,7 @@ pub async fn compact_deleted(state: Arc<dyn StateEngine>, disk: Arc<DiskMonitor>
         let max_bytes = disk.free_bytes() / 4;
         let ranges = match threads::blocking(move || engine.ranges_to_compact(least, max_bytes)).await {
             Ok(ranges) => ranges,
+            Err(error) if error.is_damage() => continue,
             Err(error) => fatal::stop("cannot read the state", &error),
         };
         let began = clock::now();

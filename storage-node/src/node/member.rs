@@ -34,10 +34,13 @@ use crate::control::meta_leader::MetaLeader;
 use crate::control::node_calls::NodeCalls;
 use crate::control::reporter::Reporter;
 use crate::control::scheduler::Scheduler;
+use crate::control::scrub::{NodeScrub, Scrubber};
+use crate::node::repair::Repair;
 use crate::node::{indexes, maintenance, settings};
 use crate::observability::history::History;
 use crate::observability::metrics::{Lag, Metrics};
 use crate::raft::groups::{self, Groups, GroupsError};
+use crate::raft::health::Health;
 use crate::raft::hibernation::monitor;
 use crate::raft::log::Log;
 use crate::raft::log::error::LogError;
@@ -48,7 +51,6 @@ use crate::raft::network::liveness;
 use crate::raft::network::peers::{self, AddressBook, PeerSettings, Peers};
 use crate::raft::network::scratch::Scratch;
 use crate::raft::network::throttle::SnapshotThrottle;
-use crate::raft::network::transport::PROTOCOL_VERSION;
 use crate::raft::{Group, Timing};
 use crate::router::operations::Parts;
 use crate::router::{Limits, MapRefresh, Router};
@@ -80,6 +82,9 @@ pub enum MemberError {
     /// The folder for Raft snapshots cannot be opened.
     #[error("cannot open the folder for Raft snapshots: {0}")]
     Scratch(#[from] std::io::Error),
+    /// A damaged database cannot be moved.
+    #[error("cannot set a damaged database aside: {0}")]
+    SetAside(std::io::Error),
     /// The node does not belong to a cluster.
     #[error("this node does not belong to a cluster")]
     NoCluster,
@@ -178,10 +183,7 @@ impl Member {
     pub async fn open(node: &Arc<Node>, identity: &Identity) -> Result<Arc<Self>, MemberError> {
         let cluster = identity.cluster.ok_or(MemberError::NoCluster)?;
         let id = identity.node;
-        let Databases { log, state: engine } = {
-            let node = Arc::clone(node);
-            threads::blocking(move || node.storage.open(&node)).await?
-        };
+        let Databases { log, state: engine, files } = Databases::open(node).await?;
         let engine = databases::with_read_cache(engine, node);
         let (map_sender, map) = watch::channel(Arc::new(MapCache::default()));
         let known =
@@ -268,11 +270,24 @@ impl Member {
             groups: Arc::clone(&groups),
             saver,
             compactor: Compactor::new(engine, Arc::clone(&node.disk)),
+            scrub: NodeScrub {
+                groups: Arc::clone(&groups),
+                files,
+                disk: Arc::clone(&node.disk),
+                differences: node.folder.path().join("differences"),
+                cipher: node.cipher.clone(),
+            },
             history,
             slow: Arc::clone(&node.slow),
         });
         let increments =
             Increments::new(Arc::clone(&meta), Arc::clone(&node_calls), Arc::clone(&node.stores));
+        let scrubber = Scrubber::new(
+            Arc::clone(&meta),
+            Arc::clone(&node_calls),
+            clocks.clone(),
+            Arc::clone(&node.settings.scrub_interval),
+        );
         let service = Arc::new(ClusterAdmin {
             node: id,
             meta_client: Arc::clone(&link),
@@ -284,6 +299,8 @@ impl Member {
             job_progress: Arc::default(),
             increments,
             compaction_turn: CompactionTurn::default(),
+            scrubber,
+            replacement_turn: tokio::sync::Mutex::default(),
             balance: Mutex::default(),
         });
         let member = Arc::new(Self {
@@ -359,6 +376,7 @@ impl Member {
             groups: Arc::clone(&self.groups),
             router: Arc::clone(&self.router),
             disk: Arc::clone(&node.disk),
+            damage: Arc::clone(&node.damage),
             log: Arc::clone(&self.log),
             clocks: node.clocks.clone(),
             metrics: Arc::clone(&node.metrics),
@@ -377,6 +395,8 @@ impl Member {
         let progress = Arc::clone(&self.service.job_progress);
         self.spawn(JobDriver::new(meta, calls(), stores, progress).run(stop()));
         self.spawn(Arc::clone(&self.service.increments).run(stop()));
+        self.spawn(run_until(stop(), Arc::clone(&self.service.scrubber).run()));
+        self.spawn(run_until(stop(), Repair::run(Arc::clone(node), Arc::clone(self))));
         self.spawn(run_until(stop(), Arc::clone(&self.restorer).run(self.router.watch_map())));
         self.spawn(run_until(stop(), Arc::clone(&self.node_calls.saver).release_abandoned()));
         self.spawn(run_until(
@@ -489,17 +509,12 @@ impl Member {
     }
 
     async fn announce_once(&self, node: &Node) -> bool {
-        let entry = node.entry(self.node);
+        let request = join::registration(node.entry(self.node), self.cluster);
         let result = if self.meta_client.is_leader() {
-            let request = proto::v1::RegisterRequest {
-                node: Some(entry),
-                cluster: self.cluster.to_bytes().to_vec().into(),
-                protocol_version: PROTOCOL_VERSION.into(),
-            };
             self.service.register(request).await
         } else {
             let deadline = clock::now() + Duration::from_secs(2);
-            join::register(&entry, self.cluster, &self.meta_client.candidates(), deadline).await
+            join::register(&request, &self.meta_client.candidates(), deadline).await
         };
         match result {
             Ok(response) if response.removed => {
@@ -666,9 +681,12 @@ async fn watch_disk(node: Arc<Node>) {
         metrics.disk_nearly_full.set(node.disk.is_nearly_full().into());
         if let Ok(member) = node.member() {
             let groups = member.groups.all();
-            if let Some((group, why)) = groups.iter().find_map(|group| Some((group.group, group.failure()?)))
-            {
-                fatal::stop("a replica has failed", &format!("partition {group}: {why}"));
+            for (group, why) in groups.iter().filter_map(|group| Some((group, group.failure()?))) {
+                if !node.damage.has_state_damage() {
+                    fatal::stop("a replica has failed", &format!("partition {}: {why}", group.group));
+                }
+                // Raft could not read the group's records.
+                group.applied().health().set(Health::Failed);
             }
             metrics.replicas.set(groups.len() as u64);
             metrics

@@ -11,10 +11,11 @@ use placement::{ClusterId, NodeId, PartitionId, Revision};
 use prost::Message;
 use proto::v1::peer_server::Peer;
 use proto::v1::{
-    ChangeReplicasRequest, ChangeReplicasResponse, ClockResponse, Failure, GroupStatusRequest,
-    GroupStatusResponse, MetaCallRequest, MetaCallResponse, RegisterRequest, RegisterResponse, ReportRequest,
-    ReportResponse, SnapshotChunk, SnapshotResponse, TransferLeadersResponse, WatchMapRequest,
-    WatchMapResponse, WatchPartitionRequest, WatchPartitionResponse,
+    ChangeReplicasRequest, ChangeReplicasResponse, ClockResponse, Failure, FetchSnapshotRequest,
+    GroupStatusRequest, GroupStatusResponse, MetaCallRequest, MetaCallResponse, RegisterRequest,
+    RegisterResponse, ReportRequest, ReportResponse, SnapshotChunk, SnapshotResponse,
+    TransferLeadersResponse, WatchMapRequest, WatchMapResponse, WatchPartitionRequest,
+    WatchPartitionResponse,
 };
 use tokio::net::TcpStream;
 use tonic::transport::server::Connected;
@@ -24,6 +25,7 @@ use crate::access::Caller;
 use crate::control::{cluster_admin, join, map_watcher, scheduler};
 use crate::node::{Member, Node};
 use crate::raft::network::acceptor::{PeekedConnection, accept};
+use crate::raft::network::snapshot_fetch::SnapshotStream;
 use crate::raft::network::transport::FramedTransport;
 use crate::raft::signal::Signal;
 use crate::router::Context;
@@ -100,6 +102,17 @@ impl Peer for PeerService {
         request: Request<Streaming<SnapshotChunk>>,
     ) -> Result<Response<SnapshotResponse>, Status> {
         self.member()?.inbound.snapshot(request).await
+    }
+
+    type FetchSnapshotStream = SnapshotStream;
+
+    async fn fetch_snapshot(
+        &self,
+        request: Request<FetchSnapshotRequest>,
+    ) -> Result<Response<SnapshotStream>, Status> {
+        let member = self.member_of(&request.get_ref().cluster)?;
+        let pieces = member.groups.serve_copy(request.get_ref())?;
+        Ok(Response::new(pieces.take_until(member.closing().cancelled_owned()).boxed()))
     }
 
     async fn register(

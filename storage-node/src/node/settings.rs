@@ -62,6 +62,7 @@ fn apply(node: &Node, next: &NodeConfig, throttle: &SnapshotThrottle) {
     node.disk.set_percent(next.storage.min_free_disk_percent);
     node.settings.set_log_filter(&next.logging.filter);
     throttle.set(next.storage.snapshot_bytes_per_second);
+    *node.settings.scrub_interval.lock() = next.storage.scrub_interval;
     node.stores.set_config(next.backup.clone());
     let waiting = node.settings.report().pending_restart;
     tracing::info!(?waiting, "the cluster settings have changed");

@@ -64,6 +64,10 @@ pub struct Metrics {
     pub expired_keys: Gauge,
     /// Replicas whose group hibernates because it is idle.
     pub replicas_hibernating: Gauge,
+    /// Replicas that wait for their repair.
+    pub replicas_damaged: Gauge,
+    /// Replicas whose damaged state was replaced.
+    pub replicas_repaired: Counter,
     /// The size of the data directory.
     pub disk_usage_bytes: Gauge,
     /// The free space of the disk.
@@ -130,6 +134,14 @@ impl Metrics {
             replicas_hibernating: gauge(
                 "trilith_replicas_hibernating",
                 "Replicas on this node whose idle group hibernates.",
+            ),
+            replicas_damaged: gauge(
+                "trilith_replicas_damaged",
+                "Replicas on this node that wait for their repair.",
+            ),
+            replicas_repaired: counter(
+                "trilith_replicas_repaired_total",
+                "Replicas whose damaged state was replaced.",
             ),
             disk_usage_bytes: gauge("trilith_disk_usage_bytes", "Size of the data directory."),
             disk_free_bytes: gauge("trilith_disk_free_bytes", "Free space of the disk."),

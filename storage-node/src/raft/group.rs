@@ -22,7 +22,8 @@ pub use self::hold::WriteHold;
 use self::leadership::{Leadership, confirm};
 use self::retention::{Retention, RetentionLimits};
 use super::barrier::SharedBarrier;
-use super::groups::SplitChildren;
+use super::groups::{Ownership, SplitChildren};
+use super::health::Health;
 use super::hibernation::Hibernation;
 use super::hibernation::endpoint::HibernationEndpoint;
 use super::log_store::LogStore;
@@ -126,6 +127,8 @@ pub struct StartOptions {
     pub metrics: Arc<Metrics>,
     /// Receives partitions that are split off this one.
     pub split_children: Option<Arc<SplitChildren>>,
+    /// The node's lock on the owners of buckets.
+    pub ownership: Ownership,
 }
 
 /// A running replica of a group.
@@ -223,10 +226,12 @@ impl Group {
             guard,
             metrics,
             split_children,
+            ownership,
         } = start;
         let failed = |why: String| StartError::Raft { group, replica, why };
         let mut machine = StateMachine::load(group, bootstrap, Arc::clone(&engine))?;
         machine.set_entry_counter(metrics.entries_applied.clone());
+        machine.set_ownership(ownership);
         if let Some(split_children) = split_children {
             machine.set_split_children(split_children);
         }
@@ -236,9 +241,16 @@ impl Group {
         let network =
             peers.factory(group, replica, Box::new(move || applied_state.progress().applied.map(log_id_of)));
         let lease = network.lease();
-        let raft = RaftHandle::build(replica.0, Arc::new(config), network, log, machine)
-            .await
-            .map_err(|error| failed(error.to_string()))?;
+        let raft =
+            RaftHandle::build(replica.0, Arc::new(config), network, log, machine).await.map_err(|error| {
+                match applied.health().get() {
+                    Health::Failed => {
+                        StateError::Damaged { what: format!("partition {group}"), why: error.to_string() }
+                            .into()
+                    }
+                    _ => failed(error.to_string()),
+                }
+            })?;
         started.store(true, Ordering::Release);
         let guard = Arc::new(guard);
         let proposals = Arc::new(Proposals::default());
@@ -350,13 +362,15 @@ impl Group {
     /// dropped.
     ///
     /// Replicas stop permanently when they apply an unknown command. So a command of the wrong kind
-    /// is rejected: the meta group accepts only its own commands, and partitions accept all others.
+    /// is rejected: the meta group accepts only its own commands, and partitions accept all others. Both
+    /// accept digests.
     pub fn propose(
         &self,
         command: command::Command,
         reservation: MemoryReservation,
     ) -> impl Future<Output = Result<CommandResult, GroupError>> + use<> {
-        let is_known = matches!(command, command::Command::Meta(_)) == (self.group == PartitionId::META);
+        let is_known = matches!(command, command::Command::Digest(_))
+            || matches!(command, command::Command::Meta(_)) == (self.group == PartitionId::META);
         let answer = is_known.then(|| {
             self.hibernation.touch();
             self.proposals.push(Command { command: Some(command) }, reservation)
@@ -602,6 +616,7 @@ impl Group {
     /// Stops the replica. Its data stays on disk.
     pub async fn stop(&self) {
         self.proposals.close();
+        self.applied.health().stopping.cancel();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(partition = %self.group, %error, "the group did not stop cleanly");
         }

@@ -5,7 +5,8 @@
 //! a map from a deposed metadata leader, or one that was not read completely, destroys nothing.
 //! [`split`] creates the replicas of partitions that are split off. [`merge`] keeps the replicas of
 //! absorbed partitions while they are needed. [`restore`] protects the data of partitions that are
-//! restored from a backup, until they have a replica.
+//! restored from a backup, until they have a replica. [`damaged`] stops replicas and deletes their
+//! damaged state, and [`copies`] gives them a new one.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -22,6 +23,9 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+pub use self::copies::{RepairError, StateCopy};
+use self::damaged::StoppedReplica;
+pub use self::damaged::{DamagedReplica, mark_all_damaged};
 use self::split::{CreationGuard, InitialState, erase_buckets};
 pub use self::split::{SplitChildren, descriptor_in};
 use state_machine::engine::{Changes, StateEngine, StateError};
@@ -41,8 +45,11 @@ use crate::observability::metrics::Metrics;
 use crate::raft::log::Log;
 use crate::raft::log::engine::{ReplicaRecord, ReplicaState};
 use crate::raft::log::error::LogError;
+use crate::seams::simulation::{self, Rule};
 use crate::seams::{clock, threads};
 
+mod copies;
+mod damaged;
 mod merge;
 mod recovery;
 mod restore;
@@ -58,6 +65,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time after which leadership transfers are given up if none succeeds.
 const TRANSFER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Read-locked while a replica gets buckets that no other one on this node had. A repair locks it for
+/// writing, because it changes keys that no running replica owns.
+pub type Ownership = Arc<tokio::sync::RwLock<()>>;
 
 /// The dependencies of [`Groups`].
 pub struct Parts {
@@ -103,10 +114,20 @@ pub enum GroupsError {
     },
 }
 
+impl GroupsError {
+    /// Whether the cause is damaged state. The error ends with its repair.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::State(error) | Self::Start(StartError::State(error)) if error.is_damage())
+    }
+}
+
 /// The replicas of this node.
 pub struct Groups {
     parts: Parts,
     running: RwLock<HashMap<PartitionId, Arc<Group>>>,
+    /// The replicas that do not run because of damage.
+    stopped: Mutex<BTreeMap<PartitionId, StoppedReplica>>,
+    ownership: Ownership,
     /// The revision of the map that each replica was created from.
     created_from: Mutex<HashMap<ReplicaId, Revision>>,
     /// Groups that this node may have to initialize, and since when.
@@ -124,8 +145,9 @@ pub struct Groups {
     has_waiting_replicas: AtomicBool,
     /// Whether new replicas wait for their data from a backup.
     awaits_restores: AtomicBool,
-    /// Notified when the data of a partition from a backup is complete or erased.
-    restore_ended: Notify,
+    /// Notified when the data of a partition from a backup is complete or erased, and at each step of a
+    /// repair.
+    work_available: Notify,
 }
 
 /// The part of a map that concerns this node.
@@ -150,6 +172,8 @@ impl Groups {
         let groups = Arc::new(Self {
             parts,
             running: RwLock::default(),
+            stopped: Mutex::default(),
+            ownership: Ownership::default(),
             created_from: Mutex::default(),
             uninitialized: Mutex::default(),
             split_children: Arc::new(SplitChildren::new(adopt)),
@@ -159,19 +183,21 @@ impl Groups {
             in_creation: Mutex::default(),
             has_waiting_replicas: AtomicBool::new(false),
             awaits_restores: AtomicBool::new(false),
-            restore_ended: Notify::new(),
+            work_available: Notify::new(),
         });
-        let (mut alive, deleted): (Vec<_>, Vec<_>) =
+        let (mut alive, others): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|record| record.state == ReplicaState::Alive);
         // The timers of the last ones may be deferred, and these should be the same groups on all nodes.
         alive.sort_unstable_by_key(|record| record.group);
         let orphans = groups.find_children_without_replica()?;
         groups.find_restores()?;
-        for record in deleted {
-            groups.erase(&record).await?;
+        groups.complete_deletions().await?;
+        for record in others.into_iter().filter(|record| record.state == ReplicaState::Damaged) {
+            groups.erase_remains(&record).await?;
+            groups.add_stopped(record);
         }
         let starts = stream::iter(alive)
-            .map(|record| groups.start(record, false))
+            .map(|record| groups.start(record, groups.restart_guard(groups.parts.process_began)))
             .buffer_unordered(MAX_CONCURRENT_STARTS);
         let started: Vec<_> = starts.collect().await;
         started.into_iter().collect::<Result<Vec<()>, _>>()?;
@@ -239,7 +265,8 @@ impl Groups {
         let expected: HashSet<_> = map.pending_split_replicas(self.parts.node).collect();
         let replicas = desired.iter().map(|(group, (_, replica))| (*group, *replica)).chain(expected);
         let replicas: HashSet<_> = replicas.collect();
-        let mut wait = false;
+        self.complete_deletions().await?;
+        let mut wait = !self.destroy_damaged(map, &replicas).await?;
         for group in self.all() {
             let stays = replicas.contains(&(group.group, group.replica));
             let made_from = self.created_from.lock().get(&group.replica).copied().unwrap_or_default();
@@ -321,7 +348,7 @@ impl Groups {
         if self.has_urgent_work() {
             tokio::time::sleep(RETRY_INTERVAL).await;
         } else {
-            self.restore_ended.notified().await;
+            self.work_available.notified().await;
         }
     }
 
@@ -342,7 +369,8 @@ impl Groups {
             self.has_waiting_replicas.store(true, Ordering::Release);
             return Ok(());
         };
-        if self.get(group).is_some() {
+        let _ownership = self.ownership.read().await;
+        if self.has_replica(group) {
             return Ok(());
         }
         let is_incomplete = RestoreMarker::read(&*self.parts.engine, group)?.is_some();
@@ -368,23 +396,42 @@ impl Groups {
         }
         self.parts.log.put_replica_record(record.clone()).await?;
         self.release_buckets(group);
-        self.start(record, true).await
+        self.start(record, VoteGuard::none()).await
     }
 
-    async fn start(&self, record: ReplicaRecord, new: bool) -> Result<(), GroupsError> {
-        let ReplicaRecord { group, replica, .. } = record;
-        let made = ReplicaOrigin::decode(group, record.bootstrap).map_err(|why| GroupsError::Record {
-            group,
-            replica,
-            why,
-        })?;
-        let guard = if new {
-            VoteGuard::none()
-        } else {
-            VoteGuard::after_restart(self.parts.process_began, self.parts.timing.election_timeout_max)
-        };
+    /// Whether the group has a replica on this node, running or damaged.
+    fn has_replica(&self, group: PartitionId) -> bool {
+        self.get(group).is_some() || self.stopped.lock().contains_key(&group)
+    }
+
+    /// The guard of a replica that has not run since this time.
+    fn restart_guard(&self, since: Instant) -> VoteGuard {
+        VoteGuard::after_restart(since.max(self.parts.process_began), self.parts.timing.election_timeout_max)
+    }
+
+    /// Starts a replica. With damaged state, it waits for its repair instead.
+    async fn start(&self, record: ReplicaRecord, guard: VoteGuard) -> Result<(), GroupsError> {
+        match self.try_start(&record, guard).await {
+            Err(error) if error.is_damage() => {
+                tracing::error!(partition = %record.group, %error, "a replica cannot start, and must be repaired");
+                self.add_stopped(record);
+                Ok(())
+            }
+            started => started,
+        }
+    }
+
+    async fn try_start(&self, record: &ReplicaRecord, guard: VoteGuard) -> Result<(), GroupsError> {
+        let ReplicaRecord { group, replica, .. } = *record;
+        let made = ReplicaOrigin::of(record)?;
         let log = self.parts.log.store(group, replica)?;
-        log.drop_overruled(raft_state_machine::applied_in(group, &*self.parts.engine)?)?;
+        let applied = raft_state_machine::applied_in(group, &*self.parts.engine)?;
+        let has_gap = applied.map(|id| id.index()) < log.purged().map(|id| id.index());
+        if has_gap && simulation::is_enabled(Rule::CopiesReachTheLog) {
+            let why = "it lacks entries that were purged from the log".to_owned();
+            return Err(StateError::Damaged { what: format!("partition {group}"), why }.into());
+        }
+        log.drop_overruled(applied)?;
         let started = Group::start(StartOptions {
             group,
             replica,
@@ -397,6 +444,7 @@ impl Groups {
             guard,
             metrics: Arc::clone(&self.parts.metrics),
             split_children: Some(Arc::clone(&self.split_children)),
+            ownership: Arc::clone(&self.ownership),
         })
         .await?;
         let awake =
@@ -407,16 +455,19 @@ impl Groups {
             self.uninitialized.lock().insert(group, clock::now());
         }
         self.running.write().insert(group, started);
-        tracing::info!(partition = %group, %replica, new, "replica started");
+        self.stopped.lock().remove(&group);
+        tracing::info!(partition = %group, %replica, "replica started");
         Ok(())
     }
 
     /// Stops a replica and deletes its data. The record is marked first, then the state is deleted,
     /// then the log. So the next start completes the deletion after a crash.
     async fn destroy(&self, group: &Arc<Group>) -> Result<(), GroupsError> {
+        if !self.remove_running(group) {
+            // It was stopped for a repair, which has the map applied again.
+            return Ok(());
+        }
         tracing::info!(partition = %group.group, replica = %group.replica, "destroying a replica that the partition map no longer lists");
-        self.running.write().remove(&group.group);
-        self.uninitialized.lock().remove(&group.group);
         group.stop().await;
         group.applied().ended().await;
         if group.applied().is_frozen() {
@@ -426,11 +477,28 @@ impl Groups {
             threads::blocking(move || engine.flush()).await?;
         }
         self.parts.log.begin_destroy(group.replica).await?;
-        let records = self.parts.log.replica_records();
-        if let Some(record) = records.into_iter().find(|record| record.replica == group.replica) {
-            self.erase(&record).await?;
-        }
         self.created_from.lock().remove(&group.replica);
+        self.erase(&self.parts.log.replica_record(group.replica)?).await
+    }
+
+    /// Removes a replica from the running ones. False if another task has done so.
+    fn remove_running(&self, group: &Arc<Group>) -> bool {
+        let mut running = self.running.write();
+        let is_running = running.get(&group.group).is_some_and(|current| Arc::ptr_eq(current, group));
+        if is_running {
+            running.remove(&group.group);
+        }
+        drop(running);
+        is_running
+    }
+
+    /// Completes the deletions that a crash or damaged state has interrupted.
+    async fn complete_deletions(&self) -> Result<(), GroupsError> {
+        for record in self.parts.log.replica_records() {
+            if record.state == ReplicaState::Destroying {
+                self.erase(&record).await?;
+            }
+        }
         Ok(())
     }
 
@@ -446,15 +514,15 @@ impl Groups {
     }
 
     async fn erase(&self, record: &ReplicaRecord) -> Result<(), GroupsError> {
+        // A repair must not give these buckets to another replica between the check and the deletion.
+        let _ownership = self.ownership.read().await;
         self.erase_state(record).await?;
         self.parts.log.finish_destroy(record.replica).await?;
         Ok(())
     }
 
     async fn erase_state(&self, record: &ReplicaRecord) -> Result<(), GroupsError> {
-        let (group, replica) = (record.group, record.replica);
-        let made = ReplicaOrigin::decode(group, record.bootstrap.clone())
-            .map_err(|why| GroupsError::Record { group, replica, why })?;
+        let (group, made) = (record.group, ReplicaOrigin::of(record)?);
         let engine = Arc::clone(&self.parts.engine);
         let others = self.owned_by_others(group)?;
         threads::blocking(move || -> Result<(), StateError> {
@@ -484,8 +552,11 @@ impl Groups {
             let groups = groups.clone();
             move || -> io::Result<Vec<_>> {
                 let pinned = engine.pin();
-                let flush_points =
-                    groups.iter().map(|group| group.flush_point(&pinned)).collect::<io::Result<Vec<_>>>()?;
+                let flush_points = groups.iter().map(|group| match group.flush_point(&pinned) {
+                    Err(error) if raft_state_machine::is_damage(&error) => Ok(None),
+                    found => found.map(Some),
+                });
+                let flush_points = flush_points.collect::<io::Result<Vec<_>>>()?;
                 let began = clock::now();
                 engine.flush()?;
                 flush_seconds.record(began.elapsed());
@@ -497,7 +568,9 @@ impl Groups {
         let leaders = groups.iter().filter(|group| group.is_leader()).count().max(1) as u64;
         let spare = self.parts.peers.disk().spare_bytes() / leaders;
         for (group, flushed) in groups.iter().zip(flush_points) {
-            group.record_flush(flushed, spare).await;
+            if let Some(flushed) = flushed {
+                group.record_flush(flushed, spare).await;
+            }
         }
         Ok(groups.len())
     }
@@ -506,8 +579,20 @@ impl Groups {
     /// progress, or after the timeout. The result is the number of transferred and of remaining
     /// leaderships.
     pub async fn hand_over_all(&self, excluded: &HashSet<NodeId>, timeout: Duration) -> (usize, usize) {
+        self.hand_over(|_| true, excluded, timeout).await
+    }
+
+    /// Like [`Self::hand_over_all`], for some groups.
+    pub async fn hand_over(
+        &self,
+        is_selected: impl Fn(&Group) -> bool,
+        excluded: &HashSet<NodeId>,
+        timeout: Duration,
+    ) -> (usize, usize) {
         let deadline = clock::now() + timeout;
-        let leading = || self.all().into_iter().filter(|group| group.is_leader()).collect::<Vec<_>>();
+        let leading = || {
+            self.all().into_iter().filter(|group| group.is_leader() && is_selected(group)).collect::<Vec<_>>()
+        };
         let before = leading();
         let (mut fewest, mut last_progress) = (before.len(), clock::now());
         let mut requested: HashMap<PartitionId, Instant> = HashMap::new();
@@ -595,8 +680,18 @@ impl ReplicaOrigin {
         out.freeze()
     }
 
-    fn decode(group: PartitionId, mut bytes: Bytes) -> Result<Self, String> {
-        let revision = Revision(bytes.try_get_u64().map_err(|error| error.to_string())?);
-        Ok(Self { revision, bootstrap: Bootstrap::decode(group, &bytes)? })
+    fn of(record: &ReplicaRecord) -> Result<Self, GroupsError> {
+        let (group, replica, mut bytes) = (record.group, record.replica, record.bootstrap.clone());
+        let damaged = |why| GroupsError::Record { group, replica, why };
+        let revision = Revision(bytes.try_get_u64().map_err(|error| damaged(error.to_string()))?);
+        Ok(Self { revision, bootstrap: Bootstrap::decode(group, &bytes).map_err(damaged)? })
+    }
+
+    /// The initial descriptor. None for the meta group.
+    fn descriptor(&self) -> Option<Descriptor> {
+        match self.bootstrap {
+            Bootstrap::Partition(descriptor) => Some(descriptor),
+            Bootstrap::Meta => None,
+        }
     }
 }

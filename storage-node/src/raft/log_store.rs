@@ -61,6 +61,38 @@ impl LogStore {
         Ok(())
     }
 
+    /// The last entry that was purged.
+    pub fn purged(&self) -> Option<LogId> {
+        self.log.positions().purged
+    }
+
+    /// Makes the log of a stopped replica continue from a copy of the state with this last entry. The changes
+    /// are durable with the next sync.
+    ///
+    /// The vote and the entries stay. If the log does not have the last entry of the copy, all of it is
+    /// either contained in the copy, or was never committed.
+    pub async fn continue_from(&self, replica: ReplicaId, applied: Option<LogId>) -> Result<(), LogError> {
+        // The leader tells it again. An entry that could not be applied is then not applied during the start.
+        self.log.save_committed(None)?;
+        let Some(applied) = applied else { return Ok(()) };
+        let term = position_of(&applied).term;
+        // Raft requires that no entry has a later term than the vote.
+        if self.vote().map_or(0, |vote| vote.leader_id().term) < term {
+            synced(|done| self.log.save_vote(Vote::new(term, replica.0), done)).await?;
+        }
+        let index = applied.index();
+        let entries = self.log.read(index.saturating_sub(1)..index + 1, usize::MAX).await?;
+        let id_at = |index| entries.iter().map(|entry| entry.log_id).find(|id| Some(id.index()) == index);
+        if id_at(Some(index)) != Some(applied) && self.purged() != Some(applied) {
+            // The earlier entries stay until the purge, because a crash may come first.
+            if id_at(Some(index)).is_some() {
+                self.log.truncate_after(id_at(index.checked_sub(1)).or(self.purged()))?;
+            }
+            self.log.purge(applied)?;
+        }
+        Ok(())
+    }
+
     /// Whether the log has never had an entry.
     pub fn is_empty(&self) -> bool {
         self.log.positions().last.is_none()

@@ -111,8 +111,7 @@ impl MinLogIndex {
         let covered = covered.map_err(|error| error.to_string())?;
         let group = self.group;
         let allowed = max_ranges(group, self.applied.descriptor());
-        let is_allowed =
-            |file: &KeyRange| allowed.iter().any(|range| range.start <= file.start && file.end <= range.end);
+        let is_allowed = |file: &KeyRange| allowed.iter().any(|range| range.covers(file));
         match covered.iter().all(is_allowed) {
             true => Ok(()),
             false => Err(format!(

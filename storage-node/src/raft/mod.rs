@@ -10,6 +10,7 @@ pub mod entry;
 pub mod feed;
 pub mod group;
 pub mod groups;
+pub mod health;
 pub mod hibernation;
 pub mod log;
 pub mod log_store;

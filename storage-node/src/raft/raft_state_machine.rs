@@ -16,16 +16,18 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::{Mutex, RwLock};
 use placement::{BucketRange, PartitionId};
 use proto::v1::{IndexReport, TableSettings, index_status};
-use state_machine::engine::{Changes, PinnedState, StateEngine, StateResult, StateView};
+use state_machine::engine::{Changes, PinnedState, StateEngine, StateError, StateResult, StateView};
 use state_machine::group_state::{Bootstrap, GroupState, ranges_of};
 use state_machine::keys::{self, GroupRecord, KeyRange};
 use state_machine::meta::MetaState;
 use state_machine::partition::sessions::SessionUsage;
+use state_machine::partition::state::ApplyError;
 use state_machine::partition::{CommandResult, Descriptor, Progress};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::groups::{SplitChildren, descriptor_in};
+use super::groups::{Ownership, SplitChildren, descriptor_in};
+use super::health::{Health, PinnedEntry, ReplicaHealth};
 use super::network::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource};
 use super::network::wire::{decode_snapshot_meta, encode_snapshot_meta};
 use super::type_config::{
@@ -59,6 +61,7 @@ pub struct AppliedState {
     /// The state of the meta group; none for other groups.
     meta: watch::Sender<Option<Arc<MetaState>>>,
     ranges: RwLock<Vec<KeyRange>>,
+    health: ReplicaHealth,
     /// Cancelled when the state machine is dropped.
     ended: CancellationToken,
 }
@@ -68,6 +71,16 @@ impl AppliedState {
     /// that: queued entries are still applied, and must not write to data that is being deleted.
     pub async fn ended(&self) {
         self.ended.cancelled().await;
+    }
+
+    /// Whether the state is damaged.
+    pub fn health(&self) -> &ReplicaHealth {
+        &self.health
+    }
+
+    /// Gives up the buckets of a stopped replica, so that reads that are still in progress fail.
+    pub(super) fn take_descriptor(&self) -> Option<Descriptor> {
+        self.descriptor.write().take()
     }
 
     /// The applied position of the group. The written state is never behind it.
@@ -224,6 +237,7 @@ pub struct StateMachine {
     entries_applied: Counter,
     /// Creates replicas of partitions that are split off.
     split_children: Option<Arc<SplitChildren>>,
+    ownership: Ownership,
 }
 
 type PendingResponse = (ApplyResponder<TypeConfig>, Vec<CommandResult>);
@@ -245,6 +259,7 @@ impl StateMachine {
             entry_bytes: AtomicU64::new(0),
             meta: watch::Sender::new(None),
             ranges: RwLock::default(),
+            health: ReplicaHealth::default(),
             ended: CancellationToken::new(),
         });
         applied.publish(group, &mut state);
@@ -260,12 +275,18 @@ impl StateMachine {
             started: Arc::default(),
             entries_applied: Counter::default(),
             split_children: None,
+            ownership: Ownership::default(),
         })
     }
 
     /// Sets the receiver of partitions that are split off. It gets them once they are written.
     pub fn set_split_children(&mut self, seeds: Arc<SplitChildren>) {
         self.split_children = Some(seeds);
+    }
+
+    /// Sets the lock that a snapshot needs, because it can add buckets.
+    pub fn set_ownership(&mut self, ownership: Ownership) {
+        self.ownership = ownership;
     }
 
     /// Counts the applied entries in this metric from now on.
@@ -326,7 +347,14 @@ impl StateMachine {
                 EntryPayload::Blank | EntryPayload::Membership(_) => None,
             };
             let results = self.state.apply(position_of(&entry.log_id), commands, &*self.engine);
-            let results = results.map_err(io::Error::other)?;
+            let results = results.map_err(|error| match error {
+                ApplyError::State(error) => io::Error::from(error),
+                error @ ApplyError::UnknownCommand { .. } => io::Error::other(error),
+            })?;
+            let digest = results.iter().rev().find_map(|result| match result {
+                CommandResult::Digest(id) => Some(*id),
+                _ => None,
+            });
             match entry.payload {
                 EntryPayload::Normal(data) => bytes += data.0.len() as u64,
                 EntryPayload::Membership(membership) => {
@@ -344,13 +372,35 @@ impl StateMachine {
             if self.membership_changed
                 || self.state.has_split_children()
                 || self.state.pending_bytes() > MAX_WRITE_BYTES
+                || digest.is_some()
             {
                 self.write(&mut pending)?;
+            }
+            if let Some(id) = digest.filter(|_| !self.applied.is_frozen()) {
+                self.applied.health.pin(PinnedEntry {
+                    id,
+                    state: self.engine.pin(),
+                    owned: self.state.descriptor(),
+                });
             }
         }
         self.entries_applied.inc_by(applied);
         self.applied.count(applied, bytes);
         self.write(&mut pending)
+    }
+
+    /// Handles an error after which nothing more can be applied. With damaged state, this waits until the
+    /// replica is stopped for its repair: until then Raft runs, and can transfer leadership.
+    async fn fail(&self, what: &str, error: io::Error) -> io::Error {
+        if !is_damage(&error) {
+            fatal::stop(what, &error);
+        }
+        tracing::error!(partition = %self.group, %error, "{what}: this replica must be repaired");
+        self.applied.health.set(Health::Failed);
+        if self.started.load(Ordering::Acquire) {
+            self.applied.health.stopping.cancelled().await;
+        }
+        error
     }
 
     /// A log that ends early yields fewer entries and no error. Missing entries must not be
@@ -372,6 +422,7 @@ impl StateMachine {
         let SnapshotFiles::Received(received) = files else {
             return Err(io::Error::other("a snapshot that this node made cannot be installed on it"));
         };
+        let _ownership = Arc::clone(&self.ownership).read_owned().await;
         let (engine, group, bootstrap) = (Arc::clone(&self.engine), self.group, self.bootstrap.clone());
         let (state, membership) = threads::blocking(move || -> StateResult<_> {
             engine.replace(received.files())?;
@@ -423,6 +474,7 @@ impl StateMachine {
 
 impl Drop for StateMachine {
     fn drop(&mut self) {
+        self.applied.health.release_pin();
         self.applied.feed.close();
         self.applied.ended.cancel();
     }
@@ -442,10 +494,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             + Unpin
             + OptionalSend,
     {
-        if let Err(error) = self.apply_all(entries).await {
-            fatal::stop("committed entries cannot be applied", &error);
-        }
-        Ok(())
+        let Err(error) = self.apply_all(entries).await else { return Ok(()) };
+        Err(self.fail("committed entries cannot be applied", error).await)
     }
 
     async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Builder> {
@@ -466,10 +516,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta,
         snapshot: SnapshotFiles,
     ) -> Result<(), io::Error> {
-        if let Err(error) = self.install(meta, snapshot).await {
-            fatal::stop("a snapshot cannot be installed", &error);
-        }
-        Ok(())
+        let Err(error) = self.install(meta, snapshot).await else { return Ok(()) };
+        Err(self.fail("a snapshot cannot be installed", error).await)
     }
 
     /// During startup, openraft only needs to know how far the log may be purged. That is the state
@@ -528,6 +576,11 @@ pub fn meta_of(
     Ok(SnapshotMeta { last_log_id: progress.applied.map(log_id_of), last_membership: membership })
 }
 
+/// Whether an error is that of damaged state.
+pub fn is_damage(error: &io::Error) -> bool {
+    error.get_ref().and_then(|error| error.downcast_ref()).is_some_and(StateError::is_damage)
+}
+
 /// The last applied entry of a group, by its record. None without a record.
 pub fn applied_in(group: PartitionId, state: &dyn StateView) -> StateResult<Option<LogId>> {
     Ok(Progress::read(state, group)?.applied.map(log_id_of))
@@ -537,7 +590,7 @@ fn read_membership(group: PartitionId, state: &dyn StateView) -> StateResult<Sto
     let Some(bytes) = state.get(&keys::group_record(group, GroupRecord::Membership))? else {
         return Ok(StoredMembership::default());
     };
-    let meta = decode_snapshot_meta(&bytes).map_err(|why| state_machine::engine::StateError::Damaged {
+    let meta = decode_snapshot_meta(&bytes).map_err(|why| StateError::Damaged {
         what: format!("the membership of partition {group}"),
         why: why.to_string(),
     })?;

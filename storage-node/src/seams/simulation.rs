@@ -32,6 +32,12 @@ pub enum Rule {
     FollowersLimitLease,
     /// A restore to a time leaves out later changes.
     RestoresEndAtTheirTime,
+    /// The copy for a damaged replica has all entries that were purged from its log.
+    CopiesReachTheLog,
+    /// A replica that is known to be damaged is not copied.
+    CopiesAreFromHealthyReplicas,
+    /// The digests that a scrub compares are of the same entry.
+    DigestsAreOfOneEntry,
 }
 
 thread_local! {

@@ -4,6 +4,8 @@
 //! belongs to, and memtables are flushed in order. So a crash always leaves a prefix of what was
 //! applied. The log replays the rest: it is purged only up to what was flushed.
 
+mod errors;
+mod files;
 mod options;
 mod read_cache;
 pub mod rocks;
@@ -15,6 +17,7 @@ pub(crate) mod observed;
 #[cfg(test)]
 mod tests;
 
+pub use files::{StateFile, StateFiles};
 pub use options::{RocksStateOptions, compaction_headroom};
 pub use read_cache::ReadCache;
 pub use rocks::RocksState;

@@ -1,11 +1,14 @@
 //! The RocksDB options of the state database.
 
+use std::sync::Arc;
+
 use encryption::Cipher;
 use rocksdb::{
     BlockBasedOptions, BlockBasedTablePinningTier, Cache, DBCompressionType, Options, WriteBufferManager,
 };
 
 use crate::config::{Compression, MEMTABLE_COUNT};
+use crate::damage::Damage;
 
 /// The interval in which the rate limiter refills. A shorter one would wake writers too often.
 const RATE_PERIOD_MICROS: i64 = 100_000;
@@ -59,6 +62,8 @@ pub struct RocksStateOptions {
     pub disk_bytes: Option<u64>,
     /// Encrypts all files. They cannot be memory-mapped.
     pub cipher: Option<Cipher>,
+    /// Records damaged files.
+    pub damage: Arc<Damage>,
 }
 
 impl Default for RocksStateOptions {
@@ -74,6 +79,7 @@ impl Default for RocksStateOptions {
             background_bytes_per_second: 0,
             disk_bytes: None,
             cipher: None,
+            damage: Arc::default(),
         }
     }
 }
@@ -109,6 +115,7 @@ impl RocksStateOptions {
             options.set_ratelimiter(rate, RATE_PERIOD_MICROS, RATE_FAIRNESS);
         }
         options.set_max_background_jobs(2);
+        options.set_disable_auto_compactions(self.damage.has_state_damage());
         self.adapt_to_disk_size(&mut options);
         options.set_bytes_per_sync(1 << 20);
         options.set_max_open_files(4096);

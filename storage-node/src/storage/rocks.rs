@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use encryption::Cipher;
 use rocksdb::properties::AGGREGATED_TABLE_PROPERTIES;
 use rocksdb::{
     BottommostLevelCompaction, CompactOptions, DB, DBRawIterator, ErrorKind, FlushOptions,
@@ -20,8 +21,11 @@ use state_machine::engine::{
 };
 use state_machine::keys::{self, KeyRange};
 
+use super::errors::Errors;
 use super::options::{RocksStateOptions, file_bytes};
 use crate::seams::threads;
+
+mod files;
 
 const FORMAT: u8 = 1;
 /// Limit on the files of the last level that one compaction of deleted keys takes. A node that
@@ -36,7 +40,10 @@ const BACKGROUND_ERRORS: &str = "rocksdb.background-errors";
 /// The state database of a node.
 pub struct RocksState {
     db: Arc<DB>,
-    path: PathBuf,
+    errors: Arc<Errors>,
+    cipher: Option<Cipher>,
+    /// False while a file is damaged.
+    compactions: AtomicBool,
     no_wal: WriteOptions,
     /// The same, but these writes fail instead of waiting.
     no_wait: WriteOptions,
@@ -53,16 +60,8 @@ impl RocksState {
     /// and has its recorded size.
     pub fn open(path: &Path, chosen: RocksStateOptions) -> StateResult<Arc<Self>> {
         let options = chosen.database();
-        let failed = |why: rocksdb::Error| StateError::Database {
-            path: path.to_owned(),
-            what: "does not open",
-            why: format!(
-                "{}; if a file is damaged, its data can no longer be trusted: remove this node from the \
-                 cluster and let it join again with an empty folder",
-                why.into_string()
-            ),
-        };
-        let db = Arc::new(DB::open(&options, path).map_err(failed)?);
+        let errors = Arc::new(Errors::new(path, Arc::clone(&chosen.damage)));
+        let db = Arc::new(DB::open(&options, path).map_err(|why| errors.of_open(why))?);
         let mut no_wal = WriteOptions::default();
         no_wal.disable_wal(true);
         let mut at_once = WriteOptions::default();
@@ -72,7 +71,9 @@ impl RocksState {
         let export_file_bytes = chosen.export_file_bytes.min(chosen.disk_bytes.map_or(u64::MAX, file_bytes));
         let state = Self {
             db,
-            path: path.to_owned(),
+            errors,
+            cipher: chosen.cipher.clone(),
+            compactions: AtomicBool::new(!chosen.damage.has_state_damage()),
             no_wal,
             no_wait: at_once,
             stalled: slowed_down,
@@ -85,11 +86,20 @@ impl RocksState {
         Ok(Arc::new(state))
     }
 
+    /// Opens a state that was set aside, without changing it. Reads of its damaged files fail.
+    pub fn open_read_only(path: &Path, chosen: &RocksStateOptions) -> StateResult<Arc<dyn PinnedState>> {
+        let mut options = chosen.database();
+        options.set_paranoid_checks(false);
+        let errors = Arc::new(Errors::new(path, Arc::default()));
+        let db = DB::open_for_read_only(&options, path, false).map_err(|why| errors.of_open(why))?;
+        Ok(RocksPinned::of(Arc::new(db), errors, options, chosen.export_file_bytes))
+    }
+
     fn check_format(&self) -> StateResult<()> {
         match self.get(&keys::format())? {
             Some(found) if found[..] == [FORMAT] => Ok(()),
             Some(found) => Err(StateError::Format {
-                path: self.path.clone(),
+                path: self.errors.path.clone(),
                 found: format!("{:?}", &found[..]),
                 known: FORMAT,
             }),
@@ -176,7 +186,11 @@ impl RocksState {
     }
 
     fn failed(&self, what: &'static str) -> impl Fn(rocksdb::Error) -> StateError + '_ {
-        move |why| failed_at(&self.path, what, why)
+        move |why| self.errors.of(what, why)
+    }
+
+    fn write_failed(&self, what: &'static str) -> impl Fn(rocksdb::Error) -> StateError + '_ {
+        move |why| self.errors.of_write(what, why)
     }
 }
 
@@ -204,13 +218,13 @@ impl StateView for RocksState {
 
     fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
         let iterator = self.db.raw_iterator_opt(bounded(range));
-        RocksIterator::start(iterator, reverse, &self.path)
+        RocksIterator::start(iterator, reverse, &self.errors)
     }
 }
 
 impl StateEngine for RocksState {
     fn write(&self, changes: Changes) -> StateResult<()> {
-        let failed = self.failed("cannot be written");
+        let failed = self.write_failed("cannot be written");
         if !self.is_stalled() {
             match self.db.write_opt(batch_of(&changes), &self.no_wait) {
                 Err(why) if why.kind() == ErrorKind::Incomplete => {
@@ -234,19 +248,18 @@ impl StateEngine for RocksState {
     }
 
     fn pin(&self) -> Arc<dyn PinnedState> {
-        let snapshot = SnapshotOfDatabase::new(Arc::clone(&self.db), |db| db.snapshot());
-        Arc::new(RocksPinned {
-            snapshot,
-            path: self.path.clone(),
-            options: self.options.clone(),
-            export_file_bytes: self.export_file_bytes,
-        })
+        RocksPinned::of(
+            Arc::clone(&self.db),
+            Arc::clone(&self.errors),
+            self.options.clone(),
+            self.export_file_bytes,
+        )
     }
 
     fn flush(&self) -> StateResult<()> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        self.db.flush_opt(&options).map_err(self.failed("cannot be flushed"))
+        self.db.flush_opt(&options).map_err(self.write_failed("cannot be flushed"))
     }
 
     /// The Rust bindings cannot read a single SST file. So a temporary database ingests hard links
@@ -324,6 +337,9 @@ impl StateEngine for RocksState {
     }
 
     fn compact_range(&self, range: &KeyRange) {
+        if !self.compactions.load(Ordering::Relaxed) {
+            return;
+        }
         let mut options = CompactOptions::default();
         // Other compactions can range at the same time.
         options.set_exclusive_manual_compaction(false);
@@ -341,6 +357,9 @@ impl StateEngine for RocksState {
     }
 
     fn rewrite_range(&self, range: &KeyRange) -> StateResult<()> {
+        if !self.compactions.load(Ordering::Relaxed) {
+            return Err(self.errors.of("cannot be compacted", "it has a damaged file"));
+        }
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
@@ -350,8 +369,8 @@ impl StateEngine for RocksState {
         if self.property(BACKGROUND_ERRORS) == errors {
             return Ok(());
         }
-        let why = "a compaction or flush failed, and the file LOG in this folder has the reason".to_owned();
-        Err(StateError::Database { path: self.path.clone(), what: "cannot be compacted", why })
+        let why = "a compaction or flush failed, and the file LOG in this folder has the reason";
+        Err(self.errors.of("cannot be compacted", why))
     }
 }
 
@@ -374,7 +393,7 @@ fn size_of(db: &DB, ranges: &[KeyRange]) -> u64 {
 
 impl fmt::Debug for RocksState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RocksState({})", self.path.display())
+        write!(f, "RocksState({})", self.errors.path.display())
     }
 }
 
@@ -400,14 +419,16 @@ self_cell!(
 
 struct RocksPinned {
     snapshot: SnapshotOfDatabase,
-    path: PathBuf,
+    errors: Arc<Errors>,
+    /// The number of files that were removed before the snapshot.
+    removed_files: usize,
     options: Options,
     export_file_bytes: u64,
 }
 
 impl fmt::Debug for RocksPinned {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RocksPinned({})", self.path.display())
+        write!(f, "RocksPinned({})", self.errors.path.display())
     }
 }
 
@@ -416,15 +437,13 @@ impl StateView for RocksPinned {
         let found = self.snapshot.with_dependent(|_, snapshot| {
             snapshot.get_pinned(key).map(|found| found.map(|value| Bytes::copy_from_slice(&value)))
         });
-        found.map_err(|why| failed_at(&self.path, "cannot be read", why))
+        self.errors
+            .check_snapshot(self.removed_files, |removed| removed.start <= key && key < removed.end)?;
+        found.map_err(|why| self.errors.of("cannot be read", why))
     }
 
     fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
-        self.snapshot.with_dependent(|db, snapshot| {
-            let mut options = bounded(range);
-            options.set_snapshot(snapshot);
-            RocksIterator::start(db.raw_iterator_opt(options), reverse, &self.path)
-        })
+        self.iterate_with(bounded(range), range, reverse)
     }
 }
 
@@ -435,6 +454,12 @@ impl PinnedState for RocksPinned {
 
     fn approximate_bytes(&self, ranges: &[KeyRange]) -> u64 {
         size_of(self.snapshot.borrow_owner(), ranges)
+    }
+
+    fn iterate_uncached<'a>(&'a self, range: &KeyRange) -> StateResult<Box<dyn StateIterator + 'a>> {
+        let mut options = bounded(range);
+        options.fill_cache(false);
+        self.iterate_with(options, range, false)
     }
 }
 
@@ -466,11 +491,37 @@ impl Iterator for RocksExport {
 }
 
 impl RocksPinned {
+    fn of(
+        db: Arc<DB>,
+        errors: Arc<Errors>,
+        options: Options,
+        export_file_bytes: u64,
+    ) -> Arc<dyn PinnedState> {
+        let removed_files = errors.removed_count();
+        let snapshot = SnapshotOfDatabase::new(db, |db| db.snapshot());
+        Arc::new(Self { snapshot, errors, removed_files, options, export_file_bytes })
+    }
+
+    fn iterate_with<'a>(
+        &'a self,
+        mut options: ReadOptions,
+        range: &KeyRange,
+        reverse: bool,
+    ) -> StateResult<Box<dyn StateIterator + 'a>> {
+        let iterator = self.snapshot.with_dependent(|db, snapshot| {
+            options.set_snapshot(snapshot);
+            db.raw_iterator_opt(options)
+        });
+        // An iterator keeps its files from now on.
+        self.errors.check_snapshot(self.removed_files, |removed| removed.overlaps(range))?;
+        RocksIterator::start(iterator, reverse, &self.errors)
+    }
+
     /// Writes a range to a file until the file is full. Returns where it ends. The file begins with
     /// a range deletion over its own range. A range deletion does not affect the keys of its own
     /// file, so ingesting the file replaces the range in one step.
     fn export_file(&self, range: &KeyRange, path: &Path) -> StateResult<Bytes> {
-        let failed = |why| failed_at(&self.path, "cannot be exported", why);
+        let failed = |why| failed_at(&self.errors.path, "cannot be exported", why);
         let end = self.end_of_file(range)?;
         let mut writer = SstFileWriter::create(&self.options);
         writer.open(path).map_err(failed)?;
@@ -509,28 +560,28 @@ fn bounded(range: &KeyRange) -> ReadOptions {
 struct RocksIterator<'a> {
     inner: DBRawIterator<'a>,
     reverse: bool,
-    path: &'a Path,
+    errors: &'a Errors,
 }
 
 impl<'a> RocksIterator<'a> {
     fn start(
         mut inner: DBRawIterator<'a>,
         reverse: bool,
-        path: &'a Path,
+        errors: &'a Errors,
     ) -> StateResult<Box<dyn StateIterator + 'a>> {
         if reverse {
             inner.seek_to_last();
         } else {
             inner.seek_to_first();
         }
-        let iterator = Self { inner, reverse, path };
+        let iterator = Self { inner, reverse, errors };
         iterator.check()?;
         Ok(Box::new(iterator))
     }
 
     /// An iterator stops at an error as it does at its end. So its status must be checked.
     fn check(&self) -> StateResult<()> {
-        self.inner.status().map_err(|why| failed_at(self.path, "cannot be read", why))
+        self.inner.status().map_err(|why| self.errors.of("cannot be read", why))
     }
 }
 

@@ -140,7 +140,10 @@ pub enum WatchEnd {
 
 impl From<StateError> for WatchEnd {
     fn from(error: StateError) -> Self {
-        Self::Failed(failure::internal(error.to_string()))
+        match error {
+            StateError::Corrupt { .. } => Self::ReplicaLost,
+            error => Self::Failed(failure::internal(error.to_string())),
+        }
     }
 }
 
@@ -301,6 +304,10 @@ impl PartitionWatch {
     /// After a split, another partition's revisions apply to some of these buckets. The watch of
     /// this partition then ends at its position, and two new ones continue.
     fn check_ownership(&self, view: &dyn StateView) -> Result<(), WatchEnd> {
+        // The state of a stopped replica may have been deleted before it was pinned.
+        if self.group.applied().feed().is_closed() {
+            return Err(WatchEnd::ReplicaLost);
+        }
         let record = keys::group_record(self.partition.id, GroupRecord::Descriptor);
         let Some(bytes) = view.get(&record)? else { return Ok(()) };
         match Descriptor::decode(&bytes) {

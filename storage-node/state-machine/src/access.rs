@@ -120,7 +120,7 @@ impl<'a> Action<'a> {
             | "TransferLeaders" | "SetClusterVersion" | "ChangeSettings" | "ListUsers" | "PutUser"
             | "DropUser" | "PutTokenIssuer" | "StartBackup" | "ListBackups" | "VerifyBackup"
             | "DeleteBackup" | "MarkBackup" | "CheckBackupStore" | "Restore" | "Recover"
-            | "RecoverMetadata" | "CompactNode" => Self::Administer,
+            | "RecoverMetadata" | "CompactNode" | "Scrub" => Self::Administer,
             _ => return None,
         })
     }

@@ -78,7 +78,15 @@ pub enum StateError {
         path: PathBuf,
         /// What failed.
         what: &'static str,
-        /// The message of the database. For corruption, it names the file.
+        /// The message of the database.
+        why: String,
+    },
+    /// A file of the database fails its checksum or cannot be read, or was removed because of that.
+    #[error("the state database in {path} is damaged: {why}")]
+    Corrupt {
+        /// The folder of the database.
+        path: PathBuf,
+        /// The message of the database. It usually names the file.
         why: String,
     },
     /// The database was written by a newer version.
@@ -95,16 +103,20 @@ pub enum StateError {
         known: u8,
     },
     /// A record is damaged.
-    #[error(
-        "{what} in the state database is damaged: {why}; restore this node from its peers: drain and remove \
-         it, then join with an empty folder"
-    )]
+    #[error("{what} in the state database is damaged: {why}")]
     Damaged {
         /// The record.
         what: String,
         /// The reason.
         why: String,
     },
+}
+
+impl StateError {
+    /// Whether stored data is wrong or unreadable, so that a copy from another replica would help.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Corrupt { .. } | Self::Damaged { .. })
+    }
 }
 
 impl From<StateError> for io::Error {
@@ -145,6 +157,11 @@ pub trait PinnedState: StateView + fmt::Debug {
 
     /// The approximate size of these files.
     fn approximate_bytes(&self, ranges: &[KeyRange]) -> u64;
+
+    /// An iterator over data that is read only once, and must not evict other data from caches.
+    fn iterate_uncached<'a>(&'a self, range: &KeyRange) -> StateResult<Box<dyn StateIterator + 'a>> {
+        self.iterate(range, false)
+    }
 }
 
 /// A database for the state.

@@ -203,8 +203,13 @@ impl MetaGroupState {
         self.progress.clock_ms = self.progress.clock_ms.max(batch.clock_ms);
         let mut results = Vec::with_capacity(batch.commands.len());
         for command in batch.commands {
-            let Some(command::Command::Meta(bytes)) = command.command else {
-                return Err(unknown("not a command of the meta group".to_owned()));
+            let bytes = match command.command {
+                Some(command::Command::Meta(bytes)) => bytes,
+                Some(command::Command::Digest(digest)) => {
+                    results.push(CommandResult::Digest(digest.id));
+                    continue;
+                }
+                _ => return Err(unknown("not a command of the meta group".to_owned())),
             };
             let command = MetaCommand::decode(bytes).map_err(|error| unknown(error.to_string()))?;
             let applied = self

@@ -70,6 +70,18 @@ pub struct KeyRange {
     pub end: Bytes,
 }
 
+impl KeyRange {
+    /// Whether the ranges have a key in common.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.start < other.end && other.start < self.end
+    }
+
+    /// Whether all keys of the other range are in this one.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.start <= other.start && other.end <= self.end
+    }
+}
+
 fn head(table: u32, bucket: u16, kind: u8, room: usize) -> BytesMut {
     let mut key = BytesMut::with_capacity(PREFIX + room);
     key.put_u32(table);

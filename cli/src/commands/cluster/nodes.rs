@@ -126,6 +126,7 @@ pub fn node_json(node: &NodeStatus) -> Value {
         "disk_free_bytes": load.disk_free_bytes,
         "disk_total_bytes": load.disk_total_bytes,
         "disk_nearly_full": load.disk_nearly_full,
+        "disk_failing": node.damage.as_ref().is_some_and(|damage| damage.is_disk_failing),
         "memory_bytes": load.memory_bytes,
         "uptime_ms": load.uptime_ms,
         "security": (!security.mode.is_empty()).then_some(&security.mode),

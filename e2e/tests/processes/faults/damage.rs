@@ -1,15 +1,14 @@
-//! Tests nodes with damaged files.
+//! Tests damaged files that no other node can repair.
 
 use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use client::{PutOptions, Table};
+use e2e::commands::trilith;
 use e2e::{Cluster, ClusterOptions, Scenario, files, replicas, until};
-use tokio::time::timeout;
 
-const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
-const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_folder_without_a_valid_identity_is_rejected() -> anyhow::Result<()> {
@@ -45,7 +44,7 @@ async fn a_data_folder_without_a_valid_identity_is_rejected() -> anyhow::Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_a_damaged_log_names_the_file() -> anyhow::Result<()> {
+async fn a_single_node_with_a_damaged_log_stays_up_and_changes_nothing() -> anyhow::Result<()> {
     let scenario = Scenario::start("damaged log").await?;
     let mut cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     write(&cluster.client()?.table("default"), 400).await?;
@@ -53,51 +52,68 @@ async fn a_node_with_a_damaged_log_names_the_file() -> anyhow::Result<()> {
     let segments = files::with_extension(&cluster.data(0)?.join("raft/segments"), "segment")?;
     // The damage must hit an entry, because bytes between batches have no meaning.
     let (log, at) = files::flip_text(&segments, "key-0200")?;
-    let name = log.file_name().context("a file without a name")?.to_string_lossy().into_owned();
-    expect_start_failure(&mut cluster, &["the log file", &name, "is damaged at byte", "nothing was changed"])
-        .await?;
-    scenario.log(format_args!("byte {at} of {name} was inverted, and the node does not start"));
+    let name = files::name_of(&log);
+    cluster.spawn(0, &[])?;
+    until("requests fail with the name of the file", TIMEOUT, async || {
+        let error = replicas::scan_node(&cluster, 0, "default").await.err().context("it serves")?;
+        ensure!(format!("{error:#}").contains(&name), "{error:#}");
+        Ok(())
+    })
+    .await?;
+    ensure!(cluster.check_ready(0).await.is_err(), "the node is ready");
+    scenario.log(format_args!("byte {at} of {name} was inverted, and the node serves nothing"));
     files::flip(&log, at)?;
-    cluster.start(0).await?;
     cluster.await_healthy().await?;
     let items = replicas::scan_node(&cluster, 0, "default").await?.len();
     ensure!(items == 400, "after restoring the byte there are {items} items");
-    scenario.log("with the byte restored, all items exist: the node had changed nothing");
+    scenario.log("with the byte restored, all items exist, without a restart");
     cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_a_damaged_state_file_stops_and_names_it() -> anyhow::Result<()> {
+async fn a_single_node_with_a_damaged_state_file_serves_the_rest_and_deletes_nothing() -> anyhow::Result<()> {
     let scenario = Scenario::start("damaged state").await?;
     let mut cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
-    write(&cluster.client()?.table("default"), 400).await?;
-    // A graceful shutdown flushes the state to SST files.
+    cluster.create_table("other", 1).await?;
+    let client = cluster.client()?;
+    write(&client.table("default"), 400).await?;
+    trilith(&cluster.endpoints(), &["node", "compact", "node-1"]).await?.success()?;
     cluster.stop(0).await?;
     let tables = files::with_extension(&cluster.data(0)?.join("state"), "sst")?;
-    let table = tables.first().context("there is no SST file")?;
-    let name = table.file_name().context("a file without a name")?.to_string_lossy().into_owned();
-    let at = files::flip_in_the_middle(table)?;
-    cluster.spawn(0, &[])?;
-    // The node may detect the damage at the start or during a read. It must never return damaged
-    // data.
-    let served = until("the damage is detected", EXIT_TIMEOUT, async || {
-        if cluster.log_of(0)?.contains(&name) {
-            return Ok(None);
-        }
-        let scan = timeout(SCAN_TIMEOUT, replicas::scan_node(&cluster, 0, "default"));
-        Ok(Some(scan.await??.len()))
-    });
-    ensure!(served.await?.is_none(), "data of the damaged file was returned");
-    expect_exit(&mut cluster, &[&name]).await?;
-    scenario.log(format_args!("byte {at} of {name} was inverted, and the node stops and names the file"));
+    let file = tables.first().context("there is no SST file")?;
+    let (name, at) = (files::name_of(file), files::flip_in_the_middle(file)?);
+    cluster.start(0).await?;
+    cluster.await_healthy().await?;
+
+    ensure!(replicas::scan_node(&cluster, 0, "default").await.is_err(), "damaged data was returned");
+    until("the status names the file", TIMEOUT, async || {
+        let status = trilith(&cluster.endpoints(), &["cluster", "status"]).await?.stdout;
+        ensure!(status.contains("node-1 has damaged data") && status.contains(&name), "{status}");
+        ensure!(cluster.log_of(0)?.contains("no other one can repair it"), "the node has not decided yet");
+        Ok(())
+    })
+    .await?;
+    write(&client.table("other"), 10).await?;
+    ensure!(replicas::scan_node(&cluster, 0, "other").await?.len() == 10, "the other table is not served");
+    scenario.log(format_args!("byte {at} of {name} was inverted, and the other table is served"));
+
+    files::flip(file, at)?;
+    until("the damage is gone", TIMEOUT, async || {
+        ensure!(cluster.metric(0, "trilith_replicas_damaged").await? == 0, "replicas are damaged");
+        Ok(())
+    })
+    .await?;
+    let items = replicas::scan_node(&cluster, 0, "default").await?.len();
+    ensure!(items == 400, "after restoring the byte there are {items} items");
     cluster.finish()
 }
 
+/// All items are in one bucket, so that a node does not read its middle at the start.
 async fn write(table: &Table, items: usize) -> anyhow::Result<()> {
     for item in 0..items {
         let mut value = vec![0_u8; 4096];
         rand::fill(&mut value[..]);
-        table.put(format!("key-{item:04}"), value, PutOptions::default()).await?;
+        table.put(format!("{{tag}}key-{item:04}"), value, PutOptions::default()).await?;
     }
     Ok(())
 }
@@ -105,11 +121,7 @@ async fn write(table: &Table, items: usize) -> anyhow::Result<()> {
 /// Checks that node 0 does not start, and that its log has these phrases.
 async fn expect_start_failure(cluster: &mut Cluster, phrases: &[&str]) -> anyhow::Result<()> {
     cluster.spawn(0, &[])?;
-    expect_exit(cluster, phrases).await
-}
-
-async fn expect_exit(cluster: &mut Cluster, phrases: &[&str]) -> anyhow::Result<()> {
-    let status = cluster.await_end(0, EXIT_TIMEOUT).await?;
+    let status = cluster.await_end(0, TIMEOUT).await?;
     ensure!(!status.success(), "the node exited successfully");
     let log = cluster.log_of(0)?;
     let end: Vec<&str> = log.lines().rev().take(12).collect();

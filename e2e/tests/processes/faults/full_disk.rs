@@ -6,7 +6,8 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use client::{Error, Options, PutOptions, Table};
 use e2e::disk::Disk;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::workload::Load;
+use e2e::{Cluster, ClusterOptions, Scenario, bulk_data, until};
 use futures::{StreamExt as _, TryStreamExt as _};
 use rand::RngExt as _;
 
@@ -113,6 +114,57 @@ async fn partitions_with_a_follower_on_a_nearly_full_disk_reject_writes() -> any
         Ok(table.put(key.clone(), "value", PutOptions::default()).await?)
     })
     .await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replicas_leave_a_disk_that_fills_while_other_nodes_have_room() -> anyhow::Result<()> {
+    const MEBIBYTES: u64 = 1024;
+    let scenario = Scenario::start("full disk, others have room").await?;
+    let disks: Option<Vec<_>> = (0..4).map(|_| Disk::mount_or_skip(&scenario, MEBIBYTES)).collect();
+    let Some(disks) = disks else { return Ok(()) };
+    let mut cluster = Cluster::start_nodes(ClusterOptions { nodes: 0, ..ClusterOptions::default() }).await?;
+    for disk in &disks {
+        cluster.start_node(Some(disk.path().join("node")), &[]).await?;
+    }
+    cluster.create_cluster().await?;
+    cluster.create_table("default", 4).await?;
+    cluster.await_healthy().await?;
+    let client = cluster.client()?;
+    let (table, deadline, seed) = ("default".to_owned(), DETECTION_TIMEOUT, scenario.seed());
+    let load = Load { table, keys: 200, writers: 2, readers: 1, deadline, seed, bug: None }.start(&client);
+
+    let full = cluster.id_of(1).await?.context("the node has no id")?.to_bytes();
+    let replicas_on_it = async || {
+        let map = client.admin().map().await?;
+        let replicas = map.partitions.iter().filter(|partition| partition.partition != 0);
+        anyhow::Ok(
+            replicas
+                .flat_map(|partition| &partition.replicas)
+                .filter(|replica| replica.node == full[..])
+                .count(),
+        )
+    };
+    ensure!(replicas_on_it().await? == 3, "the replicas are not spread evenly");
+    // The node reserves 20 % of this disk.
+    disks[1].fill((MEBIBYTES << 20) * 27 / 100)?;
+    until("its replicas have moved", COMPACTION_TIMEOUT, async || {
+        ensure!(replicas_on_it().await? == 0, "it has replicas");
+        Ok(())
+    })
+    .await?;
+    scenario.log("all replicas have moved to other nodes");
+    disks[1].fill((MEBIBYTES << 20) / 10)?;
+    until("the status reports a nearly full disk", DETECTION_TIMEOUT, async || {
+        let nodes = cluster.status_of(0).await?.nodes;
+        ensure!(nodes.iter().filter_map(|node| node.load).any(|load| load.disk_nearly_full), "{nodes:?}");
+        Ok(())
+    })
+    .await?;
+    bulk_data::write(&client.table("default"), 4).await?;
+    let (_, errors) = load.finish().await?;
+    ensure!(errors.is_empty(), "requests have failed: {errors:?}");
+    ensure!(replicas_on_it().await? == 0, "replicas have moved back");
     cluster.finish()
 }
 

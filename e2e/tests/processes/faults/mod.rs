@@ -4,7 +4,8 @@
 //!   requests       invalid requests to every API
 //!   command_lines  invalid command lines
 //!   clusters       init and join with the wrong cluster
-//!   damage         damaged files
+//!   damage         damaged files that no other node can repair
+//!   repair         damaged files and failing disks in a cluster
 //!   fence          a node that must not use its data
 //!   full_disk      full disks
 //!   shared_client  two processes with the same client id
@@ -16,5 +17,6 @@ mod damage;
 mod fence;
 mod full_disk;
 mod refusal;
+mod repair;
 mod requests;
 mod shared_client;

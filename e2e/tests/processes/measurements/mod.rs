@@ -6,6 +6,7 @@
 //!   hibernation      what idle partitions cost
 //!   hostile          thousands of connections that do not authenticate
 //!   many_partitions  how long a thousand partitions take to elect their leaders
+//!   scrub            what a scrub costs
 //!   split            how long writes wait while their table is split and merged
 //! ```
 
@@ -13,4 +14,5 @@ mod failover;
 mod hibernation;
 mod hostile;
 mod many_partitions;
+mod scrub;
 mod split;

@@ -144,7 +144,10 @@ impl<'a> FaultInjector<'a> {
             Fault::LimitedBandwidth(node) => self.cluster.limit_bandwidth(*node, false),
             Fault::ClockOffset { node, .. } => self.cluster.set_clock(*node, 0),
             Fault::DiskFull { .. } => self.disk.clear(),
-            Fault::FaultyDisk { node, .. } => self.cluster.set_disk(*node, None),
+            Fault::FaultyDisk { node, .. } => {
+                self.cluster.set_disk(*node, None)?;
+                self.cluster.forget_damage(*node)
+            }
             Fault::CutOff(isolated) if !self.can_drop_packets => {
                 isolated.iter().try_for_each(|node| self.cluster.heal(*node))
             }

@@ -7,7 +7,7 @@
 use k8s_openapi::api::core::v1 as core;
 use kube::Api;
 use kube::api::ListParams;
-use placement::NodeId;
+use placement::{NodeId, NodeState};
 
 use super::{BlockedBy, Executor, StepResult, api_server, conflict, data_plane, unsafe_step};
 use crate::cluster::objects::{labels, names};
@@ -33,6 +33,7 @@ impl Executor<'_> {
                 _ => Err(conflict(format!("{pod} was replaced in the meantime."))),
             },
             Gate::Forced => Ok(()),
+            Gate::Drained { node } => self.check_drained(node).await,
             Gate::NotInCluster => {
                 let address = self.current_address(pod).await?;
                 match self.connection()?.identify(&address).await.map_err(data_plane)? {
@@ -93,6 +94,16 @@ impl Executor<'_> {
             self.check_removed(node).await?;
         }
         self.check_name_unused(&names::pod(&self.name(), &seat.pool, seat.ordinal)).await
+    }
+
+    /// Checks that a node has no replicas, and gets none.
+    pub(super) async fn check_drained(&self, node: NodeId) -> StepResult {
+        let view = self.connection()?.observe().await.map_err(data_plane)?;
+        let view = view.filter(|view| view.cluster == self.found.cluster_id);
+        match view.and_then(|view| Some(view.nodes.get(&node)?.state)) {
+            Some(NodeState::Drained) => Ok(()),
+            _ => Err(unsafe_step(format!("Node {node} is not drained."))),
+        }
     }
 
     async fn check_removed(&self, node: NodeId) -> StepResult {

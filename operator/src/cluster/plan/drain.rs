@@ -28,8 +28,8 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
             continue;
         }
         match (seat.is_some_and(|seat| intent.wants(&seat)), node.state) {
-            // An unreachable node is being replaced: `heal` handles it.
-            (true, _) if node.alive => {
+            // An unreachable node is being replaced, and so is a failing disk: `heal` handles them.
+            (true, _) if node.alive && !node.disk_failing => {
                 steps.push(Step::Undrain { node: node.id, name: node.name.clone() });
             }
             (false, NodeState::Drained) => {

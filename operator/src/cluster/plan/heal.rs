@@ -21,7 +21,7 @@ use crate::dataplane::{ClusterView, NodeView};
 
 use super::create::missing_claims;
 use super::spread::untried_machines;
-use super::{Decision, DrainReason, Problem, Step, temporary};
+use super::{Decision, DrainReason, Problem, Step, failing_disk, temporary};
 
 /// Why a node is unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,6 +75,13 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
         });
     }
     let lost = unreachable.iter().find(|(_, why)| *why == UnreachableCause::IdentityLost);
+    // Other lost nodes come first: a failing disk still has replicas that work.
+    let mut failed = unexplained.iter().chain(lost.map(|(node, _)| node));
+    if failed.all(|node| node.disk_failing)
+        && let Some(decision) = failing_disk::decide(intent, observed, view)
+    {
+        return decision;
+    }
     if let Some((node, _)) = lost {
         return replace(intent, observed, view, node, DrainReason::IdentityLost);
     }

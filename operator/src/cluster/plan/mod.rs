@@ -19,6 +19,7 @@ mod create;
 mod declare;
 mod deletion;
 mod drain;
+mod failing_disk;
 mod fence;
 mod heal;
 mod raise;

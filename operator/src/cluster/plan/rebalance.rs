@@ -97,8 +97,10 @@ fn is_merging_partitions(view: &ClusterView) -> bool {
 /// Whether the only purpose of a move is a better balance.
 fn is_for_balance(view: &ClusterView, order: &Move) -> bool {
     let leaves = |node| view.nodes.get(&node).is_none_or(|node| node.state != NodeState::Serving);
+    let is_full = |node| view.nodes.get(&node).is_some_and(|node| node.disk_room == Some(0));
     match order {
         Move::Add { .. } | Move::Remove { .. } => false,
-        Move::Replace { from, .. } | Move::TransferLeader { from, .. } => !leaves(*from),
+        Move::Replace { from, .. } => !leaves(*from) && !is_full(*from),
+        Move::TransferLeader { from, .. } => !leaves(*from),
     }
 }

@@ -63,6 +63,15 @@ pub enum Step {
         /// Whether that check is skipped, because the whole cluster is being deleted.
         unchecked: bool,
     },
+    /// Deletes the claim of a drained node whose disk is failing.
+    DeleteFailingClaim {
+        /// The name of the claim.
+        claim: String,
+        /// The UID of the claim.
+        uid: String,
+        /// The node. It is checked again right before the deletion that it has no replicas.
+        node: NodeId,
+    },
     /// Deletes a claim that has no volume yet, so that it is created again with the declared storage
     /// class.
     DeletePendingClaim {
@@ -264,6 +273,8 @@ pub enum DrainReason {
     Unreachable,
     /// The claim is lost, and a new node runs in the pod.
     IdentityLost,
+    /// Its disk has failed twice within a week.
+    DiskFailing,
 }
 
 /// The check right before a pod is deleted.
@@ -280,6 +291,11 @@ pub enum Gate {
     Fenced,
     /// A user has allowed that partitions lose their quorum. Nothing is checked.
     Forced,
+    /// The node has no replicas.
+    Drained {
+        /// The node.
+        node: NodeId,
+    },
     /// Every Raft group keeps a quorum of caught-up replicas without the node.
     CanRestart {
         /// The node.
@@ -317,6 +333,7 @@ impl Step {
             Self::MarkTemporary { .. } => "mark-temporary",
             Self::GrowClaim { .. } => "grow-claim",
             Self::DeleteClaim { .. } => "delete-claim",
+            Self::DeleteFailingClaim { .. } => "delete-failing-claim",
             Self::DeletePendingClaim { .. } => "delete-pending-claim",
             Self::ScaleStatefulSet { .. } => "scale-stateful-set",
             Self::AddTemporaryPod { .. } => "add-temporary-pod",
@@ -374,6 +391,9 @@ impl fmt::Display for Step {
             }
             Self::DeleteClaim { claim, node: None, .. } => {
                 write!(f, "delete the unused claim {claim}")
+            }
+            Self::DeleteFailingClaim { claim, .. } => {
+                write!(f, "delete claim {claim}, whose disk is failing; its node is drained")
             }
             Self::DeletePendingClaim { claim, .. } => {
                 write!(f, "delete claim {claim}, which has no volume and another storage class than declared")
@@ -444,6 +464,7 @@ impl fmt::Display for DrainReason {
             Self::ScaleDown => "the pool is scaled down",
             Self::Unreachable => "it has been unreachable for too long",
             Self::IdentityLost => "its claim was lost",
+            Self::DiskFailing => "its disk is failing",
         })
     }
 }
@@ -456,6 +477,7 @@ impl fmt::Display for Gate {
             Self::NotInCluster => f.write_str("it belongs to no cluster"),
             Self::Fenced => f.write_str("it does not run"),
             Self::Forced => f.write_str("it is forced"),
+            Self::Drained { .. } => f.write_str("its node is drained"),
             Self::CanRestart { with_leaders: false, .. } => {
                 f.write_str("once it has no leaders and a restart is safe")
             }

@@ -128,7 +128,7 @@ fn ready_seconds(declared: &Intent, observed: &Observed) -> Option<u64> {
     let ready_since = |seat: Seat| {
         let node = view.node_named(&declared.pod_name(&seat))?;
         let pod = observed.pod(&seat).filter(|pod| pod.ready && !pod.deleting)?;
-        (node.alive && node.state == NodeState::Serving).then_some(pod.ready_since)
+        (node.alive && !node.disk_failing && node.state == NodeState::Serving).then_some(pod.ready_since)
     };
     let since = declared.seats().map(ready_since).collect::<Option<Vec<i64>>>()?.into_iter().max()?;
     u64::try_from(observed.now - since).ok()

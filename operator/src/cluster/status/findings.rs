@@ -217,6 +217,11 @@ fn reason_of(problem: &Problem) -> Reason {
         Kind::SlowOperations | Kind::WriteQueueFull => Reason::Overloaded,
         Kind::FrequentRestarts
         | Kind::DiskStalled
+        | Kind::DiskFailing
+        | Kind::DamagedData
+        | Kind::DataRepaired
+        | Kind::NoHealthyReplica
+        | Kind::ReplicasDiffer
         | Kind::FailedOperations
         | Kind::ClockSkew
         | Kind::MissingMetaVoters

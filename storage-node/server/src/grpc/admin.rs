@@ -23,10 +23,10 @@ use proto::v1::{
     ListTablesResponse, ListUsersRequest, ListUsersResponse, MapRequest, MapResponse, MarkBackupRequest,
     MarkBackupResponse, NodeRequest, NodeResponse, PlanRebalanceRequest, PlanRebalanceResponse,
     PutTokenIssuerRequest, PutTokenIssuerResponse, PutUserRequest, PutUserResponse, RecoverMetadataRequest,
-    RecoverMetadataResponse, RecoverRequest, RecoverResponse, RestoreRequest, RestoreResponse,
-    SetClusterVersionRequest, SetClusterVersionResponse, SettingsHistoryRequest, SettingsHistoryResponse,
-    StartBackupRequest, StartBackupResponse, StartMovesRequest, StartMovesResponse, StatusRequest,
-    StatusResponse, TransferLeadersResponse, User, VerifyBackupRequest, VerifyBackupResponse,
+    RecoverMetadataResponse, RecoverRequest, RecoverResponse, RestoreRequest, RestoreResponse, ScrubRequest,
+    ScrubResponse, SetClusterVersionRequest, SetClusterVersionResponse, SettingsHistoryRequest,
+    SettingsHistoryResponse, StartBackupRequest, StartBackupResponse, StartMovesRequest, StartMovesResponse,
+    StatusRequest, StatusResponse, TransferLeadersResponse, User, VerifyBackupRequest, VerifyBackupResponse,
 };
 use storage_node::access::{Action, Caller, log_change};
 use storage_node::node::Node;
@@ -114,6 +114,7 @@ impl Admin for AdminService {
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let (context, request) = self.receive_permitted("Status", request).await?;
+        self.node.check_data().map_err(status)?;
         // A node outside of a cluster responds too, so that callers can detect this state.
         let Ok(member) = self.node.member() else {
             return Ok(Response::new(StatusResponse {
@@ -129,6 +130,7 @@ impl Admin for AdminService {
 
     async fn map(&self, request: Request<MapRequest>) -> Result<Response<Self::MapStream>, Status> {
         let (context, request) = self.receive_permitted("Map", request).await?;
+        self.node.check_data().map_err(status)?;
         let Ok(member) = self.node.member() else {
             let empty = stream::once(std::future::ready(Ok(MapResponse::default())));
             return Ok(Response::new(empty.boxed()));
@@ -298,6 +300,10 @@ impl Admin for AdminService {
         request: Request<CompactNodeRequest>,
     ) -> Result<Response<CompactNodeResponse>, Status> {
         self.call_meta_leader("CompactNode", request).await
+    }
+
+    async fn scrub(&self, request: Request<ScrubRequest>) -> Result<Response<ScrubResponse>, Status> {
+        self.call_meta_leader("Scrub", request).await
     }
 
     async fn set_cluster_version(

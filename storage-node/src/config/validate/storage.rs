@@ -1,7 +1,7 @@
 //! Validation of memory and disk settings.
 
 use super::super::memory::{self, MIN_MEMTABLE, MemoryBudget, MemoryOverrides};
-use super::super::{ByteSize, ConfigError, OrOff, Settings, Storage};
+use super::super::{ByteSize, ConfigError, OrOff, Settings, Storage, TimeSpan};
 use super::{Machine, at_least, invalid, required};
 
 /// With this many bits per key, about one in 100,000 lookups is a false positive. More bits only
@@ -91,6 +91,7 @@ pub fn storage(given: &Settings, memory: Option<ByteSize>) -> Result<Storage, Co
             // The receiver aborts a snapshot that arrives more slowly.
             rate => rate.max(MIN_SNAPSHOT_RATE).0,
         },
+        scrub_interval: required("scrub_interval", given.scrub_interval)?.on().map(TimeSpan::duration),
     })
 }
 

@@ -1,14 +1,18 @@
 //! Recovery of partitions without a majority: the surviving replica becomes the only voter, and the
 //! map records it.
 
+use std::time::Duration;
+
 use futures::stream::{self, StreamExt};
 use placement::{Partition, ReplicaId, Revision};
 use proto::v1::meta_command::Command;
 use proto::v1::{BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, GroupReport, RecordRecovery};
 use state_machine::meta::MetaState;
 
-use super::{MAX_CONCURRENT_STEPS, REQUEST_TIMEOUT, Scheduler};
+use super::{MAX_CONCURRENT_STEPS, Scheduler};
 use crate::control::meta_leader::ClusterView;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Scheduler {
     /// Advances the active recoveries. Returns whether there are any.

@@ -6,6 +6,7 @@ use proto::v1::{FollowerReport, GroupReport};
 use super::Group;
 use super::retention::FirstMissing;
 use crate::observability::metrics::Lag;
+use crate::raft::health::Health;
 use crate::raft::network::wire;
 use crate::raft::type_config::{LogId, StoredMembership, position_of};
 
@@ -56,6 +57,7 @@ impl Group {
             clock_ms: self.applied.progress().clock_ms,
             configuration: metrics.membership_config.log_id().as_ref().map(wire::encode_log_id),
             reads: self.reads(),
+            is_damaged: self.applied.health().get() != Health::Healthy,
         }
     }
 

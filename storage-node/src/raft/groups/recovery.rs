@@ -71,7 +71,7 @@ impl Groups {
         let Some((log, record)) = stored else {
             return Err(rejected(format!("the replica of partition {id} on this node is empty")));
         };
-        if self.running.write().remove(&id).is_none() {
+        if !self.remove_running(&group) {
             return Err(rejected(format!("the replica of partition {id} is being destroyed")));
         }
         self.uninitialized.lock().remove(&id);
@@ -89,8 +89,7 @@ impl Groups {
     fn stored_replica(&self, group: &Group) -> Result<Option<(LogStore, ReplicaRecord)>, GroupsError> {
         let log = self.parts.log.store(group.group, group.replica)?;
         let applied = raft_state_machine::applied_in(group.group, &*self.parts.engine)?;
-        let mut records = self.parts.log.replica_records().into_iter();
-        let record = records.find(|record| record.replica == group.replica);
+        let record = self.parts.log.replica_record(group.replica).ok();
         let has_data = !log.is_empty() || applied.is_some();
         Ok(record.filter(|_| has_data).map(|record| (log, record)))
     }
@@ -113,6 +112,6 @@ impl Groups {
         let applied = raft_state_machine::applied_in(group.group, &*self.parts.engine)?;
         let location = ReplicaLocation { node: self.parts.node };
         log.append_only_voter(group.replica, location, applied).await?;
-        self.start(record, false).await
+        self.start(record, self.restart_guard(self.parts.process_began)).await
     }
 }

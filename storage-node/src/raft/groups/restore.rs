@@ -45,12 +45,12 @@ impl Groups {
 
     /// Has the replica of a restored partition created, now that it has all its data.
     pub fn end_restore(&self) {
-        self.restore_ended.notify_one();
+        self.work_available.notify_one();
     }
 
     /// Whether a partition needs no data from a backup: it has its first state, or a replica.
     pub fn is_restored(&self, group: PartitionId) -> StateResult<bool> {
-        Ok(self.get(group).is_some() || self.has_state(group)?)
+        Ok(self.has_replica(group) || self.has_state(group)?)
     }
 
     /// Begins or continues to restore a partition, and returns its marker. None: it is restored, or its
@@ -61,6 +61,7 @@ impl Groups {
         owned: Descriptor,
     ) -> Result<Option<RestoreMarker>, GroupsError> {
         let Some(_turn) = CreationGuard::take(self, group) else { return Ok(None) };
+        let _ownership = self.ownership.read().await;
         if self.is_restored(group)? {
             return Ok(None);
         }
@@ -90,7 +91,7 @@ impl Groups {
         let owned = self.restores.lock().get(&group).copied();
         if let Some(owned) = owned {
             self.erase_child(group, &owned).await?;
-            self.restore_ended.notify_one();
+            self.work_available.notify_one();
         }
         Ok(())
     }

@@ -31,9 +31,9 @@ use state_machine::partition::split::SplitChild;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::{Groups, GroupsError, ReplicaOrigin};
+use super::{Groups, GroupsError, RETRY_INTERVAL, ReplicaOrigin};
 use crate::raft::group::Group;
-use crate::raft::log::engine::ReplicaRecord;
+use crate::raft::log::engine::{ReplicaRecord, ReplicaState};
 use crate::seams::{fatal, threads};
 
 /// How a new replica starts.
@@ -72,6 +72,11 @@ impl SplitChildren {
         let _ = self.to_adopt.send(seeded);
     }
 
+    /// The partitions that wait for their replica.
+    pub(super) fn waiting(&self) -> Vec<(PartitionId, Descriptor)> {
+        self.waiting.lock().iter().map(|(group, owned)| (*group, *owned)).collect()
+    }
+
     /// Removes a partition that has a replica now, or was erased.
     pub(super) fn remove(&self, group: PartitionId) {
         self.waiting.lock().remove(&group);
@@ -91,6 +96,16 @@ impl<'a> CreationGuard<'a> {
         // Constructed only on success, because dropping it releases the group.
         free.then(|| Self { groups, group })
     }
+
+    /// Waits until nothing else creates the replica.
+    pub(super) async fn wait(groups: &'a Groups, group: PartitionId) -> Self {
+        loop {
+            if let Some(guard) = Self::take(groups, group) {
+                return guard;
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
 }
 
 impl Drop for CreationGuard<'_> {
@@ -108,11 +123,14 @@ pub(super) async fn run(groups: Weak<Groups>, mut to_adopt: mpsc::UnboundedRecei
                 let (Some(seeded), Some(groups)) = (seeded, groups.upgrade()) else { return };
                 under_way.spawn(fatal::stop_on_panic(async move {
                     let group = seeded.group;
-                    if let Err(error) = groups.create_child(seeded).await {
-                        fatal::stop(
-                            "cannot create the replica of a partition that was split off",
-                            &format!("partition {group}: {error}"),
-                        );
+                    while let Err(error) = groups.create_child(seeded.clone()).await {
+                        if !error.is_damage() {
+                            fatal::stop(
+                                "cannot create the replica of a partition that was split off",
+                                &format!("partition {group}: {error}"),
+                            );
+                        }
+                        tokio::time::sleep(RETRY_INTERVAL).await;
                     }
                 }));
             }
@@ -184,7 +202,8 @@ impl Groups {
         descriptor: &Descriptor,
     ) -> Result<(), GroupsError> {
         let Some(_turn) = CreationGuard::take(self, group) else { return Ok(()) };
-        if self.get(group).is_some() {
+        let _ownership = self.ownership.read().await;
+        if self.has_replica(group) {
             return Ok(());
         }
         tracing::info!(partition = %group, "erasing data of a partition that has no replica on this node: the partition map does not need it");
@@ -219,21 +238,34 @@ impl Groups {
         group: PartitionId,
         record: &ReplicaRecord,
     ) -> Result<bool, GroupsError> {
-        let made = ReplicaOrigin::decode(group, record.bootstrap.clone())
-            .map_err(|why| GroupsError::Record { group, replica: record.replica, why })?;
-        let Bootstrap::Partition(born) = made.bootstrap else { return Ok(false) };
+        let Some(born) = ReplicaOrigin::of(record)?.descriptor() else { return Ok(false) };
         // The buckets of a partition that was never split or merged have had no other owner.
         if born.epoch == Epoch(1) {
             return Ok(false);
         }
+        Ok(!self.overlapping(group, &born)?.is_empty())
+    }
+
+    /// The descriptors of the other partitions on this node that own some of these buckets.
+    pub(super) fn overlapping(
+        &self,
+        group: PartitionId,
+        wanted: &Descriptor,
+    ) -> Result<Vec<Descriptor>, GroupsError> {
         // After a snapshot, a replica publishes its new descriptor only once it has erased the
         // buckets that it lost. So the published descriptors count as well.
         let shown = self.all().into_iter().filter(|other| other.group != group);
         let shown = shown.filter_map(|other| other.applied().descriptor());
-        Ok(self.owned_by_others(group)?.into_iter().chain(shown).any(|owned| owned.overlaps(&born)))
+        Ok(self
+            .owned_by_others(group)?
+            .into_iter()
+            .chain(shown)
+            .filter(|owned| owned.overlaps(wanted))
+            .collect())
     }
 
-    /// The descriptors of all other partitions on this node, whether they are running or not.
+    /// The descriptors of all other partitions on this node, whether they are running or not. A replica whose
+    /// damaged state was deleted owns nothing.
     pub(super) fn owned_by_others(&self, group: PartitionId) -> Result<Vec<Descriptor>, GroupsError> {
         // A partition stays in this list until it has a record. While the list is locked, no
         // partition can be split off, so the descriptors below still contain its buckets.
@@ -242,12 +274,10 @@ impl Groups {
         owned.extend(self.restores.lock().iter().map(|(group, owned)| (*group, *owned)));
         owned.remove(&group);
         for record in self.parts.log.replica_records() {
-            if record.group == group || record.group == PartitionId::META {
+            if record.group == group || record.state == ReplicaState::Damaged {
                 continue;
             }
-            let made = ReplicaOrigin::decode(record.group, record.bootstrap)
-                .map_err(|why| GroupsError::Record { group: record.group, replica: record.replica, why })?;
-            let Bootstrap::Partition(born) = made.bootstrap else { continue };
+            let Some(born) = ReplicaOrigin::of(&record)?.descriptor() else { continue };
             let now = descriptor_in(record.group, &*self.parts.engine)?.unwrap_or(born);
             owned.insert(record.group, now);
         }

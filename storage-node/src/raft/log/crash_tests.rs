@@ -101,7 +101,7 @@ fn a_flipped_byte_in_the_middle_is_an_error_that_names_the_file() {
     let Err(error) = open(folder.path()) else { panic!("opened a damaged log") };
     assert!(matches!(&error, LogError::Damaged { file: named, .. } if *named == file), "{error}");
     assert!(error.to_string().contains(file.to_str().unwrap()));
-    assert!(error.to_string().contains("join"), "says what to do: {error}");
+    assert!(error.to_string().contains("nothing was changed"), "{error}");
     assert_eq!(fs::read(&file).unwrap(), before, "nothing was cut");
 }
 

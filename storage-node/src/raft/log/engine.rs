@@ -169,6 +169,9 @@ pub struct ReplicaRecord {
 pub enum ReplicaState {
     /// It is a member of its group.
     Alive,
+    /// It is a member, but its state was deleted because of damage. It keeps its log and its vote, and is
+    /// not started until it has a copy of the state.
+    Damaged,
     /// Its data is being deleted. After a restart, that continues.
     Destroying,
 }

@@ -7,6 +7,8 @@ use encryption::NoRandomness;
 use placement::{PartitionId, ReplicaId};
 
 use super::keys::FORMAT;
+use crate::damage::{Damage, LogDamage, is_disk_error};
+use crate::observability::causes::with_causes;
 use crate::raft::entry::BadEntry;
 
 /// Why the log could not be opened, read or written.
@@ -29,8 +31,7 @@ pub enum LogError {
     /// A write-ahead file is damaged before acknowledged entries.
     #[error(
         "the log file {} is damaged at byte {offset} ({what}), and acknowledged records follow: nothing was \
-         changed; restore the file from the same disk, or remove this node from the cluster and let it join \
-         again with an empty data folder", file.display()
+         changed", file.display()
     )]
     Damaged {
         /// The damaged file.
@@ -41,19 +42,13 @@ pub enum LogError {
         what: &'static str,
     },
     /// A file of the log is missing.
-    #[error(
-        "the log file {} is missing, and it held acknowledged records: restore it, or remove this node from \
-         the cluster and let it join again with an empty data folder", file.display()
-    )]
+    #[error("the log file {} is missing, and it held acknowledged records", file.display())]
     MissingFile {
         /// The file.
         file: PathBuf,
     },
     /// RocksDB could not open the database. Its message names a damaged file.
-    #[error(
-        "cannot open the log in {}: if a file in it is damaged, remove this node from the cluster and let it join \
-         again with an empty data folder", path.display()
-    )]
+    #[error("cannot open the log in {}", path.display())]
     Open {
         /// The log's folder.
         path: PathBuf,
@@ -78,7 +73,7 @@ pub enum LogError {
         path: PathBuf,
     },
     /// Reading failed. RocksDB's message names the file.
-    #[error("cannot read the log: {0}; if a file is damaged, replace this node")]
+    #[error("cannot read the log: {0}")]
     Read(#[source] rocksdb::Error),
     /// Writing or syncing failed. The process ends, because the contents of the disk are now
     /// unknown.
@@ -88,10 +83,10 @@ pub enum LogError {
     #[error("cannot encrypt the log: {0}")]
     Encryption(#[source] NoRandomness),
     /// The checkpoint, which tells which segments are in the database, is damaged.
-    #[error("the log's checkpoint record is damaged: replace this node")]
+    #[error("the log's checkpoint record is damaged")]
     Checkpoint,
     /// A record cannot be decoded.
-    #[error("damaged record of replica {replica} in the log: {what}; replace this node")]
+    #[error("damaged record of replica {replica} in the log: {what}")]
     Record {
         /// The replica of the record.
         replica: ReplicaId,
@@ -156,6 +151,25 @@ pub enum LogError {
     /// The log was shut down.
     #[error("the log is shut down")]
     Closed,
+}
+
+impl LogError {
+    /// Records the error if it is damage, or an error of the disk.
+    pub fn record_in(&self, damage: &Damage, when: LogDamage) {
+        let is_damage = match self {
+            Self::Damaged { .. } | Self::MissingFile { .. } | Self::Checkpoint | Self::Record { .. } => true,
+            Self::Open { source, .. } | Self::Read(source) | Self::Write(source) => {
+                source.kind() == rocksdb::ErrorKind::Corruption
+            }
+            _ => false,
+        };
+        let cause = with_causes(self);
+        if is_damage {
+            damage.record_log(when, &cause);
+        } else if is_disk_error(&cause) {
+            damage.record_disk_error(&cause);
+        }
+    }
 }
 
 impl From<LogError> for io::Error {

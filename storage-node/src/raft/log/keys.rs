@@ -30,6 +30,7 @@ pub const CHECKPOINT_KEY: [u8; 2] = [0, 1];
 
 const ALIVE: u8 = 1;
 const DESTROYING: u8 = 2;
+const DAMAGED: u8 = 3;
 
 /// The kinds of records of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -181,6 +182,7 @@ pub fn encode_replica_record(record: &ReplicaRecord) -> Bytes {
     out.put_u8(match record.state {
         ReplicaState::Alive => ALIVE,
         ReplicaState::Destroying => DESTROYING,
+        ReplicaState::Damaged => DAMAGED,
     });
     out.put_u64(record.group.0);
     out.put_slice(&record.bootstrap);
@@ -192,6 +194,7 @@ pub fn decode_replica_record(replica: ReplicaId, mut bytes: &[u8]) -> Option<Rep
     let state = match bytes.try_get_u8().ok()? {
         ALIVE => ReplicaState::Alive,
         DESTROYING => ReplicaState::Destroying,
+        DAMAGED => ReplicaState::Damaged,
         _ => return None,
     };
     let group = PartitionId(bytes.try_get_u64().ok()?);

@@ -23,6 +23,7 @@ pub mod replica;
 pub mod rocks;
 pub mod segments;
 pub mod wal;
+mod watched;
 pub mod writer;
 
 #[cfg(test)]
@@ -45,8 +46,10 @@ use placement::{PartitionId, ReplicaId};
 use replica::ReplicaLog;
 use segments::Segments;
 use tokio::sync::oneshot;
+use watched::WatchedEngine;
 use writer::{LogMetrics, Pause, WriteQueue};
 
+use crate::damage::Damage;
 use crate::observability::metrics::Registry;
 use crate::seams::threads;
 
@@ -62,6 +65,8 @@ pub struct LogOptions {
     pub cache_bytes: usize,
     /// Encrypts all files.
     pub cipher: Option<Cipher>,
+    /// Records damage that is found after the log was opened.
+    pub damage: Arc<Damage>,
 }
 
 /// Enough for a replica's own Raft group, which reads recent entries back, and for followers that
@@ -74,7 +79,7 @@ impl LogOptions {
     /// Options with this buffer size, and with this much cache for all replicas.
     pub fn of(buffer_bytes: usize, cache_bytes: usize) -> Self {
         let cache_bytes_per_replica = CACHE_BYTES_PER_REPLICA.min(cache_bytes / BUSY_REPLICAS);
-        Self { buffer_bytes, cache_bytes_per_replica, cache_bytes, cipher: None }
+        Self { buffer_bytes, cache_bytes_per_replica, cache_bytes, cipher: None, damage: Arc::default() }
     }
 }
 
@@ -129,6 +134,8 @@ impl Log {
         simulated: Option<Pause>,
     ) -> Result<Arc<Self>, LogError> {
         let records = engine.replica_records()?.into_iter().map(|record| (record.replica, record)).collect();
+        let engine: Arc<dyn LogEngine> =
+            Arc::new(WatchedEngine { engine, damage: Arc::clone(&options.damage) });
         let budget = Arc::new(CacheBudget::new(options.cache_bytes));
         let open = Arc::new(OpenReplicas { replicas: Mutex::default(), budget });
         let queue = Arc::new(WriteQueue::default());
@@ -189,6 +196,11 @@ impl Log {
         self.records.lock().values().cloned().collect()
     }
 
+    /// The record of a replica.
+    pub fn replica_record(&self, replica: ReplicaId) -> Result<ReplicaRecord, LogError> {
+        self.records.lock().get(&replica).cloned().ok_or(LogError::UnknownReplica { replica })
+    }
+
     /// Stores the record of a new replica, or changes its bootstrap data. Returns when that is
     /// durable. A replica that is being destroyed stays in that state.
     pub async fn put_replica_record(&self, record: ReplicaRecord) -> Result<(), LogError> {
@@ -197,7 +209,7 @@ impl Log {
                 Err(LogError::WrongGroup { replica: *replica, recorded: *group, asked: record.group })
             }
             Some(ReplicaRecord { replica, state: ReplicaState::Destroying, .. })
-                if record.state == ReplicaState::Alive =>
+                if record.state != ReplicaState::Destroying =>
             {
                 Err(LogError::WrongState { replica: *replica, state: "being destroyed" })
             }
@@ -221,7 +233,7 @@ impl Log {
     pub async fn finish_destroy(&self, replica: ReplicaId) -> Result<(), LogError> {
         self.change_record(replica, |old| match old {
             None => Err(LogError::UnknownReplica { replica }),
-            Some(ReplicaRecord { state: ReplicaState::Alive, .. }) => {
+            Some(ReplicaRecord { state: ReplicaState::Alive | ReplicaState::Damaged, .. }) => {
                 Err(LogError::WrongState { replica, state: "alive: mark it as being destroyed first" })
             }
             Some(_) => Ok(None),

@@ -35,7 +35,7 @@ use super::pipeline::MAX_APPENDS_IN_FLIGHT;
 use super::removed_nodes::RemovedNodes;
 use super::send_queue::{Frames, QueueLimits, SendQueue};
 use super::snapshot_admission::SnapshotAdmission;
-use super::snapshot_receiver::SnapshotReceiver;
+use super::snapshot_receiver::{FileReceiver, SnapshotReceiver};
 use super::transport::FramedTransport;
 use super::wire;
 use crate::disk::DiskMonitor;
@@ -88,9 +88,11 @@ impl Inbound {
         let snapshots = SnapshotReceiver {
             identity,
             replicas: Arc::clone(&replicas),
-            settings,
-            scratch: Arc::clone(&peers.shared.scratch),
-            counters: Arc::clone(&counters),
+            files: FileReceiver {
+                settings,
+                scratch: Arc::clone(&peers.shared.scratch),
+                counters: Arc::clone(&counters),
+            },
             admission: Arc::clone(&admission),
             removed_nodes: Arc::clone(&peers.shared.removed_nodes),
         };

@@ -37,6 +37,7 @@ pub mod rpc;
 pub mod scratch;
 pub mod send_queue;
 mod snapshot_admission;
+pub mod snapshot_fetch;
 pub mod snapshot_files;
 mod snapshot_receiver;
 mod snapshot_sender;

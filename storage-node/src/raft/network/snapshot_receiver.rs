@@ -35,11 +35,16 @@ const SYNC_INTERVAL_BYTES: u64 = 4 << 20;
 pub struct SnapshotReceiver {
     pub identity: Identity,
     pub replicas: Arc<dyn Replicas>,
+    pub files: FileReceiver,
+    pub admission: Arc<SnapshotAdmission>,
+    pub removed_nodes: Arc<RemovedNodes>,
+}
+
+/// Receives the files of a snapshot.
+pub struct FileReceiver {
     pub settings: PeerSettings,
     pub scratch: Arc<Scratch>,
     pub counters: Arc<Counters>,
-    pub admission: Arc<SnapshotAdmission>,
-    pub removed_nodes: Arc<RemovedNodes>,
 }
 
 impl SnapshotReceiver {
@@ -49,10 +54,8 @@ impl SnapshotReceiver {
         request: Request<Streaming<SnapshotChunk>>,
     ) -> Result<Response<SnapshotResponse>, Status> {
         let mut pieces = request.into_inner();
-        let Some(Chunk::Head(head)) = self.next(&mut pieces).await? else {
-            return Err(Status::invalid_argument("the first message of a snapshot must be its head"));
-        };
-        let SnapshotHead { cluster, group, from_replica, to_replica, vote, meta, from_node } = head;
+        let head = self.files.head(&mut pieces).await?;
+        let SnapshotHead { cluster, group, from_replica, to_replica, vote, meta, from_node, .. } = head;
         if cluster[..] != self.identity.cluster.to_bytes() {
             return Err(wrong_cluster(self.identity.cluster, &cluster));
         }
@@ -68,7 +71,7 @@ impl SnapshotReceiver {
         })?;
         let permit = self.admission.begin(Route { group, from: from_replica, to: to_replica });
         let _permit = permit.map_err(|none| Status::resource_exhausted(none.to_string()))?;
-        let files = self.files(&mut pieces).await?;
+        let files = self.files.receive(&mut pieces).await?;
         // The node may have been removed during the transfer.
         self.check_sender(&from_node)?;
         let vote = endpoint
@@ -83,6 +86,16 @@ impl SnapshotReceiver {
         let removed = NodeId::from_bytes(node).filter(|node| self.removed_nodes.contains(*node));
         removed.map_or(Ok(()), |node| Err(Status::permission_denied(removed_node(node))))
     }
+}
+
+impl FileReceiver {
+    /// Receives the first message.
+    pub async fn head(&self, pieces: &mut Streaming<SnapshotChunk>) -> Result<SnapshotHead, Status> {
+        match self.next(pieces).await? {
+            Some(Chunk::Head(head)) => Ok(head),
+            _ => Err(Status::invalid_argument("the first message of a snapshot must be its head")),
+        }
+    }
 
     async fn next(&self, pieces: &mut Streaming<SnapshotChunk>) -> Result<Option<Chunk>, Status> {
         let stall = self.settings.snapshot_timeout;
@@ -94,7 +107,8 @@ impl SnapshotReceiver {
         }
     }
 
-    async fn files(&self, pieces: &mut Streaming<SnapshotChunk>) -> Result<ReceivedFiles, Status> {
+    /// Receives all messages after the first one.
+    pub async fn receive(&self, pieces: &mut Streaming<SnapshotChunk>) -> Result<ReceivedFiles, Status> {
         let scratch = Arc::clone(&self.scratch);
         let folder =
             Arc::new(threads::blocking(move || scratch.folder("receive")).await.map_err(storage_error)?);
@@ -117,6 +131,8 @@ impl SnapshotReceiver {
                     open =
                         Some(OpenFile::create(announced, Arc::clone(&folder), self.scratch.cipher()).await?);
                 }
+                // The sender is still creating a file.
+                Some(Chunk::Data(data)) if data.is_empty() => {}
                 Some(Chunk::Data(data)) => {
                     self.counters.snapshot_received(data.len());
                     let Some(file) = open.take() else {

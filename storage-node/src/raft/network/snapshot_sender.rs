@@ -31,7 +31,7 @@ use crate::seams::threads;
 
 /// The number of pieces that are buffered for the connection. A piece has at most 1 MiB, so this
 /// limits the memory for one snapshot.
-const MAX_BUFFERED_PIECES: usize = 4;
+pub(super) const MAX_BUFFERED_PIECES: usize = 4;
 
 /// How often an admission is renewed within its timeout.
 const RENEWALS_PER_TIMEOUT: u32 = 4;
@@ -106,6 +106,7 @@ impl SnapshotSender {
             vote: Some(wire::encode_vote(&vote)),
             meta: wire::encode_snapshot_meta(meta),
             from_node: shared.identity.node.to_bytes().to_vec().into(),
+            ..SnapshotHead::default()
         };
         let (pieces, receiver) = mpsc::channel(MAX_BUFFERED_PIECES);
         let mut client = rpc::client(channel);
@@ -114,7 +115,10 @@ impl SnapshotSender {
         // The call may end early: the receiver rejects the snapshot, or has a higher vote.
         let called = tokio::select! {
             called = &mut call => called,
-            fed = self.send_files(head, &transfer, first, rest, pieces) => {
+            fed = async {
+                self.send_piece(&pieces, Chunk::Head(head)).await?;
+                self.send_files(&transfer, first, rest, pieces).await
+            } => {
                 fed?;
                 let timeout = shared.settings.install_timeout;
                 tokio::time::timeout(timeout, call).await.map_err(|_| SendError::Stalled(timeout))?
@@ -122,6 +126,25 @@ impl SnapshotSender {
         };
         let answer = called.map_err(|status| self.rejected(status.message().to_owned()))?.into_inner();
         wire::decode_vote(answer.vote).map_err(|error| self.rejected(error.to_string()))
+    }
+
+    /// Sends a snapshot that the peer has requested, as the response to its call.
+    pub async fn respond(
+        &self,
+        head: SnapshotHead,
+        snapshot: SnapshotFiles,
+        pieces: mpsc::Sender<SnapshotChunk>,
+    ) -> Result<(), SendError> {
+        let shared = self.shared();
+        let Ok(_turn) = shared.outgoing_snapshots.try_acquire() else {
+            return Err(self.not_admitted("this node is sending the maximum number of snapshots"));
+        };
+        let transfer = shared.snapshot_transfers.begin(self.route, head.bytes);
+        self.send_piece(&pieces, Chunk::Head(head)).await?;
+        let scratch = Arc::clone(&shared.scratch);
+        let all = threads::blocking(move || RemainingFiles::begin(snapshot, scratch)).await;
+        let (first, rest) = self.next_file(all.map_err(SendError::Files)?, &pieces).await?;
+        self.send_files(&transfer, first, rest, pieces).await
     }
 
     fn shared(&self) -> &Arc<Shared> {
@@ -206,13 +229,11 @@ impl SnapshotSender {
 
     async fn send_files(
         &self,
-        head: SnapshotHead,
         transfer: &SnapshotTransfer<'_>,
         first: Option<PreparedFile>,
         rest: RemainingFiles,
         pieces: mpsc::Sender<SnapshotChunk>,
     ) -> Result<(), SendError> {
-        self.send_piece(&pieces, Chunk::Head(head)).await?;
         let (mut next, mut rest, mut files) = (first, rest, 0);
         while let Some(PreparedFile { announced, mut file }) = next {
             let mut left = announced.bytes;

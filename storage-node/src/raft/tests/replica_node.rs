@@ -182,6 +182,7 @@ async fn start(
         guard,
         metrics: Arc::default(),
         split_children: None,
+        ownership: Arc::default(),
     })
     .await
     .unwrap();

@@ -8,7 +8,7 @@ use placement::NodeId;
 use prost::Message;
 use proto::failure;
 use proto::v1::{Failure, Operation, command::Command, error_detail::Detail};
-use proto::{OperationKind, ResultKind};
+use proto::{Code, OperationKind, ResultKind};
 use state_machine::engine::StateError;
 use state_machine::partition::CommandResult;
 use tokio::time::Instant;
@@ -41,16 +41,22 @@ impl LocalError {
         }
     }
 
+    /// Lets another replica serve a read that has met a damaged file. This one then transfers leadership.
+    pub(super) fn or_other_replica(self, group: &Group) -> Self {
+        let is_damage = matches!(&self, Self::Failed(failure) if failure.status_code() == Code::DataLoss);
+        if is_damage && group.nodes().len() > 1 { Self::NoLeader } else { self }
+    }
+
     fn of(error: GroupError) -> Self {
         match error {
             GroupError::NotLeader(leader) => Self::NotLeader(leader),
             GroupError::Unavailable => Self::NoLeader,
             GroupError::Unknown(why) => Self::Failed(failure::outcome_unknown(why)),
             GroupError::Rejected(why) => Self::Failed(failure::internal(why)),
-            GroupError::State(error) => {
-                // A replica with unreadable state must not serve requests, so the process stops.
-                crate::seams::fatal::stop("the state cannot be read", &error)
-            }
+            GroupError::State(error) => Self::Failed(match error.is_damage() {
+                true => Failure::new(Code::DataLoss, error.to_string(), None),
+                false => crate::seams::fatal::stop("the state cannot be read", &error),
+            }),
         }
     }
 }

@@ -39,7 +39,8 @@ pub(in crate::router) async fn read_page<P: Send + 'static>(
         let (group, reference) = (&*reader, scope.snapshot.as_ref());
         read(&SnapshotSource { group, snapshots: &snapshots, reference, owned, wanted, clocks })
     })
-    .await?;
+    .await
+    .map_err(|error| error.or_other_replica(group))?;
     group.count_reads(READS_PER_PAGE);
     if held || still_owns(group, buckets) { Ok(page) } else { Err(LocalError::WrongEpoch) }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use proto::failure;
 use proto::v1::{BatchRequest, BatchResponse, ExistsResponse, Failure, GetResponse};
 use proto::{OperationKind, ResultKind};
@@ -20,7 +20,7 @@ use crate::router::operations::deadline_exceeded;
 
 /// Begins a read. All reads of a batch share one read barrier.
 pub(super) fn begin(group: &Arc<Group>, kind: OperationKind, deadline: Instant) -> PendingResult {
-    let group = Arc::clone(group);
+    let (group, replica) = (Arc::clone(group), Arc::clone(group));
     async move {
         let read = |engine: &dyn StateEngine, clock_ms, now_ms| read(&group, &kind, engine, clock_ms, now_ms);
         let outcome = if kind.is_stale() {
@@ -35,6 +35,7 @@ pub(super) fn begin(group: &Arc<Group>, kind: OperationKind, deadline: Instant) 
         };
         outcome.inspect(|_| count(&group, &kind)).ok_or(LocalError::WrongEpoch)
     }
+    .map_err(move |error| error.or_other_replica(&replica))
     .boxed()
 }
 

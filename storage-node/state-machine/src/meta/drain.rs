@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use placement::{Move, Node, NodeId, NodeState, Partition, PartitionId, ReplicaId};
 
-use super::reports::Groups;
+use super::nodes::has_lost_name;
+use super::reports::{Groups, ObservedReports};
 use super::state::MetaState;
 use super::voter_change::GroupView;
 
@@ -105,6 +106,38 @@ pub fn can_restart(
     let group =
         if first == PartitionId::META { "the meta group".to_owned() } else { format!("partition {first}") };
     CanRestart { yes: false, blocking: named, reason: format!("{group} {why}") }
+}
+
+/// Whether a node that cannot use its data may continue with a new id; otherwise the reason. One node at a
+/// time may do so, and only if all groups with several voters keep a quorum of caught-up replicas. A
+/// group with one voter never will, and does not keep the others from being repaired.
+pub fn can_replace(state: &MetaState, observed: &ObservedReports<'_>, node: NodeId) -> Result<(), String> {
+    let alive = observed.alive();
+    if alive.contains(&node) {
+        return Err("it has reported until just now".to_owned());
+    }
+    let groups = observed.reports.groups(&alive);
+    let all = std::iter::once(state.meta()).chain(state.map().partitions.values());
+    let all = all.filter(|partition| !state.is_being_restored(partition.table));
+    for partition in all.filter(|partition| partition.voters().count() > 1) {
+        let is_replaced =
+            |other: &NodeId| *other != node && !state.is_serving(*other) && !alive.contains(other);
+        if let Some(other) = partition.voters().map(|voter| voter.node).find(is_replaced) {
+            return Err(format!("the replicas of {} are being rebuilt", state.name_of(other)));
+        }
+        let is_concerned = partition.replica_on(node).is_some();
+        let why = blocking_reason(partition, &groups, &alive, node, observed.max_lag);
+        if let Some(why) = why.filter(|_| is_concerned) {
+            return Err(format!("partition {} {why}", partition.id));
+        }
+    }
+    Ok(())
+}
+
+/// The drained nodes that do not report, and whose name a new node has taken. They will not return.
+pub fn replaced_nodes(state: &MetaState, gone: &BTreeSet<NodeId>) -> Vec<NodeId> {
+    let drained = state.map().nodes.values().filter(|node| node.state == NodeState::Drained);
+    drained.filter(|node| gone.contains(&node.id) && has_lost_name(node)).map(|node| node.id).collect()
 }
 
 /// The reason why a group would lose its quorum without the node; none: it would not.
@@ -211,6 +244,25 @@ mod tests {
         assert_eq!(blocked(joint), (vec![1], "partition 1 has a membership change in progress".to_owned()));
         let unknown = ask(&[1, 2, 3], 3, |group| group.is_leader = false);
         assert_eq!(blocked(unknown), (vec![1], "partition 1 has no known leader".to_owned()));
+    }
+
+    #[test]
+    fn a_node_gets_a_new_id_only_when_every_group_keeps_a_caught_up_quorum() {
+        let ask = |alive: &[u8], draining: Option<u8>, change: fn(&mut GroupReport)| {
+            let (mut state, mut reports) = case(change);
+            (1..=3).filter(|number| !alive.contains(number)).for_each(|number| reports.remove(node(number)));
+            if let Some(number) = draining {
+                must(&mut state, node_state(number, proto::v1::NodeState::Draining));
+            }
+            let observed = ObservedReports { reports: &reports, now_ms: 0, alive_within_ms: 1, max_lag: 10 };
+            can_replace(&state, &observed, node(1)).err().unwrap_or_default()
+        };
+        assert_eq!(ask(&[2, 3], None, |_| {}), "", "a group with one voter does not prevent it");
+        assert_eq!(ask(&[1, 2, 3], None, |_| {}), "it has reported until just now");
+        let no_quorum = "partition 1 would lose its quorum of caught-up replicas";
+        assert_eq!(ask(&[2, 3], None, |group| group.followers[0].matched_index = 50), no_quorum);
+        assert_eq!(ask(&[2], None, |_| {}), no_quorum);
+        assert_eq!(ask(&[2], Some(3), |_| {}), "the replicas of node-3 are being rebuilt");
     }
 
     #[test]

@@ -349,7 +349,13 @@ fn kind_of(problem: problem::Kind) -> Option<Kind> {
     match problem {
         Cause::NodeUnreachable | Cause::FrequentRestarts | Cause::ClockSkew => Some(Kind::Node),
         Cause::NoMetadataLeader | Cause::NoLeader => Some(Kind::Election),
-        Cause::DiskNearlyFull | Cause::DiskStalled => Some(Kind::Disk),
+        Cause::DiskNearlyFull
+        | Cause::DiskStalled
+        | Cause::DamagedData
+        | Cause::DataRepaired
+        | Cause::NoHealthyReplica
+        | Cause::DiskFailing
+        | Cause::ReplicasDiffer => Some(Kind::Disk),
         Cause::WriteQueueFull | Cause::FailedOperations | Cause::SlowOperations => Some(Kind::Operations),
         Cause::BackupOverdue | Cause::RestoreTestOverdue | Cause::ContinuousBackupLate => Some(Kind::Backup),
         Cause::Unknown
@@ -367,6 +373,12 @@ fn kind_of(problem: problem::Kind) -> Option<Kind> {
 fn subjects(problem: &Problem) -> Vec<(String, String, u64)> {
     if problem.names.is_empty() || problem.kind() == problem::Kind::NoLeader {
         return vec![(String::new(), problem.message.clone(), problem.since_ms_ago)];
+    }
+    if let [name] = &problem.names[..]
+        && kind_of(problem.kind()) == Some(Kind::Disk)
+    {
+        // This message may name files and partitions.
+        return vec![(name.clone(), problem.message.clone(), problem.since_ms_ago)];
     }
     let subjects = problem.names.iter().zip(&problem.names_since_ms_ago);
     subjects.map(|(name, age_ms)| (name.clone(), message_about(problem.kind(), name), *age_ms)).collect()

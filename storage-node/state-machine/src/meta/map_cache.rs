@@ -48,6 +48,7 @@ impl MetaState {
                 | RecordKey::Head
                 | RecordKey::Meta
                 | RecordKey::Move(_)
+                | RecordKey::Scrub
                 | RecordKey::Job
                 | RecordKey::RestoreTests
                 | RecordKey::Event(_) => {}

@@ -10,6 +10,7 @@
 //!   state + reports of the nodes ─▶ moves::next_step          the next step of a move
 //!                                ─▶ meta_voters::next_change  the next change of the meta group's voters
 //!                                ─▶ automatic                 splits and merges by load and size
+//!                                ─▶ disks                     moves and drains for full and failing disks
 //!                                ─▶ drain, problems, status   for users and the operator
 //!                                ─▶ events::observe           what happened, for later
 //!   a node's map cache           ─▶ local                     the status without a metadata leader
@@ -22,6 +23,8 @@
 pub mod automatic;
 mod capacity;
 pub mod changes;
+mod damage;
+pub mod disks;
 pub mod drain;
 pub mod events;
 mod indexes;
@@ -42,6 +45,7 @@ pub mod rejection;
 pub mod reports;
 mod restore_tests;
 pub mod restores;
+pub mod scrub;
 pub mod settings;
 pub mod splits;
 pub mod state;

@@ -215,9 +215,14 @@ impl MetaState {
     }
 
     /// Whether a node can get replicas.
-    pub(super) fn is_serving(&self, node: NodeId) -> bool {
+    pub fn is_serving(&self, node: NodeId) -> bool {
         self.map.nodes.get(&node).is_some_and(|node| node.state == NodeState::Serving)
     }
+}
+
+/// Whether a new node has taken the name of this one.
+pub(super) fn has_lost_name(node: &Node) -> bool {
+    node.name.ends_with(&released_name("", node.id))
 }
 
 /// The new name of a node that lost its name.

@@ -16,6 +16,7 @@ use placement::{Node, NodeId, NodeState, Partition, PartitionId, PartitionMap, T
 use proto::v1::problem::{Kind, Severity};
 use proto::v1::{NodeLoad, OperationsReport, Problem};
 
+use super::damage;
 use super::meta_voters::desired_voters;
 use super::reports::{Groups, MAX_CLOCK_SKEW_MS, NodeReport, ObservedReports};
 use super::state::MetaState;
@@ -50,7 +51,7 @@ struct Rule {
 
 /// All kinds of problems. Among those with the same severity, the first is the most important.
 /// `docs/observability.md` has the same table.
-const RULES: [Rule; 19] = [
+const RULES: [Rule; 24] = [
     Rule {
         kind: Kind::NoMetadataLeader,
         severities: &[(5 * SECOND, Severity::Critical)],
@@ -80,6 +81,20 @@ const RULES: [Rule; 19] = [
         advice: "Reads and deletes still work. Delete data, enlarge the disk, or add nodes.",
     },
     Rule {
+        kind: Kind::NoHealthyReplica,
+        severities: &[(30 * SECOND, Severity::Critical)],
+        one: "partition NAME is damaged, and has no healthy replica to repair it from",
+        several: "partitions are damaged, and have no healthy replica to repair them from",
+        advice: "Bring back its other nodes. Otherwise drop the table, and restore a backup.",
+    },
+    Rule {
+        kind: Kind::ReplicasDiffer,
+        severities: &[(0, Severity::Critical)],
+        one: "the replicas of partition NAME differ",
+        several: "partitions have replicas that differ",
+        advice: "Report it as a bug. `trilith cluster scrub --force` repairs from a majority.",
+    },
+    Rule {
         kind: Kind::FailedOperations,
         severities: &[(0, Severity::Info), (MINUTE, Severity::Critical)],
         one: "more than 1 % of the operations on NAME fail",
@@ -92,6 +107,20 @@ const RULES: [Rule; 19] = [
         one: "the disk of NAME does not complete a write",
         several: "nodes have disks that do not complete a write",
         advice: "Check the disk and the kernel's log. If it does not recover, replace the node.",
+    },
+    Rule {
+        kind: Kind::DiskFailing,
+        severities: &[(0, Severity::Warning)],
+        one: "the disk of NAME has failed twice within a week",
+        several: "nodes have disks that failed twice within a week",
+        advice: "Replace the disk. If it is sound, delete damage.yaml in the data folder.",
+    },
+    Rule {
+        kind: Kind::DamagedData,
+        severities: &[(0, Severity::Warning)],
+        one: "NAME has damaged data",
+        several: "nodes have damaged data",
+        advice: "The node repairs it from other replicas. If this lasts, see its log.",
     },
     Rule {
         kind: Kind::NodeUnreachable,
@@ -176,6 +205,13 @@ const RULES: [Rule; 19] = [
         one: "the newest changes of tables with continuous backup cannot be restored",
         several: "",
         advice: "Check the backup store: `trilith backup now` reports its errors.",
+    },
+    Rule {
+        kind: Kind::DataRepaired,
+        severities: &[(0, Severity::Info)],
+        one: "NAME has recovered from damaged data or a disk error",
+        several: "nodes have recovered from damaged data or disk errors",
+        advice: "Check the disk and the kernel's log.",
     },
     Rule {
         kind: Kind::SettingsPendingRestart,
@@ -274,9 +310,10 @@ impl Rule {
 
 impl Subject {
     /// The name of a node or table, or a partition as `table/id`.
-    fn name(self, map: &PartitionMap) -> Option<String> {
+    pub(super) fn name(self, map: &PartitionMap) -> Option<String> {
         match self {
             Self::MetaGroup => None,
+            Self::Partition(PartitionId::META) => Some("0 (the meta group)".to_owned()),
             Self::Node(id) => {
                 Some(map.nodes.get(&id).map_or_else(|| id.to_string(), |node| node.name.clone()))
             }
@@ -348,6 +385,10 @@ impl ProblemList {
             let Some(job) = job else { continue };
             let failed = self.problems.iter_mut().filter(|problem| problem.kind() == kind);
             failed.for_each(|problem| problem.message = format!("{}: {}", problem.message, job.failure));
+        }
+        for problem in &mut self.problems {
+            let Some(details) = damage::details(state, observed.reports, problem) else { continue };
+            problem.message = format!("{}: {details}", problem.message);
         }
         &self.problems
     }
@@ -463,7 +504,7 @@ pub(super) fn partition_symptoms(
     leaderless.into_iter().chain((!health.is_whole()).then_some(incomplete))
 }
 
-fn members(map: &PartitionMap) -> impl Iterator<Item = &Node> {
+pub(super) fn members(map: &PartitionMap) -> impl Iterator<Item = &Node> {
     map.nodes.values().filter(|node| node.state != NodeState::Removed)
 }
 
@@ -524,6 +565,7 @@ fn find(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<Symptom> {
         symptoms.push(Symptom { kind: Kind::ContinuousBackupLate, subject: Subject::MetaGroup, age_ms });
     }
     symptoms.extend(operation_symptoms(map, reports.operations(&alive)));
+    symptoms.extend(damage::symptoms(state, reports));
     let mut starting: Option<BTreeSet<PartitionId>> = None;
     for partition in map.partitions.values().filter(|partition| !state.is_being_restored(partition.table)) {
         let health = PartitionHealth::new(map, partition, &groups, &alive, observed.max_lag);

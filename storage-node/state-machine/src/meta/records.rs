@@ -16,6 +16,7 @@
 //!     11  the last job            (no id)     BackupJob
 //!     14  restore tests           (no id)     StoredRestoreTests
 //!     15  an event                u64         ClusterEvent
+//!     16  the scrub               (no id)     StoredScrub
 //! ```
 //!
 //! Integers are big-endian, so records of one kind are sorted by id. The revision is that of the
@@ -29,7 +30,7 @@ use prost::Message;
 use proto::convert::BadMessage;
 use proto::v1::{
     BackupJob, ClusterEvent, NodeEntry, PartitionEntry, StoredHead, StoredMove, StoredPartition,
-    StoredRestoreTests, StoredSettings, TableEntry, Users,
+    StoredRestoreTests, StoredScrub, StoredSettings, TableEntry, Users,
 };
 
 use super::changes::ChangeIndex;
@@ -67,6 +68,8 @@ pub enum RecordKey {
     RestoreTests,
     /// An event.
     Event(u64),
+    /// The running or last scrub.
+    Scrub,
 }
 
 /// A new value of a record, or its deletion.
@@ -157,6 +160,7 @@ impl RecordKey {
             Self::Users => out.put_u8(10),
             Self::Job => out.put_u8(11),
             Self::RestoreTests => out.put_u8(14),
+            Self::Scrub => out.put_u8(16),
             Self::Event(id) => {
                 out.put_u8(15);
                 out.put_u64(id);
@@ -188,6 +192,7 @@ impl RecordKey {
             11 => Self::Job,
             14 => Self::RestoreTests,
             15 => Self::Event(rest.try_get_u64().map_err(cut)?),
+            16 => Self::Scrub,
             kind => return Err(LoadError::Kind(kind)),
         };
         if rest.is_empty() { Ok(key) } else { Err(damaged("the key is too long")) }
@@ -236,6 +241,7 @@ impl MetaState {
                 (!tests.is_empty()).then(|| encode_value(revision, &StoredRestoreTests { tests }))
             }
             RecordKey::Event(id) => Some(encode_value(revision, self.events.get(id)?)),
+            RecordKey::Scrub => Some(encode_value(revision, self.scrub.as_ref()?)),
         }
     }
 
@@ -262,6 +268,7 @@ impl MetaState {
             RecordKey::Users,
             RecordKey::Job,
             RecordKey::RestoreTests,
+            RecordKey::Scrub,
         ];
         keys.extend(self.map.nodes.keys().map(|id| RecordKey::Node(*id)));
         keys.extend(self.map.tables.keys().map(|id| RecordKey::Table(*id)));
@@ -359,6 +366,7 @@ impl MetaState {
             }
             RecordKey::Job => self.job = Some(parse::<BackupJob>(value)?),
             RecordKey::RestoreTests => self.restore_tests = parse::<StoredRestoreTests>(value)?.tests,
+            RecordKey::Scrub => self.scrub = Some(parse::<StoredScrub>(value)?),
             RecordKey::Event(_) => self.events.load(parse::<ClusterEvent>(value)?),
             RecordKey::Head | RecordKey::DroppedTable(_) | RecordKey::DroppedPartition(_) => {}
         }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use placement::{
     LeaderLoads, Leaders, MIN_LEADER_LOAD, NodeId, Partition, PartitionId, PartitionMap, Policy,
 };
-use proto::v1::{GroupReport, OperationsReport, ReportRequest, RestoreProgress};
+use proto::v1::{DamageReport, GroupReport, OperationsReport, ReportRequest, RestoreProgress};
 
+use super::disks;
 use super::load::NodeMeasurement;
 
 /// The last report of each node. Times are milliseconds on the caller's monotonic clock.
@@ -22,6 +23,8 @@ pub struct Reports {
     loads: BTreeMap<NodeId, Arc<NodeMeasurement>>,
     /// The last restarts of each node, at most [`FREQUENT_RESTARTS`].
     restarts: BTreeMap<NodeId, VecDeque<u64>>,
+    /// The damaged data of each node. A node that cannot use its data sends only this.
+    damage: BTreeMap<NodeId, Arc<DamageReport>>,
     /// The age of the newest backup.
     pub backups: BackupAge,
     /// For how long the last successful restore test has been older than the schedule allows. None: it is
@@ -87,7 +90,15 @@ impl Reports {
     }
 
     /// Replaces a node's last report.
-    pub fn record(&mut self, node: NodeId, report: ReportRequest, now_ms: u64) {
+    pub fn record(&mut self, node: NodeId, mut report: ReportRequest, now_ms: u64) {
+        self.record_damage(node, report.damage.take());
+        // The leader of an idle group does not notice that a follower has stopped for its repair.
+        let damaged = self.damage.values().flat_map(|damage| &damage.replicas);
+        let damaged: BTreeSet<u64> = damaged.map(|damaged| damaged.replica).collect();
+        let followers = report.groups.iter_mut().flat_map(|group| &mut group.followers);
+        for follower in followers.filter(|follower| damaged.contains(&follower.replica)) {
+            follower.matched_index = 0;
+        }
         Arc::make_mut(self.loads.entry(node).or_default()).record(&report, now_ms);
         let uptime_ms = |report: &ReportRequest| report.load.map_or(0, |load| load.uptime_ms);
         if self.nodes.get(&node).is_some_and(|last| uptime_ms(&report) < uptime_ms(&last.report)) {
@@ -100,11 +111,25 @@ impl Reports {
         self.nodes.insert(node, Arc::new(NodeReport { report, received_at_ms: now_ms }));
     }
 
+    /// Replaces what a node has reported about damaged data.
+    pub fn record_damage(&mut self, node: NodeId, damage: Option<DamageReport>) {
+        match damage {
+            Some(damage) => self.damage.insert(node, Arc::new(damage)),
+            None => self.damage.remove(&node),
+        };
+    }
+
+    /// What a node has last reported about damaged data.
+    pub fn damage(&self, node: NodeId) -> Option<&DamageReport> {
+        self.damage.get(&node).map(|damage| &**damage)
+    }
+
     /// Removes a node that was removed from the cluster.
     pub fn remove(&mut self, node: NodeId) {
         self.nodes.remove(&node);
         self.loads.remove(&node);
         self.restarts.remove(&node);
+        self.damage.remove(&node);
     }
 
     /// For how long a node has been restarting frequently; none: it is not.
@@ -242,7 +267,8 @@ impl ObservedReports<'_> {
     pub fn policy(&self, map: &PartitionMap) -> Policy {
         let alive = self.alive();
         let unreachable = map.nodes.keys().filter(|node| !alive.contains(node)).copied().collect();
-        Policy { unreachable, leader_loads: self.reports.leader_loads(&alive), ..Policy::default() }
+        let full = disks::nodes_without_room(self.reports, &alive);
+        Policy { unreachable, full, leader_loads: self.reports.leader_loads(&alive), ..Policy::default() }
     }
 }
 

@@ -18,8 +18,8 @@ use proto::v1::meta_result::Outcome;
 use proto::v1::pending_merge::Stage;
 use proto::v1::{
     Addresses, AllocateIds, AllocatedIds, BackupJob, InitCluster, MetaCommand, MetaDone, MetaResult,
-    MoveStage, NodeEntry, PartitionBootstrap, SetClusterVersion, StoredMove, TableEntry, TableRestore,
-    TableSettings, TokenIssuer, User,
+    MoveStage, NodeEntry, PartitionBootstrap, SetClusterVersion, StoredMove, StoredScrub, TableEntry,
+    TableRestore, TableSettings, TokenIssuer, User,
 };
 
 use super::changes::{ChangeIndex, MAX_LISTED_DROPS};
@@ -69,6 +69,8 @@ pub struct MetaState {
     pub(super) job: Option<BackupJob>,
     /// The running restore test and the last ones, newest first.
     pub(super) restore_tests: Vec<BackupJob>,
+    /// The running or last scrub; none: it was never scheduled.
+    pub(super) scrub: Option<StoredScrub>,
     /// What happened to the cluster.
     pub(super) events: EventLog,
     pub(super) counters: Counters,
@@ -247,6 +249,7 @@ impl Default for MetaState {
             token_issuer: None,
             job: None,
             restore_tests: Vec::new(),
+            scrub: None,
             events: EventLog::default(),
             // Id 0 is reserved: for tables and partitions it is the meta group, for replicas and
             // moves it means none.
@@ -300,6 +303,7 @@ impl MetaState {
             Command::StartRecovery(start) => self.start_recovery(start),
             Command::RecordRecovery(record) => self.record_recovery(record),
             Command::RecordEvents(record) => Ok(self.record_events(record)),
+            Command::RecordScrub(scrub) => Ok(self.record_scrub(scrub)),
         };
         let changes = self.take_changes();
         let answer = match outcome {
@@ -493,6 +497,9 @@ impl MetaState {
                 "{} does not support cluster version {}: upgrade this node first",
                 node.name, set.version
             )));
+        }
+        if (self.cluster_version + 1..=set.version).contains(&proto::SCRUB_CLUSTER_VERSION) {
+            self.record_earlier_versions();
         }
         self.cluster_version = set.version;
         self.count_event(Kind::Cluster, "", format!("cluster version {} is active", set.version));

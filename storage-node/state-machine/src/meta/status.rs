@@ -122,6 +122,7 @@ pub fn nodes(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<NodeStatu
         .into_iter()
         .map(|node| NodeStatus {
             security: observed.reports.last_report(node.id).and_then(|heard| heard.report.security.clone()),
+            damage: observed.reports.damage(node.id).cloned(),
             entry: state.node_entry(node.id),
             load: observed.reports.last_report(node.id).and_then(|heard| heard.report.load),
             alive: alive.contains(&node.id),

@@ -14,6 +14,8 @@ pub enum CommandResult {
     Meta(Bytes),
     /// Of a split, freeze, thaw or absorb: whether the partition is now as the command says.
     Reshaped(bool),
+    /// Of a digest: its id. The replica must pin its state at the end of the entry.
+    Digest(u64),
     /// Of a command that returns nothing.
     Done,
 }

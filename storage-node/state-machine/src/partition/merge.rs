@@ -64,6 +64,7 @@ impl PartitionState {
             command::Command::Split(_) | command::Command::Absorb(_) => CommandResult::Reshaped(false),
             command::Command::Expire(_) => CommandResult::Expired(ExpireResult::default()),
             command::Command::Tick(_)
+            | command::Command::Digest(_)
             | command::Command::Configure(_)
             | command::Command::EnableHistory(_)
             | command::Command::TrimHistory(_)

@@ -245,6 +245,7 @@ impl PartitionState {
                 None => None,
             },
             Some(command::Command::Tick(_) | command::Command::BuildIndex(_)) => Some(CommandResult::Done),
+            Some(command::Command::Digest(digest)) => Some(CommandResult::Digest(digest.id)),
             Some(command::Command::Configure(configure)) => {
                 self.configure(configure.settings.unwrap_or_default(), state)?;
                 Some(CommandResult::Done)

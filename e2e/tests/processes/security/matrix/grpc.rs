@@ -123,6 +123,7 @@ pub(super) fn expectations() -> anyhow::Result<Vec<Expectation<Call>>> {
         ("Admin/RemoveNode", Level::Admin, encoded(&node())),
         ("Admin/TransferLeaders", Level::Admin, encoded(&node())),
         ("Admin/CompactNode", Level::Admin, encoded(&proto::v1::CompactNodeRequest::default())),
+        ("Admin/Scrub", Level::Admin, encoded(&proto::v1::ScrubRequest::default())),
         ("Admin/SetClusterVersion", Level::Admin, encoded(&SetClusterVersionRequest { version: 1 })),
         (
             "Admin/PutUser",

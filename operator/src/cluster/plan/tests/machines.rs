@@ -177,3 +177,37 @@ fn nodes_may_share_machines_if_there_are_too_few() {
     assert_eq!(shared_machine(&world.intent, &world.observed), None);
     assert!(world.plan().is_empty(), "{}", world.plan());
 }
+
+#[test]
+fn a_failing_disk_is_drained_before_its_volume_is_replaced() {
+    let mut world = World::on_machines(4);
+    let old = world.node_mut("kv-a-1").id;
+    world.node_mut("kv-a-1").disk_failing = true;
+    let steps = pass_time(&mut world);
+    assert!(is_healthy(&world) && world.view().tombstones.contains(&old), "{steps}");
+    assert_eq!(count(&steps, "drain kv-a-1: its disk is failing"), 1, "{steps}");
+    assert_eq!(count(&steps, "delete claim data-kv-a-1"), 1, "{steps}");
+}
+
+#[test]
+fn nothing_is_replaced_while_two_disks_are_failing() {
+    let mut world = World::on_machines(4);
+    for name in ["kv-a-1", "kv-a-2"] {
+        world.node_mut(name).disk_failing = true;
+    }
+    let steps = pass_time(&mut world);
+    assert!(!steps.contains("  - "), "{steps}");
+}
+
+#[test]
+fn a_failing_disk_does_not_delay_the_replacement_of_a_lost_node() {
+    for lost in ["kv-a-1", "kv-a-2"] {
+        let mut world = World::on_machines(5);
+        let old = ["kv-a-1", lost].map(|name| world.node_mut(name).id);
+        world.node_mut("kv-a-1").disk_failing = true;
+        world.lose(lost, 400);
+        let steps = pass_time(&mut world);
+        assert!(old.iter().all(|node| world.view().tombstones.contains(node)), "{lost}:\n{steps}");
+        assert!(world.view().serving_alive().count() >= 3, "{lost}:\n{steps}");
+    }
+}

@@ -296,6 +296,9 @@ impl World {
                 let removed = held.is_none_or(|node| self.view().tombstones.contains(node));
                 assert!(removed, "{step}, but its node was not removed");
             }
+            Step::DeleteFailingClaim { node, .. } | Step::RestartPod { gate: Gate::Drained { node }, .. } => {
+                assert_eq!(self.view().nodes[node].replicas, 0, "{step}, but it has replicas");
+            }
             Step::ScaleStatefulSet { pool, from: Some(from), to } if to < from && !self.intent.hibernate => {
                 assert_eq!(from - to, 1, "one pod at a time: {step}");
                 let claim = self.intent.claim_name(&seat(pool, *to));
@@ -378,6 +381,8 @@ impl World {
                 self.observed.claims.retain(|other| other.name != *claim);
                 self.nodes_by_claim.remove(claim);
             }
+            Step::DeleteFailingClaim { claim, .. } => self.claim_mut(claim).deleting = true,
+            Step::RestartPod { pod, gate: Gate::Drained { .. }, .. } => self.delete_claim_and_pod(pod),
             Step::ScaleStatefulSet { pool, from, to } => {
                 let declared = self.intent.pool(pool).map(|pool| pool.inputs.clone());
                 let set = self.observed.sets.entry(pool.clone()).or_default();
@@ -550,6 +555,8 @@ impl World {
             disk_used: 0,
             disk_total: 0,
             disk_nearly_full: false,
+            disk_room: None,
+            disk_failing: false,
             certificate_expires: 0,
             peers_checksum: 0,
             requires_security: false,

@@ -113,6 +113,8 @@ fn node(id: NodeId, ordinal: u32) -> NodeView {
         disk_used: 0,
         disk_total: 0,
         disk_nearly_full: false,
+        disk_room: None,
+        disk_failing: false,
         certificate_expires: 0,
         peers_checksum: 0,
         requires_security: false,

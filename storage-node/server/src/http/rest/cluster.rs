@@ -152,6 +152,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 )]
 async fn status(api: Api, request: Request) -> ApiResult {
     Query::parse(&request.into_parts().0, &[])?;
+    api.shared.operations.check_data()?;
     let Ok(member) = api.member() else {
         let shown = StatusView {
             summary: "this node belongs to no cluster yet".to_owned(),

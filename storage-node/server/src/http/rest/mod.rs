@@ -132,6 +132,7 @@ impl Api {
 
     /// The node as a member of its cluster.
     pub fn member(&self) -> Result<Arc<Member>, Problem> {
+        self.shared.operations.check_data()?;
         self.shared.operations.member().map_err(Problem::no_cluster)
     }
 

@@ -202,6 +202,15 @@ impl PeerContract for Service {
         not_implemented()
     }
 
+    type FetchSnapshotStream = futures::stream::Empty<std::result::Result<SnapshotChunk, Status>>;
+
+    async fn fetch_snapshot(
+        &self,
+        _: Request<proto::v1::FetchSnapshotRequest>,
+    ) -> std::result::Result<Response<Self::FetchSnapshotStream>, Status> {
+        not_implemented()
+    }
+
     type WatchPartitionStream = futures::stream::Empty<std::result::Result<WatchPartitionResponse, Status>>;
 
     async fn watch_partition(

@@ -30,6 +30,7 @@ fn head() -> SnapshotHead {
         vote: Some(wire::encode_vote(&Vote::new_committed(1, 1))),
         meta: wire::encode_snapshot_meta(&SnapshotMeta::default()),
         from_node: Bytes::copy_from_slice(&node_id(1).to_bytes()),
+        ..SnapshotHead::default()
     }
 }
 

@@ -1,0 +1,262 @@
+//! Damages the files and the disk of one node under load. No request may fail, and nobody helps.
+//!
+//! `E2E_MEBIBYTES=1024` measures the times in `docs/repair.md`.
+
+use std::cmp::Reverse;
+use std::fs;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use client::Client;
+use e2e::cluster::DiskFault;
+use e2e::commands::{CommandResult, trilith};
+use e2e::workload::{Load, RunningLoad, check_history};
+use e2e::{Cluster, ClusterOptions, Scenario, bulk_data, files, replicas, until};
+use proto::v1::problem::Kind;
+use proto::v1::{NodeState, Problem};
+
+const BULK: &str = "bulk";
+/// The damaged node. Node 0 reports the status.
+const NODE: usize = 1;
+const NAME: &str = "node-2";
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(60);
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(300);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Target {
+    DataBlock,
+    IndexBlock,
+    GroupRecords,
+    Level0,
+    Manifest,
+    LogSegment,
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_kind_of_file_is_repaired() -> anyhow::Result<()> {
+    use Target::{DataBlock, GroupRecords, IndexBlock, Level0, LogSegment, Manifest};
+    let mebibytes = bulk_data::mebibytes_or(64);
+    let mut test = Test::start("repair", ClusterOptions::default(), mebibytes).await?;
+    for target in [DataBlock, IndexBlock, GroupRecords, Level0, Manifest, LogSegment] {
+        let (id, starts) = (test.cluster.id_of(NODE).await?, test.restarts()?);
+        let file = test.damage(target).await?;
+        let began = Instant::now();
+        let observe = async {
+            test.await_named(&file).await?;
+            let named = began.elapsed();
+            test.await_repair().await?;
+            anyhow::Ok((named, began.elapsed().saturating_sub(named)))
+        };
+        let (named, repaired) = if matches!(target, Manifest | LogSegment) {
+            observe.await?
+        } else {
+            let (times, scrub) = tokio::try_join!(observe, test.cluster.scrub(REPAIR_TIMEOUT))?;
+            ensure!(scrub.differences.is_empty() && scrub.repaired_partitions == 0, "{scrub:?}");
+            times
+        };
+        let copied = test.cluster.metric(NODE, "trilith_replicas_repaired_total").await?;
+        test.scenario.log(format_args!(
+            "{target:?}, {file}: named after {named:.1?}, repaired {repaired:.1?} later; {copied} replicas since the start"
+        ));
+        ensure!((test.cluster.id_of(NODE).await? != id) == (target == LogSegment), "{target:?}: the id");
+        ensure!((test.restarts()? > starts) == (target == Level0), "{target:?}: restarts by itself");
+        test.check_requests()?;
+        test.forget_damage().await?;
+    }
+    test.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_that_a_read_or_a_compaction_finds_is_repaired() -> anyhow::Result<()> {
+    let mut test = Test::start("repair without a scrub", ClusterOptions::default(), 8).await?;
+    let file = test.damage(Target::DataBlock).await?;
+    let items = replicas::scan_node(&test.cluster, NODE, BULK).await?.len();
+    ensure!(items == test.items, "the scan that finds the damage returns {items} items");
+    test.await_named(&file).await?;
+    test.await_repair().await?;
+    test.forget_damage().await?;
+
+    let file = test.damage(Target::DataBlock).await?;
+    ensure!(test.compact().await?.success().is_err(), "the compaction has read the damaged block");
+    test.await_named(&file).await?;
+    test.await_repair().await?;
+    test.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_reads_fail_stays_up_and_recovers() -> anyhow::Result<()> {
+    let options = ClusterOptions { fault_injection: true, ..ClusterOptions::default() };
+    let mut test = Test::start("failing reads", options, 8).await?;
+    test.compact().await?.success()?;
+    test.cluster.set_disk(NODE, Some((DiskFault::ReadFails, 0)))?;
+    let items = replicas::scan_node(&test.cluster, NODE, BULK).await?.len();
+    ensure!(items == test.items, "the scan that meets the errors returns {items} items");
+    test.await_named("Input/output error").await?;
+    let writes = test.load.history.counts().acknowledged;
+    until("writes continue", DETECTION_TIMEOUT, async || {
+        ensure!(test.load.history.counts().acknowledged > writes + 1_000, "too few writes");
+        Ok(())
+    })
+    .await?;
+    ensure!(test.cluster.exit_status(NODE)?.is_none(), "the node has exited");
+    test.cluster.set_disk(NODE, None)?;
+    test.cluster.forget_damage(NODE)?;
+    test.await_repair().await?;
+    test.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_drained_after_its_second_damaged_file() -> anyhow::Result<()> {
+    let options = ClusterOptions { nodes: 4, ..ClusterOptions::default() };
+    let mut test = Test::start("failing disk", options, 8).await?;
+    test.damage(Target::DataBlock).await?;
+    test.cluster.scrub(REPAIR_TIMEOUT).await?;
+    test.await_repair().await?;
+    test.damage(Target::DataBlock).await?;
+    test.cluster.scrub(REPAIR_TIMEOUT).await?;
+    until("the node is drained", DETECTION_TIMEOUT, async || {
+        let status = test.cluster.status_of(0).await?;
+        ensure!(status.problems.iter().any(|problem| problem.kind() == Kind::DiskFailing), "{status:?}");
+        let map = test.client.admin().map().await?;
+        let node = map.nodes.iter().find(|node| node.name == NAME).context("the node is gone")?;
+        ensure!(node.state() == NodeState::Drained, "it is {:?}", node.state());
+        Ok(())
+    })
+    .await?;
+    test.finish().await
+}
+
+/// A cluster with bulk data, under load.
+struct Test {
+    cluster: Cluster,
+    client: Client,
+    load: RunningLoad,
+    items: usize,
+    scenario: Scenario,
+}
+
+impl Test {
+    async fn start(name: &'static str, options: ClusterOptions, mebibytes: usize) -> anyhow::Result<Self> {
+        let scenario = Scenario::start(name).await?;
+        let cluster = Cluster::form(options).await?;
+        cluster.create_table(BULK, 8).await?;
+        let client = cluster.client()?;
+        let items = bulk_data::write(&client.table(BULK).with_deadline(DETECTION_TIMEOUT), mebibytes).await?;
+        let (table, deadline, seed) = ("default".to_owned(), Duration::from_secs(10), scenario.seed());
+        let load =
+            Load { table, keys: 200, writers: 2, readers: 2, deadline, seed, bug: None }.start(&client);
+        Ok(Self { cluster, client, load, items, scenario })
+    }
+
+    /// Inverts a byte, and returns the name of the file.
+    async fn damage(&mut self, target: Target) -> anyhow::Result<String> {
+        // Afterwards, all data is in the last level, and no compaction is due.
+        self.compact().await?.success()?;
+        let state = self.cluster.data(NODE)?.join("state");
+        let needs_start = matches!(target, Target::Manifest | Target::LogSegment);
+        if needs_start || target == Target::Level0 {
+            // A node flushes its memtable when it stops.
+            self.cluster.stop(NODE).await?;
+        }
+        if target == Target::Level0 {
+            self.cluster.start(NODE).await?;
+            self.cluster.await_healthy().await?;
+        }
+        let by_size = files::with_extension(&state, "sst")?;
+        let largest = by_size.first().context("there is no SST file")?.clone();
+        let flip_middle = |file: PathBuf| files::flip_in_the_middle(&file).map(|_| file);
+        let file = match target {
+            Target::DataBlock => flip_middle(largest)?,
+            Target::IndexBlock => files::flip_index_block(&largest).map(|()| largest)?,
+            // The records of all groups are next to those of the meta group, which have this name.
+            Target::GroupRecords => files::flip_text(&by_size, "node-")?.0,
+            Target::Level0 => flip_middle(by_size.into_iter().max().unwrap_or(largest))?,
+            Target::Manifest => flip_middle(state.join(fs::read_to_string(state.join("CURRENT"))?.trim()))?,
+            Target::LogSegment => {
+                let segments = self.cluster.data(NODE)?.join("raft/segments");
+                let mut segments = files::with_extension(&segments, "segment")?;
+                segments.sort_by_key(|file| Reverse(file.metadata().and_then(|found| found.modified()).ok()));
+                files::flip_text(&segments, "key-0")?.0
+            }
+        };
+        if needs_start {
+            self.cluster.spawn(NODE, &[])?;
+        }
+        Ok(files::name_of(&file))
+    }
+
+    async fn compact(&self) -> anyhow::Result<CommandResult> {
+        trilith(&self.cluster.endpoints(), &["node", "compact", NAME]).await
+    }
+
+    /// How often the node has restarted by itself.
+    fn restarts(&self) -> anyhow::Result<usize> {
+        Ok(self.cluster.log_of(NODE)?.matches("must be opened again: restarting").count())
+    }
+
+    async fn problems(&self) -> anyhow::Result<Vec<Problem>> {
+        Ok(self.cluster.status_of(0).await?.problems)
+    }
+
+    async fn await_named(&self, text: &str) -> anyhow::Result<()> {
+        // The scrub reads 16 MiB per second, and may reach the file last.
+        let timeout = DETECTION_TIMEOUT + Duration::from_secs(self.items as u64 / 256);
+        until(&format!("a problem names {text}"), timeout, async || {
+            let problems = self.problems().await?;
+            let is_named =
+                |problem: &Problem| problem.message.contains(NAME) && problem.message.contains(text);
+            ensure!(problems.iter().any(is_named), "{problems:?}");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until the node has all its replicas, and has deleted the damaged data.
+    async fn await_repair(&self) -> anyhow::Result<()> {
+        until("the node is repaired", REPAIR_TIMEOUT, async || {
+            let status = self.cluster.status_of(0).await?;
+            let is_left = status.problems.iter().any(|problem| problem.kind() == Kind::DamagedData);
+            ensure!(!is_left && status.partitions_under_replicated == 0, "{:?}", status.problems);
+            ensure!(
+                self.cluster.metric(NODE, "trilith_replicas_damaged").await? == 0,
+                "replicas are damaged"
+            );
+            let kept = fs::read_dir(self.cluster.data(NODE)?.join("damaged")).map_or(0, Iterator::count);
+            ensure!(kept == 0, "the damaged data is still kept");
+            Ok(())
+        })
+        .await?;
+        self.cluster.await_healthy().await
+    }
+
+    /// Otherwise the node would take the next damaged file for a failing disk.
+    async fn forget_damage(&self) -> anyhow::Result<()> {
+        self.cluster.forget_damage(NODE)?;
+        until("the damage is forgotten", DETECTION_TIMEOUT, async || {
+            let problems = self.problems().await?;
+            ensure!(problems.iter().all(|problem| problem.kind() != Kind::DataRepaired), "{problems:?}");
+            Ok(())
+        })
+        .await
+    }
+
+    fn check_requests(&self) -> anyhow::Result<()> {
+        let errors = self.load.take_errors();
+        ensure!(errors.is_empty(), "requests have failed: {errors:?}");
+        Ok(())
+    }
+
+    async fn finish(self) -> anyhow::Result<()> {
+        let scrub = self.cluster.scrub(REPAIR_TIMEOUT).await?;
+        let findings = scrub.damaged_files + scrub.repaired_partitions + scrub.skipped_partitions;
+        ensure!(findings == 0 && scrub.differences.is_empty() && scrub.equal_partitions > 8, "{scrub:?}");
+        let (history, errors) = self.load.finish().await?;
+        ensure!(errors.is_empty(), "requests have failed: {errors:?}");
+        replicas::check_equal(&self.cluster, "default").await?;
+        check_history(&self.client.table("default"), &history).await?;
+        let items = replicas::scan_node(&self.cluster, NODE, BULK).await?.len();
+        ensure!(items == self.items, "the node has {items} of {} items", self.items);
+        self.cluster.finish()
+    }
+}

@@ -1,0 +1,91 @@
+//! Measures the processor time of a scrub, and the latency of requests while it runs.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use client::{PutOptions, Table};
+use e2e::commands::trilith;
+use e2e::{Cluster, ClusterOptions, Scenario, bulk_data};
+use futures::future::try_join_all;
+use proto::v1::ScrubStatus;
+
+const TIMEOUT: Duration = Duration::from_secs(600);
+const ROUNDS: usize = 5;
+const CLIENTS: usize = 4;
+const PAUSE: Duration = Duration::from_millis(2);
+const TWO_WEEKS: Duration = Duration::from_hours(14 * 24);
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes, and needs an idle machine"]
+async fn a_scrub_costs_little() -> anyhow::Result<()> {
+    let scenario = Scenario::start_alone("scrub cost").await?;
+    let cluster = Cluster::form(ClusterOptions::default()).await?;
+    cluster.create_table("bulk", 8).await?;
+    let (client, mebibytes) = (cluster.client()?, bulk_data::mebibytes_or(128));
+    bulk_data::write(&client.table("bulk").with_deadline(TIMEOUT), mebibytes).await?;
+    for node in ["node-1", "node-2", "node-3"] {
+        trilith(&cluster.endpoints(), &["node", "compact", node]).await?.success()?;
+    }
+
+    let processor_time =
+        || cluster.running().map(|node| cluster.processor_time_of(node)).sum::<anyhow::Result<Duration>>();
+    let (before, began) = (processor_time()?, Instant::now());
+    scrub(&cluster).await?;
+    let (per_node, duration) = (processor_time()?.saturating_sub(before) / 3, began.elapsed());
+    let percent = 100.0 * per_node.div_duration_f64(TWO_WEEKS) * f64::from(100 << 10) / mebibytes as f64;
+    scenario.log(format_args!(
+        "{mebibytes} MiB take {duration:.1?}, and {per_node:.2?} of one core on each node; \
+         100 GiB take {percent:.3} % of one core over two weeks"
+    ));
+    ensure!(percent < 2.0, "the scrub takes too much processor time");
+
+    let table = client.table("default");
+    let mut ratios = [Vec::new(), Vec::new()];
+    for _ in 0..ROUNDS {
+        let without = p99(&table, duration).await?;
+        let (with, _) = tokio::try_join!(p99(&table, duration), scrub(&cluster))?;
+        scenario
+            .log(format_args!("p99 of puts and gets: {without:.2?} without a scrub, {with:.2?} with one"));
+        for (ratios, (with, without)) in ratios.iter_mut().zip(with.into_iter().zip(without)) {
+            ratios.push(with.div_duration_f64(without));
+        }
+    }
+    let medians = ratios.map(|mut ratios| {
+        ratios.sort_by(f64::total_cmp);
+        ratios[ROUNDS / 2]
+    });
+    scenario.log(format_args!("the median ratios of puts and gets: {medians:.2?}"));
+    ensure!(medians.iter().all(|ratio| *ratio <= 1.25), "the scrub delays requests");
+    cluster.finish()
+}
+
+async fn scrub(cluster: &Cluster) -> anyhow::Result<ScrubStatus> {
+    let status = cluster.scrub(TIMEOUT).await?;
+    ensure!(
+        status.equal_partitions > 8 && status.skipped_partitions + status.skipped_nodes == 0,
+        "{status:?}"
+    );
+    Ok(status)
+}
+
+/// The p99 of puts and of gets during this time.
+async fn p99(table: &Table, duration: Duration) -> anyhow::Result<[Duration; 2]> {
+    let end = Instant::now() + duration;
+    let run = async |client: usize| {
+        let mut latencies = Vec::new();
+        while Instant::now() < end {
+            let (key, began) = (format!("key-{client}-{}", latencies.len() % 100), Instant::now());
+            table.put(key.clone(), vec![b'v'; 256], PutOptions::default()).await?;
+            let (put, began) = (began.elapsed(), Instant::now());
+            table.get(key).await?;
+            latencies.push([put, began.elapsed()]);
+            tokio::time::sleep(PAUSE).await;
+        }
+        anyhow::Ok(latencies)
+    };
+    let mut all = try_join_all((0..CLIENTS).map(run)).await?.concat();
+    Ok([0, 1].map(|kind| {
+        all.sort_unstable_by_key(|latencies| latencies[kind]);
+        all[all.len() * 99 / 100][kind]
+    }))
+}

@@ -1,0 +1,48 @@
+//! The SST files of the state, for scrubs and repairs.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use state_machine::engine::StateResult;
+use state_machine::keys::KeyRange;
+
+/// A file of the state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StateFile {
+    /// Newer files have higher numbers.
+    pub number: u64,
+    /// The size.
+    pub bytes: u64,
+    /// From its first key to its last one. If the last key ends a range deletion, it is the start of another
+    /// group's keys, and not in the file. So the end is excluded here, as in any range.
+    pub keys: KeyRange,
+    /// Whether it can be removed while the database is open. Files of level 0 cannot.
+    pub is_removable: bool,
+}
+
+impl StateFile {
+    /// All keys that the file may have, including the last one.
+    pub fn all_keys(&self) -> KeyRange {
+        KeyRange { start: self.keys.start.clone(), end: Bytes::from([&self.keys.end[..], &[0]].concat()) }
+    }
+}
+
+/// The files of a state database. All methods may block.
+pub trait StateFiles: Send + Sync {
+    /// The files that are in use, ordered by number.
+    fn list(&self) -> StateResult<Vec<StateFile>>;
+
+    /// Reads a file from the disk, and verifies all its checksums. Damage is recorded, as for any read.
+    fn verify(&self, file: &StateFile) -> StateResult<()>;
+
+    /// Stops or resumes compactions. One that reads a damaged file makes the database read-only. Stopping
+    /// waits for those that are running.
+    fn set_compactions(&self, enabled: bool) -> StateResult<()>;
+
+    /// Keeps the present state in a new folder, by hard links.
+    fn checkpoint(&self, folder: &Path) -> StateResult<()>;
+
+    /// Removes a file, and maybe others within its keys. Older values would reappear, so all of its keys must
+    /// have been deleted. Returns whether it is gone.
+    fn remove(&self, file: &StateFile) -> StateResult<bool>;
+}

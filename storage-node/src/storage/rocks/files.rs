@@ -1,0 +1,98 @@
+//! The SST files of RocksDB.
+
+use std::fs::File;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use rocksdb::WaitForCompactOptions;
+use rocksdb::checkpoint::Checkpoint;
+use rustix::fs::{Advice, fadvise};
+use state_machine::engine::StateResult;
+use state_machine::keys::KeyRange;
+
+use super::RocksState;
+use crate::damage::is_disk_error;
+use crate::storage::errors::is_missing_file;
+use crate::storage::{StateFile, StateFiles};
+
+/// The maximum time to wait for running compactions. A file that one of them reads is not removed.
+const COMPACTION_TIMEOUT_MICROS: u64 = 60_000_000;
+
+impl StateFiles for RocksState {
+    fn list(&self) -> StateResult<Vec<StateFile>> {
+        let files = self.db.live_files().map_err(self.failed("does not return its files"))?;
+        let files = files.into_iter().filter_map(|file| {
+            Some(StateFile {
+                number: file.name.trim_start_matches('/').strip_suffix(".sst")?.parse().ok()?,
+                bytes: file.size as u64,
+                keys: KeyRange { start: file.start_key?.into(), end: file.end_key?.into() },
+                is_removable: file.level > 0,
+            })
+        });
+        let mut files: Vec<StateFile> = files.collect();
+        files.sort_unstable_by_key(|file| file.number);
+        Ok(files)
+    }
+
+    fn verify(&self, file: &StateFile) -> StateResult<()> {
+        let path = self.errors.path.join(format!("{:06}.sst", file.number));
+        let verify = |direct_reads| encryption::verify_sst(&path, self.cipher.as_ref(), direct_reads);
+        let is_damage = |why: &str| why.starts_with("Corruption") || is_disk_error(why);
+        let verified = verify(true).or_else(|why| if is_damage(&why) { Err(why) } else { verify(false) });
+        match verified {
+            Ok(()) if self.errors.is_recorded(file.number) => {
+                // Only the page cache may be damaged. If this fails, the next read finds that again.
+                let _ = File::open(&path).map(|file| fadvise(file, 0, None, Advice::DontNeed));
+                Ok(())
+            }
+            Ok(()) => Ok(()),
+            // A compaction has deleted it.
+            Err(_) if !self.list()?.iter().any(|live| live.number == file.number) => Ok(()),
+            // Not all messages name the file.
+            Err(why) if why.contains(".sst") && !why.contains("No such file") => {
+                Err(self.errors.of("cannot be read", why))
+            }
+            Err(why) => {
+                Err(self.errors.of("cannot be read", format!("Corruption: {}: {why}", path.display())))
+            }
+        }
+    }
+
+    fn set_compactions(&self, enabled: bool) -> StateResult<()> {
+        if self.compactions.load(Ordering::Relaxed) == enabled {
+            return Ok(());
+        }
+        let disabled = [("disable_auto_compactions", if enabled { "false" } else { "true" })];
+        self.db.set_options(&disabled).map_err(self.failed("rejects an option"))?;
+        self.compactions.store(enabled, Ordering::Relaxed);
+        if enabled {
+            return Ok(());
+        }
+        let mut wait = WaitForCompactOptions::default();
+        wait.set_timeout(COMPACTION_TIMEOUT_MICROS);
+        self.db.wait_for_compact(&wait).map_err(self.write_failed("does not complete its compactions"))
+    }
+
+    fn checkpoint(&self, folder: &Path) -> StateResult<()> {
+        let created = Checkpoint::new(&self.db).and_then(|checkpoint| checkpoint.create_checkpoint(folder));
+        created.map_err(|why| {
+            if is_missing_file(why.as_ref()) {
+                self.errors.of_open(why)
+            } else {
+                self.errors.of_write("cannot be copied", why)
+            }
+        })
+    }
+
+    fn remove(&self, file: &StateFile) -> StateResult<bool> {
+        // The format may be among the deleted keys.
+        self.check_format()?;
+        self.errors.add_removed(file.all_keys());
+        let removed = self.db.delete_file_in_range(&file.keys.start, &file.keys.end);
+        removed.map_err(self.write_failed("cannot remove a file"))?;
+        Ok(!self.list()?.iter().any(|live| live.number == file.number))
+    }
+}
+
+#[cfg(test)]
+mod tests;
