@@ -2,13 +2,13 @@
 
 use crate::v1::NodeLoad;
 
-/// Replicas are moved off a disk from this part of its usable space on.
-const EVICTION_PERCENT: u64 = 90;
-
 impl NodeLoad {
+    /// Replicas are moved off a disk from this part of its usable space on.
+    pub const EVICTION_PERCENT: u64 = 90;
+
     /// The free bytes until replicas are moved off this disk. None: its size is unknown.
     pub fn disk_room(&self) -> Option<u64> {
-        self.disk_room_below(EVICTION_PERCENT)
+        self.disk_room_below(Self::EVICTION_PERCENT)
     }
 
     /// The free bytes until this part of the disk is used, without the node's reserve.

@@ -19,6 +19,8 @@ use super::reports::{ObservedReports, Reports};
 use super::state::MetaState;
 
 const MAX_RECEIVING_PERCENT: u64 = 80;
+/// Nodes on the same disk report its usage at different times.
+const MARGIN_PERCENT: u64 = 2;
 
 /// The next move of a replica off a disk that is getting full. The previous one must have ended, so that this
 /// one is based on the usage after it.
@@ -82,14 +84,20 @@ pub fn failing_node_to_drain(state: &MetaState, observed: &ObservedReports<'_>) 
 }
 
 /// The nodes that should get no more replicas. Among them are those that would have to give the largest one
-/// away again.
+/// away again. If no node has clearly more room, as on a shared disk, only those count that it would fill.
 pub(super) fn nodes_without_room(reports: &Reports, alive: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let all = alive.iter().flat_map(|node| replicas_of(reports, *node));
     let largest = all.map(|group| group.approximate_bytes).max().unwrap_or_default();
-    let lacks_room = |node: &NodeId| {
-        !has_room(reports, *node, 0) || room_of(reports, *node).is_some_and(|room| room <= largest)
+    let fits_below = |node, percent, bytes| {
+        load_of(reports, node).and_then(|load| load.disk_room_below(percent)).is_none_or(|room| room > bytes)
     };
-    alive.iter().copied().filter(lacks_room).collect()
+    let is_preferred = |node, margin| {
+        fits_below(node, MAX_RECEIVING_PERCENT - margin, 0)
+            && fits_below(node, NodeLoad::EVICTION_PERCENT - margin, largest)
+    };
+    let has_choice = alive.iter().any(|node| is_preferred(*node, MARGIN_PERCENT));
+    let has_room = |node| if has_choice { is_preferred(node, 0) } else { fits_below(node, 100, largest) };
+    alive.iter().copied().filter(|node| is_failing(reports, *node) || !has_room(*node)).collect()
 }
 
 /// Whether a node's disk can take a replica of this size. A node that does not know the size of its disk
