@@ -123,13 +123,7 @@ async fn replicas_leave_a_disk_that_fills_while_other_nodes_have_room() -> anyho
     let scenario = Scenario::start("full disk, others have room").await?;
     let disks: Option<Vec<_>> = (0..4).map(|_| Disk::mount_or_skip(&scenario, MEBIBYTES)).collect();
     let Some(disks) = disks else { return Ok(()) };
-    let mut cluster = Cluster::start_nodes(ClusterOptions { nodes: 0, ..ClusterOptions::default() }).await?;
-    for disk in &disks {
-        cluster.start_node(Some(disk.path().join("node")), &[]).await?;
-    }
-    cluster.create_cluster().await?;
-    cluster.create_table("default", 4).await?;
-    cluster.await_healthy().await?;
+    let cluster = cluster_on(&disks, 4).await?;
     let client = cluster.client()?;
     let (table, deadline, seed) = ("default".to_owned(), DETECTION_TIMEOUT, scenario.seed());
     let load = Load { table, keys: 200, writers: 2, readers: 1, deadline, seed, bug: None }.start(&client);
@@ -222,13 +216,7 @@ async fn a_stopped_node_does_not_fill_the_disks_of_others() -> anyhow::Result<()
     let scenario = Scenario::start("full disks of others").await?;
     let disks: Option<Vec<_>> = (0..3).map(|_| Disk::mount_or_skip(&scenario, MEBIBYTES)).collect();
     let Some(disks) = disks else { return Ok(()) };
-    let mut cluster = Cluster::start_nodes(ClusterOptions { nodes: 0, ..ClusterOptions::default() }).await?;
-    for disk in &disks {
-        cluster.start_node(Some(disk.path().join("node")), &[]).await?;
-    }
-    cluster.create_cluster().await?;
-    cluster.create_table("default", 2).await?;
-    cluster.await_healthy().await?;
+    let mut cluster = cluster_on(&disks, 2).await?;
     let client = cluster.client()?;
     let table = client.table("default");
     let mut random = vec![0; ITEM_BYTES + ITEMS];
@@ -264,6 +252,18 @@ async fn a_stopped_node_does_not_fill_the_disks_of_others() -> anyhow::Result<()
     cluster.await_healthy().await?;
     write_all(ROUNDS + 1).await?;
     cluster.finish()
+}
+
+/// A cluster with one node on each disk, and the table `default`.
+async fn cluster_on(disks: &[Disk], partitions: u32) -> anyhow::Result<Cluster> {
+    let mut cluster = Cluster::start_nodes(ClusterOptions { nodes: 0, ..ClusterOptions::default() }).await?;
+    for disk in disks {
+        cluster.start_node(Some(disk.path().join("node")), &[]).await?;
+    }
+    cluster.create_cluster().await?;
+    cluster.create_table("default", partitions).await?;
+    cluster.await_healthy().await?;
+    Ok(cluster)
 }
 
 fn small_disk(scenario: &Scenario) -> Option<Disk> {
