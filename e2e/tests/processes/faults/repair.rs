@@ -1,4 +1,4 @@
-//! Damages the files and the disk of one node under load. No request may fail, and nobody helps.
+//! Damages the files and the disk of one node under load. No request may fail, and the repair is automatic.
 //!
 //! `E2E_MEBIBYTES=1024` measures the times in `docs/repair.md`.
 
