@@ -371,7 +371,6 @@ fn node_view(status: &v1::NodeStatus) -> Result<NodeView, Error> {
         has_meta_replica: status.has_meta_replica,
         disk_used: load.disk_used_bytes,
         disk_total: load.disk_total_bytes,
-        disk_nearly_full: load.disk_nearly_full,
         disk_room: load.disk_room(),
         disk_failing: status.damage.as_ref().is_some_and(|damage| damage.is_disk_failing),
         certificate_expires: seconds(security.certificate_expires_ms),

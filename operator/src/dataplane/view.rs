@@ -98,8 +98,6 @@ pub struct NodeView {
     pub disk_used: u64,
     /// Total disk space in bytes.
     pub disk_total: u64,
-    /// Whether the node rejects writes because its disk is nearly full.
-    pub disk_nearly_full: bool,
     /// The free bytes until the cluster moves replicas off this disk. None: its size is unknown.
     pub disk_room: Option<u64>,
     /// Whether its disk has failed twice within a week.

@@ -14,6 +14,9 @@ use super::{Problem, Step};
 
 /// The claims of a pool grow if the data of a node takes more than this part of its claim.
 const FULL_PERCENT: u64 = 70;
+/// They also grow if less than this part of a disk is left until replicas are moved off it. The reserve of a
+/// small disk is so large that the moves would otherwise begin first.
+const MIN_ROOM_PERCENT: u64 = 10;
 /// How much the claims grow. Some clouds allow a change only every few hours.
 const GROWTH_PERCENT: u64 = 25;
 /// A file system is smaller than its volume, but not by more than the rest.
@@ -48,7 +51,8 @@ fn is_full(observed: &Observed, claim: &Claim) -> bool {
     node.is_some_and(|node| {
         // The file system grows some time after the claim.
         let has_grown = node.disk_total > claim.requested / 100 * GROWN_PERCENT;
-        node.disk_used > claim.requested / 100 * FULL_PERCENT || (node.disk_nearly_full && has_grown)
+        let lacks_room = node.disk_room.is_some_and(|room| room < node.disk_total / 100 * MIN_ROOM_PERCENT);
+        node.disk_used > claim.requested / 100 * FULL_PERCENT || (lacks_room && has_grown)
     })
 }
 

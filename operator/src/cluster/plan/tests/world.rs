@@ -554,7 +554,6 @@ impl World {
             has_meta_replica,
             disk_used: 0,
             disk_total: 0,
-            disk_nearly_full: false,
             disk_room: None,
             disk_failing: false,
             certificate_expires: 0,

@@ -112,7 +112,6 @@ fn node(id: NodeId, ordinal: u32) -> NodeView {
         has_meta_replica: true,
         disk_used: 0,
         disk_total: 0,
-        disk_nearly_full: false,
         disk_room: None,
         disk_failing: false,
         certificate_expires: 0,
