@@ -128,6 +128,14 @@ impl PartitionMap {
         found
     }
 
+    /// The partitions of each table, in bucket order.
+    pub fn partitions_by_table(&self) -> BTreeMap<TableId, Vec<&Partition>> {
+        let mut tables: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        self.partitions.values().for_each(|part| tables.entry(part.table).or_default().push(part));
+        tables.values_mut().for_each(|found| found.sort_by_key(|part| part.buckets.first));
+        tables
+    }
+
     /// The partition that owns a bucket of a table.
     pub fn owner_of(&self, table: TableId, bucket: Bucket) -> Option<&Partition> {
         self.partitions.values().find(|part| part.table == table && part.buckets.contains(bucket))

@@ -255,9 +255,7 @@ impl ClusterAdmin {
 
     async fn list_tables(&self, _: ListTablesRequest) -> Result<ListTablesResponse, Failure> {
         let state = self.meta.state().await?;
-        let tables = state.map().tables.keys().filter(|table| !state.is_test_table(**table));
-        let tables = tables.filter_map(|table| state.table_status(*table));
-        Ok(ListTablesResponse { tables: tables.collect() })
+        Ok(ListTablesResponse { tables: state.table_statuses().collect() })
     }
 
     pub(super) async fn describe_table(

@@ -87,12 +87,16 @@ impl Reporter {
         let mut recent = RecentOperations::default();
         let mut processor = ProcessorMeter::default();
         loop {
-            let leads: BTreeSet<PartitionId> =
-                self.groups.all().iter().filter(|group| group.is_leader()).map(|group| group.group).collect();
+            let due = last.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);
+            // The role of a hibernating replica does not change.
+            let leads = self.groups.matching(|group| match !due && group.hibernation().is_hibernating() {
+                true => previous.contains(&group.group),
+                false => group.is_leader(),
+            });
+            let leads: BTreeSet<PartitionId> = leads.iter().map(|group| group.group).collect();
             self.metrics.leaderships_won.inc_by(leads.difference(&previous).count() as u64);
             previous.clone_from(&leads);
             let mut pause = POLL_INTERVAL;
-            let due = last.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);
             if due || leads != reported {
                 let leaders = leads.iter().filter(|group| **group != PartitionId::META).count();
                 let started = clock::now();

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use placement::PartitionId;
-
 use crate::raft::Groups;
 use crate::seams::clock;
 
@@ -19,11 +17,9 @@ const MIN_PAUSE: Duration = Duration::from_millis(1);
 /// partition's state, so a new leader continues the build.
 pub async fn build(groups: Arc<Groups>) {
     loop {
-        let building = groups.all().into_iter().filter(|group| {
-            group.group != PartitionId::META && group.applied().building().is_some() && group.is_leader()
-        });
+        let building = groups.matching(|group| group.applied().building().is_some());
         let mut made_progress = false;
-        for group in building {
+        for group in building.into_iter().filter(|group| group.is_leader()) {
             let began = clock::now();
             // A group without a majority would block the other builds forever. Steps can be
             // repeated safely.

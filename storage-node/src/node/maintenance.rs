@@ -11,6 +11,7 @@ use state_machine::engine::StateEngine;
 use crate::backups::Stores;
 use crate::config::MemoryBudget;
 use crate::disk::DiskMonitor;
+use crate::raft::Group;
 use crate::raft::groups::Groups;
 use crate::raft::log::Log;
 use crate::raft::raft_state_machine::is_damage;
@@ -48,7 +49,7 @@ const MAX_COMPACTION_PAUSE: Duration = Duration::from_secs(300);
 pub async fn expire(groups: Arc<Groups>) {
     let active = Arc::new(Mutex::new(HashSet::new()));
     loop {
-        for group in groups.all() {
+        for group in groups.matching(Group::has_expiring_items) {
             if group.has_due() && active.lock().insert(group.group) {
                 let active = Arc::clone(&active);
                 tokio::spawn(async move {
@@ -83,7 +84,9 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
             let Some(table) = map.partition(group.group).map(|partition| partition.table) else {
                 continue;
             };
-            if group.group == PartitionId::META || !active.lock().insert(group.group) {
+            let is_idle =
+                group.hibernation().is_hibernating() && group.has_settings(map.settings_version(table));
+            if is_idle || group.group == PartitionId::META || !active.lock().insert(group.group) {
                 continue;
             }
             let (settings, active) = (map.unwatched_settings(table), Arc::clone(&active));

@@ -218,7 +218,13 @@ impl Groups {
 
     /// All replicas of this node.
     pub fn all(&self) -> Vec<Arc<Group>> {
-        self.running.read().values().cloned().collect()
+        self.matching(|_| true)
+    }
+
+    /// The replicas that pass a quick test. Tasks that poll use this, so that idle replicas cost little.
+    /// No replica can start or stop during the test, and the test must not call this type.
+    pub fn matching(&self, mut test: impl FnMut(&Group) -> bool) -> Vec<Arc<Group>> {
+        self.running.read().values().filter(|group| test(group)).cloned().collect()
     }
 
     /// The progress of the snapshot that this node is sending to a replica. None if there is no

@@ -120,11 +120,9 @@ impl AppliedState {
 
     /// An index that is being built.
     pub fn building(&self) -> Option<u32> {
-        if self.is_frozen() {
-            return None;
-        }
         let building = |report: &&IndexReport| report.state() == index_status::State::Building;
-        self.indexes.read().iter().find(building).map(|report| report.index)
+        let index = self.indexes.read().iter().find(building).map(|report| report.index);
+        index.filter(|_| !self.is_frozen())
     }
 
     /// Recent changes, for watchers.

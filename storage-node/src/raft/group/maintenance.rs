@@ -20,10 +20,14 @@ const MAX_INDEXED_ITEMS: u32 = 1000;
 const MAX_INDEXED_BYTES: u32 = 1 << 20;
 
 impl Group {
+    /// Whether the partition has items with a TTL.
+    pub fn has_expiring_items(&self) -> bool {
+        self.applied.next_due_ms() != u64::MAX
+    }
+
     /// Whether this replica is the leader and has expired items to remove.
     pub fn has_due(&self) -> bool {
-        let next = self.applied.next_due_ms();
-        let due = next != u64::MAX && next <= self.leader_clock_ms();
+        let due = self.has_expiring_items() && self.applied.next_due_ms() <= self.leader_clock_ms();
         due && self.is_leader() && !self.applied.is_frozen()
     }
 
@@ -70,10 +74,14 @@ impl Group {
         }
     }
 
+    /// Whether the group has this version of the table's settings, or a newer one.
+    pub fn has_settings(&self, version: u64) -> bool {
+        self.applied.settings().is_some_and(|known| known.version >= version)
+    }
+
     /// Proposes the table's settings, if the group has older ones or none.
     pub async fn configure(&self, settings: TableSettings) -> Result<(), GroupError> {
-        let known = self.applied.settings();
-        if known.is_some_and(|known| known.version >= settings.version) {
+        if self.has_settings(settings.version) {
             return Ok(());
         }
         let configure = Configure { settings: Some(settings) };
@@ -96,7 +104,7 @@ impl Group {
         if self.proposed_settings_version.fetch_max(version, Ordering::AcqRel) >= version {
             return;
         }
-        if self.applied.settings().is_none_or(|known| known.version < version) {
+        if !self.has_settings(version) {
             let configure = Configure { settings: Some(settings()) };
             // The command is queued. Its result is not needed.
             drop(self.propose(command::Command::Configure(configure), None));

@@ -250,6 +250,11 @@ impl Hibernation {
         }
     }
 
+    /// False for a hibernating replica that has nothing to do.
+    pub(in crate::raft) fn needs_check(&self) -> bool {
+        !matches!(self.next_step(), Step::Wait)
+    }
+
     fn next_step(&self) -> Step {
         let liveness = self.peers.liveness();
         let responds = |node: &NodeId| !liveness.is_unresponsive(*node, Duration::ZERO);

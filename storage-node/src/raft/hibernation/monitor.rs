@@ -20,10 +20,10 @@ const MIN_TIMER_STARTS: usize = 2;
 pub async fn run(groups: Arc<Groups>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let all = groups.all();
-        let awake = all.iter().filter(|group| !group.hibernation().is_hibernating()).count();
-        start_deferred_timers(&all, awake);
-        stream::iter(&all)
+        let due = groups.matching(|group| group.hibernation().needs_check());
+        let awake = due.iter().filter(|group| !group.hibernation().is_hibernating()).count();
+        start_deferred_timers(&due, awake);
+        stream::iter(&due)
             .for_each_concurrent(MAX_CONCURRENT_CHECKS, |group| group.hibernation().tick(awake))
             .await;
     }

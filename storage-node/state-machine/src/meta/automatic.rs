@@ -29,12 +29,12 @@ pub fn automatic_splits(state: &MetaState, observed: &ObservedReports<'_>) -> Ve
     let under_way = state.active_splits().count();
     // Both with the most important split first.
     let (mut by_size, mut by_load) = (Vec::new(), Vec::new());
-    for (table, details) in settled_tables(state) {
+    for (table, details, partitions) in settled_tables(state) {
         let Some(known) = state.map.tables.get(&table) else { continue };
         let most = max_partitions(details.max_partitions, known.buckets.get().into());
-        let room = (most as usize).saturating_sub(state.planned_ranges(table).len());
+        let room = (most as usize).saturating_sub(state.planned_count(&partitions));
         let mut due = Vec::new();
-        for partition in state.map.partitions_of(table) {
+        for partition in partitions {
             if busy.contains(&partition.id) || is_on_any(partition, &full) {
                 continue;
             }
@@ -67,8 +67,8 @@ pub fn automatic_merges(state: &MetaState, observed: &ObservedReports<'_>) -> Ve
     let groups = observed.reports.groups(&alive);
     let busy = state.busy_partitions();
     let mut orders = Vec::new();
-    for (table, details) in settled_tables(state) {
-        if state.planned_ranges(table).len() <= details.min_partitions as usize {
+    for (_, details, partitions) in settled_tables(state) {
+        if state.planned_count(&partitions) <= details.min_partitions as usize {
             continue;
         }
         // The size of a partition, if it can be merged.
@@ -78,7 +78,6 @@ pub fn automatic_merges(state: &MetaState, observed: &ObservedReports<'_>) -> Ve
             let is_free = !busy.contains(&partition.id) && nodes_of(partition).is_subset(&alive);
             (is_free && quiet_ms >= QUIET_BEFORE_MERGE_MS).then_some(group.approximate_bytes)
         };
-        let partitions = state.map.partitions_of(table);
         let pairs = partitions.windows(2).filter_map(|pair| {
             let [lower, upper] = pair else { return None };
             let together = bytes(lower)? + bytes(upper)?;
@@ -110,9 +109,11 @@ pub fn first_transfer(
 }
 
 /// The tables whose number of partitions is within their limits. Requested splits and merges come first.
-fn settled_tables(state: &MetaState) -> impl Iterator<Item = (TableId, &TableDetails)> {
-    let tables = state.tables.iter().map(|(table, details)| (*table, details));
-    tables.filter(|(_, details)| details.restore.is_none() && details.wanted_partitions == 0)
+fn settled_tables(state: &MetaState) -> impl Iterator<Item = (TableId, &TableDetails, Vec<&Partition>)> {
+    let tables = state.map.partitions_by_table().into_iter();
+    let tables =
+        tables.filter_map(|(table, partitions)| Some((table, state.tables.get(&table)?, partitions)));
+    tables.filter(|(_, details, _)| details.restore.is_none() && details.wanted_partitions == 0)
 }
 
 /// The report of a partition's leader. None: it is from before the last split or merge.

@@ -127,7 +127,10 @@ impl MetaState {
 
     /// The absorbed partitions of active merges, with the stage of each merge.
     pub fn active_merges(&self) -> impl Iterator<Item = (&Partition, PendingMerge)> {
-        self.bootstraps.iter().filter_map(|(id, birth)| Some((self.map.partitions.get(id)?, birth.merge?)))
+        self.bootstraps.iter().filter_map(|(id, birth)| {
+            let pending = birth.merge?;
+            Some((self.map.partitions.get(id)?, pending))
+        })
     }
 
     /// The epoch of a frozen partition's group after it was thawed.

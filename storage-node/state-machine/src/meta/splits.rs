@@ -192,11 +192,34 @@ impl MetaState {
         runs
     }
 
+    /// The number of partitions that these become after all active splits and merges.
+    pub(super) fn planned_count(&self, partitions: &[&Partition]) -> usize {
+        let count = |partition: &&Partition| match self.bootstraps.get(&partition.id) {
+            Some(birth) if birth.split.is_some() => 2,
+            Some(birth) if birth.merge.is_some() => 0,
+            _ => 1,
+        };
+        partitions.iter().map(count).sum()
+    }
+
     /// The entry of a table for users. It also has the wanted number of partitions during a split or
     /// merge that was not requested.
     pub fn table_status(&self, table: TableId) -> Option<TableEntry> {
+        self.status_with(table, &self.map.partitions_of(table))
+    }
+
+    /// The [`Self::table_status`] of each table, except for those of restore tests.
+    pub fn table_statuses(&self) -> impl Iterator<Item = TableEntry> {
+        let partitions = self.map.partitions_by_table();
+        let tables = self.map.tables.keys().filter(|table| !self.is_test_table(**table));
+        tables.filter_map(move |table| {
+            self.status_with(*table, partitions.get(table).map_or(&[], Vec::as_slice))
+        })
+    }
+
+    fn status_with(&self, table: TableId, partitions: &[&Partition]) -> Option<TableEntry> {
         let entry = self.table_entry(table)?;
-        let planned = self.planned_ranges(table).len() as u32;
+        let planned = self.planned_count(partitions) as u32;
         let wanted_partitions = match entry.wanted_partitions {
             0 if planned != entry.partitions => planned,
             wanted => wanted,
