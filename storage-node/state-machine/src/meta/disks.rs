@@ -46,7 +46,8 @@ pub fn next_eviction(state: &MetaState, observed: &ObservedReports<'_>) -> Optio
             let replica = partition.replica_on(from)?.id;
             let fitting = targets.iter().copied().filter(|to| {
                 partition.replica_on(*to).is_none()
-                    && has_room(reports, *to, group.approximate_bytes)
+                    && !is_failing(reports, *to)
+                    && fits_below(reports, *to, MAX_RECEIVING_PERCENT, group.approximate_bytes)
                     && crowding(state, partition, from, *to) <= crowding(state, partition, from, from)
             });
             let to = fitting.max_by_key(|to| room_of(reports, *to))?;
@@ -88,23 +89,19 @@ pub fn failing_node_to_drain(state: &MetaState, observed: &ObservedReports<'_>) 
 pub(super) fn nodes_without_room(reports: &Reports, alive: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let all = alive.iter().flat_map(|node| replicas_of(reports, *node));
     let largest = all.map(|group| group.approximate_bytes).max().unwrap_or_default();
-    let fits_below = |node, percent, bytes| {
-        load_of(reports, node).and_then(|load| load.disk_room_below(percent)).is_none_or(|room| room > bytes)
-    };
     let is_preferred = |node, margin| {
-        fits_below(node, MAX_RECEIVING_PERCENT - margin, 0)
-            && fits_below(node, NodeLoad::EVICTION_PERCENT - margin, largest)
+        fits_below(reports, node, MAX_RECEIVING_PERCENT - margin, 0)
+            && fits_below(reports, node, NodeLoad::EVICTION_PERCENT - margin, largest)
     };
     let has_choice = alive.iter().any(|node| is_preferred(*node, MARGIN_PERCENT));
-    let has_room = |node| if has_choice { is_preferred(node, 0) } else { fits_below(node, 100, largest) };
+    let has_room =
+        |node| if has_choice { is_preferred(node, 0) } else { fits_below(reports, node, 100, largest) };
     alive.iter().copied().filter(|node| is_failing(reports, *node) || !has_room(*node)).collect()
 }
 
-/// Whether a node's disk can take a replica of this size. A node that does not know the size of its disk
-/// can.
-fn has_room(reports: &Reports, node: NodeId, bytes: u64) -> bool {
-    let room = load_of(reports, node).and_then(|load| load.disk_room_below(MAX_RECEIVING_PERCENT));
-    !is_failing(reports, node) && room.is_none_or(|room| room > bytes)
+/// Whether this many more bytes leave a disk below a part of its usable space. True if its size is unknown.
+fn fits_below(reports: &Reports, node: NodeId, percent: u64, bytes: u64) -> bool {
+    load_of(reports, node).and_then(|load| load.disk_room_below(percent)).is_none_or(|room| room > bytes)
 }
 
 fn is_failing(reports: &Reports, node: NodeId) -> bool {
