@@ -251,8 +251,19 @@ impl Cluster {
 
     /// Runs a scrub to its end.
     pub async fn scrub(&self, timeout: Duration) -> anyhow::Result<ScrubStatus> {
+        self.start_scrub().await?;
+        self.await_scrub(timeout).await
+    }
+
+    /// Starts a scrub.
+    pub async fn start_scrub(&self) -> anyhow::Result<()> {
+        self.client()?.admin().scrub(ScrubRequest { start: true, force: false }).await?;
+        Ok(())
+    }
+
+    /// Waits until the scrub has ended.
+    pub async fn await_scrub(&self, timeout: Duration) -> anyhow::Result<ScrubStatus> {
         let admin = self.client()?.admin();
-        admin.scrub(ScrubRequest { start: true, force: false }).await?;
         until("the scrub ends", timeout, async || {
             let status = admin.scrub(ScrubRequest::default()).await?.status;
             status.filter(|status| status.ended_ms > 0).context("it is running")

@@ -45,6 +45,7 @@ use crate::raft::hibernation::monitor;
 use crate::raft::log::Log;
 use crate::raft::log::error::LogError;
 use crate::raft::network::counters::Counters;
+use crate::raft::network::counters::Counts;
 use crate::raft::network::forward::ForwardHandler;
 use crate::raft::network::inbound::Inbound;
 use crate::raft::network::liveness;
@@ -596,14 +597,14 @@ impl Member {
     fn register_metrics(self: &Arc<Self>, node: &Node) {
         self.log.export_metrics(node.metrics.registry());
         let registry = node.metrics.registry();
-        let counters = Arc::clone(self.peers.counters());
-        registry.counter_fn("trilith_peer_frames_total", "Frames sent to other nodes.", &[], move || {
-            counters.read().frames_sent
-        });
-        let counters = Arc::clone(self.peers.counters());
-        registry.counter_fn("trilith_peer_messages_total", "Messages in those frames.", &[], move || {
-            counters.read().messages_sent
-        });
+        let of_peers = |name, help, read: fn(Counts) -> u64| {
+            let counters = Arc::clone(self.peers.counters());
+            registry.counter_fn(name, help, &[], move || read(counters.read()));
+        };
+        of_peers("trilith_peer_frames_total", "Frames sent to other nodes.", |counts| counts.frames_sent);
+        of_peers("trilith_peer_messages_total", "Messages in those frames.", |counts| counts.messages_sent);
+        let help = "Size of the Raft snapshots received for moves and repairs.";
+        of_peers("trilith_snapshot_received_bytes_total", help, |counts| counts.snapshot_bytes_received);
         // The router owns the metrics. A strong reference would create a cycle.
         let router = Arc::downgrade(&self.router);
         registry.gauge_fn(

@@ -20,6 +20,7 @@ const BULK: &str = "bulk";
 /// The damaged node. Node 0 reports the status.
 const NODE: usize = 1;
 const NAME: &str = "node-2";
+const RECEIVED_BYTES: &str = "trilith_snapshot_received_bytes_total";
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(60);
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -40,6 +41,7 @@ async fn each_kind_of_file_is_repaired() -> anyhow::Result<()> {
     let mut test = Test::start("repair", ClusterOptions::default(), mebibytes).await?;
     for target in [DataBlock, IndexBlock, GroupRecords, Level0, Manifest, LogSegment] {
         let (id, starts) = (test.cluster.id_of(NODE).await?, test.restarts()?);
+        let received = test.cluster.metric(NODE, RECEIVED_BYTES).await?;
         let file = test.damage(target).await?;
         let began = Instant::now();
         let observe = async {
@@ -55,9 +57,13 @@ async fn each_kind_of_file_is_repaired() -> anyhow::Result<()> {
             ensure!(scrub.differences.is_empty() && scrub.repaired_partitions == 0, "{scrub:?}");
             times
         };
-        let copied = test.cluster.metric(NODE, "trilith_replicas_repaired_total").await?;
+        // A restart resets the counter.
+        let keeps_running = matches!(target, DataBlock | IndexBlock | GroupRecords);
+        let copied =
+            test.cluster.metric(NODE, RECEIVED_BYTES).await? - if keeps_running { received } else { 0 };
+        let copied = copied >> 20;
         test.scenario.log(format_args!(
-            "{target:?}, {file}: named after {named:.1?}, repaired {repaired:.1?} later; {copied} replicas since the start"
+            "{target:?}, {file}: named after {named:.1?}, repaired {repaired:.1?} later, {copied} MiB copied"
         ));
         ensure!((test.cluster.id_of(NODE).await? != id) == (target == LogSegment), "{target:?}: the id");
         ensure!((test.restarts()? > starts) == (target == Level0), "{target:?}: restarts by itself");
@@ -80,6 +86,31 @@ async fn damage_that_a_read_or_a_compaction_finds_is_repaired() -> anyhow::Resul
     let file = test.damage(Target::DataBlock).await?;
     ensure!(test.compact().await?.success().is_err(), "the compaction has read the damaged block");
     test.await_named(&file).await?;
+    test.await_repair().await?;
+    test.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_changed_with_a_valid_checksum_is_repaired() -> anyhow::Result<()> {
+    let mut test = Test::start("silent change", ClusterOptions::default(), 8).await?;
+    test.cluster.stop(NODE).await?;
+    let folder = test.cluster.data(NODE)?.to_owned();
+    {
+        let state = rocksdb::DB::open_default(folder.join("state"))?;
+        let mut all = state.iterator(rocksdb::IteratorMode::Start).flatten();
+        let (key, mut value) = all.find(|(key, _)| key.ends_with(b"bulk-000007")).context("no such item")?;
+        value[value.len() / 2] ^= 1;
+        state.put(key, value)?;
+        state.flush()?;
+    }
+    test.cluster.start(NODE).await?;
+    test.cluster.await_healthy().await?;
+
+    let scrub = test.cluster.scrub(REPAIR_TIMEOUT).await?;
+    ensure!(scrub.repaired_partitions == 1 && scrub.damaged_files == 0, "{scrub:?}");
+    let kept = files::with_extension(&folder.join("differences"), "txt")?;
+    let kept = kept.iter().map(fs::read_to_string).collect::<Result<String, _>>()?;
+    ensure!(kept.lines().count() == 1 && kept.starts_with("different") && kept.contains("bulk-000007"));
     test.await_repair().await?;
     test.finish().await
 }

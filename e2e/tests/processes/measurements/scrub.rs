@@ -17,20 +17,13 @@ const TWO_WEEKS: Duration = Duration::from_hours(14 * 24);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes, and needs an idle machine"]
-async fn a_scrub_costs_little() -> anyhow::Result<()> {
-    let scenario = Scenario::start_alone("scrub cost").await?;
-    let cluster = Cluster::form(ClusterOptions::default()).await?;
-    cluster.create_table("bulk", 8).await?;
-    let (client, mebibytes) = (cluster.client()?, bulk_data::mebibytes_or(128));
-    bulk_data::write(&client.table("bulk").with_deadline(TIMEOUT), mebibytes).await?;
-    for node in ["node-1", "node-2", "node-3"] {
-        trilith(&cluster.endpoints(), &["node", "compact", node]).await?.success()?;
-    }
-
+async fn a_scrub_takes_little_processor_time() -> anyhow::Result<()> {
+    let (scenario, mebibytes) = (Scenario::start_alone("scrub time").await?, 1024);
+    let cluster = cluster_with(mebibytes).await?;
     let processor_time =
         || cluster.running().map(|node| cluster.processor_time_of(node)).sum::<anyhow::Result<Duration>>();
     let (before, began) = (processor_time()?, Instant::now());
-    scrub(&cluster).await?;
+    check_complete(&cluster.scrub(TIMEOUT).await?)?;
     let (per_node, duration) = (processor_time()?.saturating_sub(before) / 3, began.elapsed());
     let percent = 100.0 * per_node.div_duration_f64(TWO_WEEKS) * f64::from(100 << 10) / mebibytes as f64;
     scenario.log(format_args!(
@@ -38,12 +31,24 @@ async fn a_scrub_costs_little() -> anyhow::Result<()> {
          100 GiB take {percent:.3} % of one core over two weeks"
     ));
     ensure!(percent < 2.0, "the scrub takes too much processor time");
+    cluster.finish()
+}
 
-    let table = client.table("default");
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes, and needs an idle machine"]
+async fn a_scrub_hardly_delays_requests() -> anyhow::Result<()> {
+    let scenario = Scenario::start_alone("scrub latency").await?;
+    let cluster = cluster_with(128).await?;
+    let table = cluster.client()?.table("default");
+    // The time for both phases, at 16 MiB/s.
+    let duration = Duration::from_secs(16);
     let mut ratios = [Vec::new(), Vec::new()];
     for _ in 0..ROUNDS {
         let without = p99(&table, duration).await?;
-        let (with, _) = tokio::try_join!(p99(&table, duration), scrub(&cluster))?;
+        // Requests for its status would be a load of their own.
+        cluster.start_scrub().await?;
+        let with = p99(&table, duration).await?;
+        check_complete(&cluster.await_scrub(TIMEOUT).await?)?;
         scenario
             .log(format_args!("p99 of puts and gets: {without:.2?} without a scrub, {with:.2?} with one"));
         for (ratios, (with, without)) in ratios.iter_mut().zip(with.into_iter().zip(without)) {
@@ -59,13 +64,22 @@ async fn a_scrub_costs_little() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-async fn scrub(cluster: &Cluster) -> anyhow::Result<ScrubStatus> {
-    let status = cluster.scrub(TIMEOUT).await?;
+async fn cluster_with(mebibytes: usize) -> anyhow::Result<Cluster> {
+    let cluster = Cluster::form(ClusterOptions::default()).await?;
+    cluster.create_table("bulk", 8).await?;
+    bulk_data::write(&cluster.client()?.table("bulk").with_deadline(TIMEOUT), mebibytes).await?;
+    for node in ["node-1", "node-2", "node-3"] {
+        trilith(&cluster.endpoints(), &["node", "compact", node]).await?.success()?;
+    }
+    Ok(cluster)
+}
+
+fn check_complete(status: &ScrubStatus) -> anyhow::Result<()> {
     ensure!(
         status.equal_partitions > 8 && status.skipped_partitions + status.skipped_nodes == 0,
         "{status:?}"
     );
-    Ok(status)
+    Ok(())
 }
 
 /// The p99 of puts and of gets during this time.
