@@ -156,8 +156,8 @@ e2e-smoke: binaries ## Run the most important scenarios on Kubernetes, in eight 
 models: prerequisites ## Check all reachable states of our own protocols
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/../models)' cargo test --locked --manifest-path models/Cargo.toml
 
-# Each seed is a separate cluster with 30 seconds of load in simulated time, which takes one to
-# three seconds of a core.
+# Each seed is a separate cluster with 30 seconds of load in simulated time, which takes about
+# four seconds of a core. The optimised build of `make soak` needs a third of that.
 RUNS ?= 10
 
 .PHONY: simulate
@@ -167,8 +167,9 @@ simulate: binaries ## Run clusters in simulated time with several seeds, for exa
 SOAKED := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/trilith/soaked
 
 .PHONY: soak
-soak: binaries ## Simulate ten thousand seeds at low priority; continues after an interruption
-	@nice '$(BINARIES)/trilith-simulation' --runs 10000 --progress '$(SOAKED)' $(ARGS)
+soak: prerequisites ## Simulate ten thousand seeds at low priority; continues after an interruption
+	@scripts/optimised.sh trilith-simulation
+	@nice '$(OPTIMISED)/trilith-simulation' --runs 10000 --progress '$(SOAKED)' $(ARGS)
 
 .PHONY: verify
 verify: checks lints ## Check format, lints, dependencies, generated files, the chart and the wording; changes nothing
