@@ -8,7 +8,7 @@ use tokio::process::Command;
 use crate::programs;
 
 /// A command that takes longer is considered hung.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The result of a command.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! A small file system for a test, which can be filled.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Context as _;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -13,6 +13,8 @@ use crate::programs::run_blocking;
 
 /// The smallest size that can be allocated.
 const PAGE_BYTES: u64 = 4_096;
+/// The file that takes the space.
+const BALLAST: &str = "ballast";
 
 /// A tmpfs. Dropping it unmounts it.
 #[derive(Debug)]
@@ -42,37 +44,39 @@ impl Disk {
         self.folder.path()
     }
 
-    /// Fills the file system until this many bytes are free.
+    /// See [`fill`].
     pub fn fill(&self, free_bytes: u64) -> anyhow::Result<()> {
-        let ballast = File::create(self.ballast())?;
-        let (mut size, mut piece) = (0, self.free()?.saturating_sub(free_bytes));
-        while piece >= PAGE_BYTES {
-            match fallocate(&ballast, FallocateFlags::empty(), size, piece) {
-                Ok(()) => {
-                    size += piece;
-                    piece = self.free()?.saturating_sub(free_bytes);
-                }
-                // Another process has taken some of the space meanwhile.
-                Err(Errno::NOSPC) => piece /= 2,
-                Err(error) => return Err(error).context("filling the disk"),
-            }
-        }
-        Ok(())
+        fill(self.path(), free_bytes)
     }
 
-    /// Undoes [`Disk::fill`].
+    /// See [`clear`].
     pub fn clear(&self) -> anyhow::Result<()> {
-        Ok(fs::remove_file(self.ballast())?)
+        clear(self.path())
     }
+}
 
-    fn free(&self) -> anyhow::Result<u64> {
-        let disk = statvfs(self.path())?;
-        Ok(disk.f_bavail * disk.f_frsize)
+/// Fills the file system of a folder until this many bytes are free.
+pub fn fill(folder: &Path, free_bytes: u64) -> anyhow::Result<()> {
+    let excess = || statvfs(folder).map(|disk| (disk.f_bavail * disk.f_frsize).saturating_sub(free_bytes));
+    let ballast = File::create(folder.join(BALLAST))?;
+    let (mut size, mut piece) = (0, excess()?);
+    while piece >= PAGE_BYTES {
+        match fallocate(&ballast, FallocateFlags::empty(), size, piece) {
+            Ok(()) => {
+                size += piece;
+                piece = excess()?;
+            }
+            // Another process has taken some of the space meanwhile.
+            Err(Errno::NOSPC) => piece /= 2,
+            Err(error) => return Err(error).context("filling the disk"),
+        }
     }
+    Ok(())
+}
 
-    fn ballast(&self) -> PathBuf {
-        self.path().join("ballast")
-    }
+/// Undoes [`fill`].
+pub fn clear(folder: &Path) -> anyhow::Result<()> {
+    Ok(fs::remove_file(folder.join(BALLAST))?)
 }
 
 impl Drop for Disk {

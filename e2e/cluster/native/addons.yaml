@@ -89,3 +89,13 @@ parameters: {owner: "10001:10001"}
 allowVolumeExpansion: true
 reclaimPolicy: Delete
 volumeBindingMode: WaitForFirstConsumer
+---
+# The volumes are in memory and have the size of their claim, so they can fill up.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: limited}
+provisioner: trilith.dev/folder
+parameters: {owner: "10001:10001", limited: "true"}
+allowVolumeExpansion: true
+reclaimPolicy: Delete
+volumeBindingMode: Immediate

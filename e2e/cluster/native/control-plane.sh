@@ -29,6 +29,9 @@ start_control_plane() {
     spawn control-plane scheduler "$bin/kube-scheduler" --kubeconfig=kube-scheduler.kubeconfig \
         --authentication-kubeconfig=kube-scheduler.kubeconfig --authorization-kubeconfig=kube-scheduler.kubeconfig \
         --leader-elect=false
+    # The machines must see the volumes that the provisioner mounts later.
+    mkdir -p "$run/volumes"
+    mount --bind --make-shared "$run/volumes" "$run/volumes"
     spawn control-plane provisioner "$bin/provisioner" --kubeconfig="$run/admin.kubeconfig" --root="$run/volumes"
 }
 

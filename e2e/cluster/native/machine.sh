@@ -136,5 +136,5 @@ zone() { echo "zone-$(((${1#node} - 1) % 3 + 1))"; }
 start_machine() {
     mkdir -p /var/lib/kubelet /var/lib/cni /var/log/containers /run/containerd
     rm -f "$run/$1/containerd.sock"
-    spawn "$1" "$1-kubelet" nsenter --net="/run/netns/$(namespace "$1")" unshare -m --propagation private bash -e "$run/$1/power-on"
+    spawn "$1" "$1-kubelet" nsenter --net="/run/netns/$(namespace "$1")" unshare -m --propagation slave bash -e "$run/$1/power-on"
 }

@@ -7,14 +7,19 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 )
 
 // The parameter of a storage class for the owner of its folders, as UID:GID.
 const ownerParameter = "owner"
+
+// The parameter of a storage class whose volumes can fill up. Each is a tmpfs with the size of its claim.
+const limitedParameter = "limited"
 
 // Only the owner and its group can access a volume.
 const folderMode = 0o770
@@ -35,6 +40,11 @@ func (f *folders) Provision(_ context.Context, options controller.ProvisionOptio
 	path := filepath.Join(f.root, options.PVName)
 	if err := os.MkdirAll(path, folderMode); err != nil {
 		return nil, controller.ProvisioningFinished, err
+	}
+	if options.StorageClass.Parameters[limitedParameter] == "true" && !isMountPoint(path) {
+		if err := mount(path, requested(options.PVC), 0); err != nil {
+			return nil, controller.ProvisioningFinished, err
+		}
 	}
 	if err := os.Chown(path, uid, gid); err != nil {
 		return nil, controller.ProvisioningFinished, err
@@ -70,7 +80,22 @@ func (f *folders) Delete(_ context.Context, volume *corev1.PersistentVolume) err
 	if volume.Spec.HostPath == nil || volume.Spec.HostPath.Path != path {
 		return &controller.IgnoredError{Reason: "this volume is not a folder under " + f.root}
 	}
+	if isMountPoint(path) {
+		if err := syscall.Unmount(path, syscall.MNT_DETACH); err != nil {
+			return err
+		}
+	}
 	return os.RemoveAll(path)
+}
+
+// mount mounts a tmpfs of this size. With MS_REMOUNT, it changes the size.
+func mount(path string, size resource.Quantity, flags uintptr) error {
+	return syscall.Mount("tmpfs", path, "tmpfs", flags, fmt.Sprintf("size=%d,mode=%o", size.Value(), folderMode))
+}
+
+func isMountPoint(path string) bool {
+	var own, parent syscall.Stat_t
+	return syscall.Stat(path, &own) == nil && syscall.Stat(filepath.Dir(path), &parent) == nil && own.Dev != parent.Dev
 }
 
 func owner(text string) (uid, gid int, err error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"syscall"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,8 +22,8 @@ import (
 const provisionedBy = "pv.kubernetes.io/provisioned-by"
 
 // growth expands volumes whose claims request more space. The API server allows that only if the
-// storage class does, so every request is granted. A folder has no size: only the capacity in the
-// objects changes.
+// storage class does, so every request is granted. A folder has no size, so only the capacity in the
+// objects changes. A tmpfs really grows.
 type growth struct {
 	client  kubernetes.Interface
 	claims  cache.Store
@@ -99,6 +100,11 @@ func (g *growth) grow(ctx context.Context, key string) error {
 	volume := object.(*corev1.PersistentVolume)
 	if volume.Annotations[provisionedBy] != provisionerName {
 		return nil
+	}
+	if path := volume.Spec.HostPath.Path; isMountPoint(path) {
+		if err := mount(path, wanted, syscall.MS_REMOUNT); err != nil {
+			return err
+		}
 	}
 	size := corev1.ResourceList{corev1.ResourceStorage: wanted}
 	if capacity := volume.Spec.Capacity[corev1.ResourceStorage]; capacity.Cmp(wanted) < 0 {

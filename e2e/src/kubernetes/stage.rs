@@ -1,12 +1,13 @@
 //! A running scenario: its own namespace, and the operations on it.
 
 use std::fmt::{Debug, Display};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use crds::{KVCluster, KVTable};
 use k8s_openapi::NamespaceResourceScope;
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
@@ -14,6 +15,7 @@ use kube::{Api, Resource, ResourceExt as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tokio::process::Command;
 
 use super::conditions::{HasConditions, is_settled};
 use super::deletion_auditor::DeletionAuditor;
@@ -21,6 +23,8 @@ use super::objects::MANAGER;
 use super::pods::{self, Uids};
 use super::workload_checker::WorkloadChecker;
 use super::{Kubernetes, chart, events, objects};
+use crate::commands::{COMMAND_TIMEOUT, CommandResult};
+use crate::programs;
 use crate::until::until_every;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -311,6 +315,23 @@ impl Stage {
     /// The volume claims of a cluster.
     pub async fn claims(&self, cluster: &str) -> anyhow::Result<Vec<PersistentVolumeClaim>> {
         pods::claims(&self.kube.client, &self.namespace, cluster).await
+    }
+
+    /// The folder of a pod's volume. Only on the native cluster is it a folder of this machine.
+    pub async fn volume_of(&self, pod: &str) -> anyhow::Result<PathBuf> {
+        let claim = self.api::<PersistentVolumeClaim>().get(&format!("data-{pod}")).await?;
+        let name = claim.spec.and_then(|spec| spec.volume_name).context("the claim has no volume")?;
+        let volume = Api::<PersistentVolume>::all(self.kube.client.clone()).get(&name).await?;
+        Ok(volume.spec.and_then(|spec| spec.host_path).context("the volume is not a folder")?.path.into())
+    }
+
+    /// Runs `kubectl trilith` in the scenario's namespace, from outside the cluster as users do.
+    pub async fn kubectl_trilith(&self, arguments: &[&str]) -> anyhow::Result<CommandResult> {
+        let line = format!("kubectl trilith {}", arguments.join(" "));
+        let mut command = Command::new(programs::find("trilith")?);
+        command.arg0("kubectl-trilith").args(["--namespace", &self.namespace]).args(arguments);
+        let output = programs::run_to_end(&line, &mut command, b"", COMMAND_TIMEOUT).await?;
+        Ok(CommandResult::from_output(line, &output))
     }
 
     /// Starts the workload checker on the machine that scenarios never disturb.

@@ -6,10 +6,9 @@ use anyhow::{Context as _, ensure};
 use crds::{KVCluster, KVTable};
 use e2e::kubernetes::conditions::HasConditions as _;
 use e2e::kubernetes::{Stage, chart};
+use e2e::until;
 use e2e::workload_checker::checker::unix_millis;
-use e2e::{programs, until};
 use serde_json::json;
-use tokio::process::Command;
 
 const SAMPLE: &str = include_str!("../../../examples/smallest.yaml");
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -70,32 +69,19 @@ async fn history(stage: &Stage) -> anyhow::Result<()> {
 /// A setting that applies at runtime does not restart the nodes. It can be changed only in the
 /// `KVCluster` that declares it. This is checked from outside the cluster, as users do.
 async fn settings(stage: &Stage) -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let plugin = folder.path().join("kubectl-trilith");
-    std::os::unix::fs::symlink(programs::find("trilith")?, &plugin)?;
-    let config = async |words: &[&str]| {
-        let mut command = Command::new(&plugin);
-        command.args(["--namespace", &stage.namespace, "config"]).args(words);
-        command.output().await.context("cannot run kubectl-trilith")
-    };
     let before = stage.pod_uids("orders").await?;
     stage
         .patch::<KVCluster>("orders", &json!({ "spec": { "config": { "slow_operation": "200ms" } } }))
         .await?;
     until("the nodes have the new setting", READY_TIMEOUT, async || {
-        let output = config(&["get", "slow_operation"]).await?;
-        let value = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        ensure!(value == "200ms", "the value is {value:?}: {}", String::from_utf8_lossy(&output.stderr));
+        let value = stage.kubectl_trilith(&["config", "get", "slow_operation"]).await?.success()?;
+        ensure!(value.trim() == "200ms", "the value is {value:?}");
         Ok(())
     })
     .await?;
-    let refused = config(&["set", "slow_operation", "1s"]).await?;
-    let message = String::from_utf8_lossy(&refused.stderr).into_owned();
+    let refused = stage.kubectl_trilith(&["config", "set", "slow_operation", "1s"]).await?;
     let expected = format!("declared in KVCluster {}/orders", stage.namespace);
-    ensure!(
-        !refused.status.success() && message.contains(&expected),
-        "the change is not rejected: {message}"
-    );
+    ensure!(refused.status != Some(0) && refused.stderr.contains(&expected), "not rejected: {refused:?}");
     ensure!(
         stage.pod_uids("orders").await? == before,
         "a node was restarted for a setting that applies at runtime"

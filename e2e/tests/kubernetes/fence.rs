@@ -56,7 +56,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 }
 
 /// Sets the annotation, or removes it.
-async fn fence(stage: &Stage, nodes: &Value) -> anyhow::Result<()> {
+pub async fn fence(stage: &Stage, nodes: &Value) -> anyhow::Result<()> {
     let patch = json!({ "metadata": { "annotations": { FENCED: nodes } } });
     stage.patch::<KVCluster>("orders", &patch).await
 }

@@ -8,9 +8,11 @@ mod bad_spec;
 mod capacity;
 mod cost;
 mod create;
+mod damaged_volume;
 mod delete;
 mod faults;
 mod fence;
+mod full_volume;
 mod lost_claim;
 mod lost_machine;
 mod lost_volumes;
@@ -39,6 +41,8 @@ use e2e::kubernetes::table::{Outcome, ResultTable, ScenarioResult};
 use e2e::kubernetes::{Kubernetes, Stage, chart, evidence};
 use futures::FutureExt as _;
 
+use self::Access::{Api, Machines, Volumes};
+
 /// How long machines may take to become ready again.
 const MACHINE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the resources of a scenario may take to be deleted.
@@ -48,181 +52,59 @@ const SMOKE: [u32; 5] = [1, 2, 3, 4, 8];
 
 type Run = for<'a> fn(&'a mut Stage) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + 'a>>;
 
+/// What a scenario needs from the cluster. Each level includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Access {
+    Api,
+    /// It stops machines, so the tests must have started the cluster.
+    Machines,
+    /// It changes the files of volumes, so they must be folders of this machine.
+    Volumes,
+}
+
 struct Scenario {
     number: u32,
     name: &'static str,
-    /// The scenario stops machines, which is not allowed on a cluster that the tests did not start.
-    takes_machines: bool,
+    needs: Access,
     /// The timeout in seconds, about twice the usual duration.
     seconds: u64,
     run: Run,
 }
 
-static SCENARIOS: [Scenario; 22] = [
-    Scenario {
-        number: 1,
-        name: "create",
-        takes_machines: false,
-        seconds: 120,
-        run: |stage| Box::pin(create::run(stage)),
-    },
-    Scenario {
-        number: 2,
-        name: "scale",
-        takes_machines: false,
-        seconds: 240,
-        run: |stage| Box::pin(scale::run(stage)),
-    },
-    Scenario {
-        number: 3,
-        name: "roll",
-        takes_machines: false,
-        seconds: 180,
-        run: |stage| Box::pin(roll::run(stage)),
-    },
-    Scenario {
-        number: 4,
-        name: "lost-machine",
-        takes_machines: true,
-        seconds: 240,
-        run: |stage| Box::pin(lost_machine::run(stage)),
-    },
-    Scenario {
-        number: 5,
-        name: "lost-claim",
-        takes_machines: false,
-        seconds: 120,
-        run: |stage| Box::pin(lost_claim::run(stage)),
-    },
-    Scenario {
-        number: 6,
-        name: "network-cut",
-        takes_machines: true,
-        seconds: 180,
-        run: |stage| Box::pin(network_cut::run(stage)),
-    },
-    Scenario {
-        number: 7,
-        name: "faults",
-        takes_machines: false,
-        seconds: 420,
-        run: |stage| Box::pin(faults::run(stage)),
-    },
-    Scenario {
-        number: 8,
-        name: "bad-spec",
-        takes_machines: false,
-        seconds: 300,
-        run: |stage| Box::pin(bad_spec::run(stage)),
-    },
-    Scenario {
-        number: 9,
-        name: "operator-upgrade",
-        takes_machines: false,
-        seconds: 180,
-        run: |stage| Box::pin(operator_upgrade::run(stage)),
-    },
-    Scenario {
-        number: 10,
-        name: "delete",
-        takes_machines: false,
-        seconds: 180,
-        run: |stage| Box::pin(delete::run(stage)),
-    },
-    Scenario {
-        number: 11,
-        name: "cost",
-        takes_machines: false,
-        seconds: 360,
-        run: |stage| Box::pin(cost::run(stage)),
-    },
-    Scenario {
-        number: 12,
-        name: "tables",
-        takes_machines: false,
-        seconds: 420,
-        run: |stage| Box::pin(tables::run(stage)),
-    },
-    Scenario {
-        number: 13,
-        name: "shop",
-        takes_machines: false,
-        seconds: 240,
-        run: |stage| Box::pin(shop::run(stage)),
-    },
-    Scenario {
-        number: 14,
-        name: "capacity",
-        takes_machines: true,
-        seconds: 720,
-        run: |stage| Box::pin(capacity::run(stage)),
-    },
-    Scenario {
-        number: 15,
-        name: "out-of-memory",
-        takes_machines: false,
-        seconds: 360,
-        run: |stage| Box::pin(out_of_memory::run(stage)),
-    },
-    Scenario {
-        number: 16,
-        name: "lost-volumes",
-        takes_machines: false,
-        seconds: 240,
-        run: |stage| Box::pin(lost_volumes::run(stage)),
-    },
-    Scenario {
-        number: 17,
-        name: "shared-machine",
-        takes_machines: true,
-        seconds: 240,
-        run: |stage| Box::pin(shared_machine::run(stage)),
-    },
-    Scenario {
-        number: 18,
-        name: "replaced-machine",
-        takes_machines: true,
-        seconds: 240,
-        run: |stage| Box::pin(replaced_machine::run(stage)),
-    },
-    Scenario {
-        number: 19,
-        name: "restart",
-        takes_machines: false,
-        seconds: 240,
-        run: |stage| Box::pin(restart::run(stage)),
-    },
-    Scenario {
-        number: 20,
-        name: "fence",
-        takes_machines: false,
-        seconds: 240,
-        run: |stage| Box::pin(fence::run(stage)),
-    },
-    Scenario {
-        number: 21,
-        name: "security",
-        takes_machines: false,
-        seconds: 600,
-        run: |stage| Box::pin(security::run(stage)),
-    },
-    Scenario {
-        number: 22,
-        name: "backup",
-        takes_machines: false,
-        seconds: 600,
-        run: |stage| Box::pin(backup::run(stage)),
-    },
+const fn scenario(number: u32, name: &'static str, needs: Access, seconds: u64, run: Run) -> Scenario {
+    Scenario { number, name, needs, seconds, run }
+}
+
+static SCENARIOS: [Scenario; 24] = [
+    scenario(1, "create", Api, 120, |stage| Box::pin(create::run(stage))),
+    scenario(2, "scale", Api, 240, |stage| Box::pin(scale::run(stage))),
+    scenario(3, "roll", Api, 180, |stage| Box::pin(roll::run(stage))),
+    scenario(4, "lost-machine", Machines, 240, |stage| Box::pin(lost_machine::run(stage))),
+    scenario(5, "lost-claim", Api, 120, |stage| Box::pin(lost_claim::run(stage))),
+    scenario(6, "network-cut", Machines, 180, |stage| Box::pin(network_cut::run(stage))),
+    scenario(7, "faults", Api, 420, |stage| Box::pin(faults::run(stage))),
+    scenario(8, "bad-spec", Api, 300, |stage| Box::pin(bad_spec::run(stage))),
+    scenario(9, "operator-upgrade", Api, 180, |stage| Box::pin(operator_upgrade::run(stage))),
+    scenario(10, "delete", Api, 180, |stage| Box::pin(delete::run(stage))),
+    scenario(11, "cost", Api, 360, |stage| Box::pin(cost::run(stage))),
+    scenario(12, "tables", Api, 420, |stage| Box::pin(tables::run(stage))),
+    scenario(13, "shop", Api, 240, |stage| Box::pin(shop::run(stage))),
+    scenario(14, "capacity", Machines, 720, |stage| Box::pin(capacity::run(stage))),
+    scenario(15, "out-of-memory", Api, 360, |stage| Box::pin(out_of_memory::run(stage))),
+    scenario(16, "lost-volumes", Api, 240, |stage| Box::pin(lost_volumes::run(stage))),
+    scenario(17, "shared-machine", Machines, 240, |stage| Box::pin(shared_machine::run(stage))),
+    scenario(18, "replaced-machine", Machines, 240, |stage| Box::pin(replaced_machine::run(stage))),
+    scenario(19, "restart", Api, 240, |stage| Box::pin(restart::run(stage))),
+    scenario(20, "fence", Api, 240, |stage| Box::pin(fence::run(stage))),
+    scenario(21, "security", Api, 600, |stage| Box::pin(security::run(stage))),
+    scenario(22, "backup", Api, 600, |stage| Box::pin(backup::run(stage))),
+    scenario(23, "damaged-volume", Volumes, 420, |stage| Box::pin(damaged_volume::run(stage))),
+    scenario(24, "full-volume", Volumes, 300, |stage| Box::pin(full_volume::run(stage))),
 ];
 
 /// Runs only on request, for as long as requested. Each of its steps has a timeout of its own.
-static TORTURE: Scenario = Scenario {
-    number: 0,
-    name: "torture",
-    takes_machines: true,
-    seconds: 24 * 60 * 60,
-    run: |stage| Box::pin(torture::run(stage)),
-};
+static TORTURE: Scenario =
+    scenario(0, "torture", Machines, 24 * 60 * 60, |stage| Box::pin(torture::run(stage)));
 
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
@@ -232,12 +114,15 @@ async fn main() -> anyhow::Result<ExitCode> {
     }
     let selected = selected(std::env::args().skip(1))?;
     let kube = Kubernetes::connect().await?;
-    let machines_are_ours = std::env::var("TRILITH_CLUSTER").is_ok_and(|which| which != "existing");
+    let access = match std::env::var("TRILITH_CLUSTER").as_deref() {
+        Ok("native") => Volumes,
+        Ok("kind") => Machines,
+        _ => Api,
+    };
     let mut table = ResultTable::default();
     for scenario in selected {
-        let row = if scenario.takes_machines && !machines_are_ours {
-            scenario
-                .row(Duration::ZERO, Outcome::Skipped("this cluster does not allow tests to stop machines"))
+        let row = if scenario.needs > access {
+            scenario.row(Duration::ZERO, Outcome::Skipped("it needs access to the machines or the volumes"))
         } else {
             run_scenario(&kube, scenario).await
         };
@@ -325,12 +210,12 @@ async fn run_in_stage(kube: &Kubernetes, scenario: &Scenario, stage: &mut Stage)
 
 /// Restores the machines that a scenario has stopped or cordoned, and deletes its namespace.
 async fn clean_up(kube: &Kubernetes, scenario: &Scenario, stage: &Stage, failed: bool) -> anyhow::Result<()> {
-    if scenario.takes_machines && failed {
+    if scenario.needs == Machines && failed {
         for machine in &kube.machines {
             kube.restore_machine(machine).await?;
         }
     }
-    if scenario.takes_machines {
+    if scenario.needs == Machines {
         for machine in &kube.machines {
             kube.await_machine(machine, true, MACHINE_TIMEOUT).await?;
         }

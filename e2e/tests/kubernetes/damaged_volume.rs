@@ -1,0 +1,128 @@
+//! Scenario 23. Files on the volumes of a cluster of three nodes are damaged, and no request fails.
+//!
+//! 1. A state file is repaired from the other replicas, without a restart.
+//! 2. A node with a damaged log continues with a new id, on the same volume.
+//! 3. A volume that damages a second file is replaced, with the help of a temporary node.
+
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use crds::annotations::{FENCED, NODE_ID};
+use e2e::files;
+use e2e::kubernetes::workload_checker::WorkloadChecker;
+use e2e::kubernetes::{Stage, pods, samples};
+use e2e::until::until_every;
+use e2e::workload_checker::bulk::Load;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use crate::fence::fence;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+const FAILING_POD: &str = "orders-main-1";
+const OTHER_POD: &str = "orders-main-2";
+
+pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
+    let orders = samples::with_repair_delay(samples::cluster("orders", 3), "10s");
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
+    stage.declare(&samples::table("people", "orders")).await?;
+    stage.await_ready("orders", "people", TIMEOUT).await?;
+    checker.load(&Load { table: "people".to_owned(), items: 50_000 }, TIMEOUT).await?;
+
+    repair_state(stage, &checker).await?;
+    repair_log(stage, &checker).await?;
+    replace_volume(stage, &checker).await?;
+
+    let scrub = stage.kubectl_trilith(&["cluster", "scrub"]).await?.success()?;
+    ensure!(scrub.contains("17 equal") && !scrub.contains("damaged"), "{scrub}");
+    let verdict = checker.finish_without_failures().await?;
+    stage.record("longest gap", format!("{} ms", verdict.report.longest_gap_ms));
+    Ok(())
+}
+
+async fn repair_state(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::Result<()> {
+    let (pods, id) = (stage.pod_uids("orders").await?, id_of(checker, FAILING_POD).await?);
+    let file = damage_state(stage).await?;
+    until_every("the file is repaired", TIMEOUT, POLL_INTERVAL, async || {
+        let status = stage.kubectl_trilith(&["cluster", "status"]).await?.stdout;
+        ensure!(status.contains("has recovered") && status.contains(&file), "{status}");
+        Ok(())
+    })
+    .await?;
+    stage.await_settled("orders", TIMEOUT).await?;
+    ensure!(id_of(checker, FAILING_POD).await? == id, "the node has a new id");
+    ensure!(stage.pod_uids("orders").await? == pods, "a pod was replaced");
+    ensure!(pods::restarts(&stage.pod(FAILING_POD).await?) == 0, "the container was restarted");
+    stage.log(format_args!("{file} of {FAILING_POD} is repaired"));
+    Ok(())
+}
+
+async fn repair_log(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::Result<()> {
+    let (old, volume) = (id_of(checker, OTHER_POD).await?, stage.volume_of(OTHER_POD).await?);
+    fence(stage, &json!(OTHER_POD)).await?;
+    let is_fenced = |pod: &Pod| pod.annotations().get(FENCED).map(drop).context("it is the old pod");
+    stage.await_check("the node is stopped", OTHER_POD, TIMEOUT, is_fenced).await?;
+    let mut segments = files::with_extension(&volume.join("raft/segments"), "segment")?;
+    segments.sort_by_key(|file| Reverse(file.metadata().and_then(|found| found.modified()).ok()));
+    files::flip_text(&segments, "key-")?;
+    fence(stage, &Value::Null).await?;
+    let began = Instant::now();
+    await_successor(stage, checker, OTHER_POD, &old).await?;
+    stage.record_since("log repaired after", began);
+    ensure!(stage.volume_of(OTHER_POD).await? == volume, "the volume was replaced");
+    Ok(())
+}
+
+async fn replace_volume(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::Result<()> {
+    let (old, volume) = (id_of(checker, FAILING_POD).await?, stage.volume_of(FAILING_POD).await?);
+    damage_state(stage).await?;
+    let began = Instant::now();
+    stage.await_event("orders", "whose disk is failing", TIMEOUT).await?;
+    await_successor(stage, checker, FAILING_POD, &old).await?;
+    stage.record_since("volume replaced after", began);
+    ensure!(stage.volume_of(FAILING_POD).await? != volume, "the volume was not replaced");
+    Ok(())
+}
+
+/// Inverts a byte of the largest state file, and has a scrub find it. Returns the name of the file.
+async fn damage_state(stage: &Stage) -> anyhow::Result<String> {
+    stage.kubectl_trilith(&["node", "compact", FAILING_POD]).await?.success()?;
+    let by_size = files::with_extension(&stage.volume_of(FAILING_POD).await?.join("state"), "sst")?;
+    let file = by_size.first().context("there is no SST file")?;
+    files::flip_in_the_middle(file)?;
+    let scrub = stage.kubectl_trilith(&["cluster", "scrub"]).await?;
+    ensure!(scrub.stdout.contains("1 damaged"), "{scrub:?}");
+    Ok(files::name_of(file))
+}
+
+/// Waits until a pod has a new node with all replicas, and the cluster has three nodes again.
+async fn await_successor(
+    stage: &Stage,
+    checker: &WorkloadChecker,
+    pod: &str,
+    old: &str,
+) -> anyhow::Result<()> {
+    let new = until_every("a new node has all replicas", TIMEOUT, POLL_INTERVAL, async || {
+        let cluster = checker.cluster().await?;
+        let nodes: Vec<_> = cluster.nodes.iter().filter(|node| node.state != "REMOVED").collect();
+        ensure!(nodes.len() == 3 && nodes.iter().all(|node| node.id != old), "the nodes are {nodes:?}");
+        let new = &cluster.node(pod).context("the pod has no node")?.id;
+        let has_all = cluster.partitions.iter().all(|partition| partition.nodes.contains(new));
+        ensure!(has_all && cluster.under_replicated == 0, "replicas are missing");
+        Ok(new.clone())
+    })
+    .await?;
+    let names_it = |claim: &PersistentVolumeClaim| {
+        ensure!(claim.labels().get(NODE_ID) == Some(&new), "its labels are {:?}", claim.labels());
+        Ok(())
+    };
+    stage.await_check("the claim names the new node", &format!("data-{pod}"), TIMEOUT, names_it).await?;
+    stage.await_settled("orders", TIMEOUT).await
+}
+
+async fn id_of(checker: &WorkloadChecker, pod: &str) -> anyhow::Result<String> {
+    Ok(checker.cluster().await?.node(pod).context("the pod has no node")?.id.clone())
+}
