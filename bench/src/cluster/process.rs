@@ -192,13 +192,12 @@ pub async fn wait_until_idle(ids: &[u32], timeout: Duration) -> Result<f64, Clus
     }
 }
 
-/// User and system time from `/proc/PID/stat`. The second field is the program's name in
-/// parentheses. It may contain parentheses and blanks, so fields are counted after the last one.
+/// User and system time from `/proc/PID/stat`, with that of children that have exited: Redis rewrites its log
+/// in one. The second field is the program's name in parentheses. It may contain parentheses and blanks, so
+/// fields are counted after the last one.
 fn cpu_ticks(stat: &str) -> Option<f64> {
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    let user: f64 = fields.nth(11)?.parse().ok()?;
-    let system: f64 = fields.next()?.parse().ok()?;
-    Some(user + system)
+    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+    fields.get(11..15)?.iter().map(|field| field.parse::<f64>().ok()).sum()
 }
 
 /// Busy time from the first line of `/proc/stat`: all fields except idle, I/O wait and interrupts.
@@ -227,8 +226,8 @@ mod tests {
 
     #[test]
     fn cpu_time_is_parsed_after_a_name_with_parentheses() {
-        let stat = "42 (a) b (c)) S 1 42 42 0 -1 4194560 1 2 3 4 150 50 0 0 20 0 9 0 77 1 2";
-        assert_eq!(cpu_ticks(stat), Some(200.0));
+        let stat = "42 (a) b (c)) S 1 42 42 0 -1 4194560 1 2 3 4 150 50 7 3 20 0 9 0 77 1 2";
+        assert_eq!(cpu_ticks(stat), Some(210.0));
         assert_eq!(cpu_ticks("42 (cut off"), None);
     }
 

@@ -11,10 +11,9 @@ const TRILITH_STREAM: &str = "Trilith (stream)";
 
 /// The most important results, one sentence for each.
 pub fn summarize(results: &Results) -> Vec<String> {
-    let mut sentences: Vec<String> = OperationMix::ALL
-        .into_iter()
-        .filter_map(|mix| throughput(results, results.typical_scenario(mix)?))
-        .collect();
+    let mut sentences: Vec<String> = overall(results).into_iter().collect();
+    let typical = OperationMix::ALL.into_iter().filter_map(|mix| results.typical_scenario(mix));
+    sentences.extend(typical.filter_map(|scenario| throughput(results, scenario)));
     sentences.extend(single_client_latency(results));
     sentences.extend(resource_usage(results));
     sentences.extend(outage(results, "**Write outage after the leader is killed:**", |outage| {
@@ -23,7 +22,6 @@ pub fn summarize(results: &Results) -> Vec<String> {
     sentences.extend(outage(results, "**Write outage after all nodes are killed at once:**", |outage| {
         Some(outage.all_killed_ms)
     }));
-    sentences.extend(overall(results));
     sentences
 }
 
@@ -87,17 +85,19 @@ fn outage(results: &Results, label: &str, value: impl Fn(&Outage) -> Option<f64>
 /// Counts the loads in which Trilith has the higher throughput, since a single load may be an
 /// exception.
 fn overall(results: &Results) -> Option<String> {
-    let counts = others(results, |system| {
-        let ratios: Vec<f64> = results
-            .scenarios()
-            .into_iter()
-            .filter_map(|scenario| results.ratio(TRILITH, system, scenario))
-            .collect();
-        let faster = ratios.iter().filter(|ratio| **ratio > 1.0).count();
-        (!ratios.is_empty()).then(|| format!("than {system} in {faster} of {}", ratios.len()))
+    let verdicts = others(results, |system| {
+        let scenarios = results.scenarios().into_iter();
+        let ratios: Vec<f64> =
+            scenarios.filter_map(|scenario| results.ratio(TRILITH, system, scenario)).collect();
+        let (faster, all) = (ratios.iter().filter(|ratio| **ratio > 1.0).count(), ratios.len());
+        (all > 0).then(|| match faster {
+            0 => format!("slower than {system} in every load"),
+            _ if faster == all => format!("faster than {system} in every load"),
+            _ => format!("faster than {system} in {faster} of {all} loads"),
+        })
     });
-    (!counts.is_empty())
-        .then(|| format!("**Over all loads**, Trilith with unary calls is faster {}.", counts.join(", ")))
+    (!verdicts.is_empty())
+        .then(|| format!("**Overall.** With unary calls, Trilith is {}.", verdicts.join("; ")))
 }
 
 /// Formats the values of the other systems, to follow the value of Trilith.
@@ -152,14 +152,14 @@ mod tests {
     fn the_summary_is_generated_from_the_results() {
         let sentences = summarize(&results());
         assert_eq!(
-            sentences.first().map(String::as_str),
+            sentences.get(1).map(String::as_str),
             Some(
                 "**Puts.** With 64 clients and values of 1 KiB, Trilith reaches 4,500 puts per second: 2.00 × etcd."
             )
         );
         assert_eq!(
-            sentences.last().map(String::as_str),
-            Some("**Over all loads**, Trilith with unary calls is faster than etcd in 1 of 1.")
+            sentences.first().map(String::as_str),
+            Some("**Overall.** With unary calls, Trilith is faster than etcd in every load.")
         );
     }
 
