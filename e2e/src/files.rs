@@ -1,5 +1,6 @@
 //! Damages the files of nodes, and measures disk usage.
 
+use std::cmp::Reverse;
 use std::fs::{self, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -48,6 +49,14 @@ pub fn flip_text(files: &[PathBuf], text: &str) -> anyhow::Result<(PathBuf, u64)
         }
     }
     anyhow::bail!("none of {files:?} holds {text:?}")
+}
+
+/// Inverts the first byte of a text in the newest log segment of a data folder that contains it, and returns
+/// the file.
+pub fn flip_text_in_log(data: &Path, text: &str) -> anyhow::Result<PathBuf> {
+    let mut segments = with_extension(&data.join("raft/segments"), "segment")?;
+    segments.sort_by_key(|file| Reverse(file.metadata().and_then(|found| found.modified()).ok()));
+    Ok(flip_text(&segments, text)?.0)
 }
 
 /// Inverts a byte of the index block of an SST file. That block precedes the properties.

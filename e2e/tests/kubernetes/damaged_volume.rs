@@ -4,21 +4,21 @@
 //! 2. A node with a damaged log continues with a new id, on the same volume.
 //! 3. A volume that damages a second file is replaced, with the help of a temporary node.
 
-use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use crds::annotations::{FENCED, NODE_ID};
+use crds::annotations::FENCED;
 use e2e::files;
 use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, pods, samples};
 use e2e::until::until_every;
 use e2e::workload_checker::bulk::Load;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::fence::fence;
+use crate::lost_claim::{await_claim_of, await_successor};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -65,12 +65,10 @@ async fn repair_log(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::Res
     fence(stage, &json!(OTHER_POD)).await?;
     let is_fenced = |pod: &Pod| pod.annotations().get(FENCED).map(drop).context("it is the old pod");
     stage.await_check("the node is stopped", OTHER_POD, TIMEOUT, is_fenced).await?;
-    let mut segments = files::with_extension(&volume.join("raft/segments"), "segment")?;
-    segments.sort_by_key(|file| Reverse(file.metadata().and_then(|found| found.modified()).ok()));
-    files::flip_text(&segments, "key-")?;
+    files::flip_text_in_log(&volume, "key-")?;
     fence(stage, &Value::Null).await?;
     let began = Instant::now();
-    await_successor(stage, checker, OTHER_POD, &old).await?;
+    await_replaced(stage, checker, OTHER_POD, &old).await?;
     stage.record_since("log repaired after", began);
     ensure!(stage.volume_of(OTHER_POD).await? == volume, "the volume was replaced");
     Ok(())
@@ -81,7 +79,7 @@ async fn replace_volume(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow:
     damage_state(stage).await?;
     let began = Instant::now();
     stage.await_event("orders", "whose disk is failing", TIMEOUT).await?;
-    await_successor(stage, checker, FAILING_POD, &old).await?;
+    await_replaced(stage, checker, FAILING_POD, &old).await?;
     stage.record_since("volume replaced after", began);
     ensure!(stage.volume_of(FAILING_POD).await? != volume, "the volume was not replaced");
     Ok(())
@@ -99,27 +97,14 @@ async fn damage_state(stage: &Stage) -> anyhow::Result<String> {
 }
 
 /// Waits until a pod has a new node with all replicas, and the cluster has three nodes again.
-async fn await_successor(
+async fn await_replaced(
     stage: &Stage,
     checker: &WorkloadChecker,
     pod: &str,
     old: &str,
 ) -> anyhow::Result<()> {
-    let new = until_every("a new node has all replicas", TIMEOUT, POLL_INTERVAL, async || {
-        let cluster = checker.cluster().await?;
-        let nodes: Vec<_> = cluster.nodes.iter().filter(|node| node.state != "REMOVED").collect();
-        ensure!(nodes.len() == 3 && nodes.iter().all(|node| node.id != old), "the nodes are {nodes:?}");
-        let new = &cluster.node(pod).context("the pod has no node")?.id;
-        let has_all = cluster.partitions.iter().all(|partition| partition.nodes.contains(new));
-        ensure!(has_all && cluster.under_replicated == 0, "replicas are missing");
-        Ok(new.clone())
-    })
-    .await?;
-    let names_it = |claim: &PersistentVolumeClaim| {
-        ensure!(claim.labels().get(NODE_ID) == Some(&new), "its labels are {:?}", claim.labels());
-        Ok(())
-    };
-    stage.await_check("the claim names the new node", &format!("data-{pod}"), TIMEOUT, names_it).await?;
+    let (new, _) = await_successor(checker, pod, old, TIMEOUT).await?;
+    await_claim_of(stage, pod, &new, TIMEOUT).await?;
     stage.await_settled("orders", TIMEOUT).await
 }
 

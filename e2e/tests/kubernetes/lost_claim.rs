@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use crds::annotations::NODE_ID;
+use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, samples};
 use e2e::until::until_every;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -27,33 +28,52 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.delete::<Pod>(POD).await?;
     stage.log(format_args!("{CLAIM} and {POD} are deleted"));
     let began = Instant::now();
-    let new_node_is_ready =
-        until_every("a new node holds all replicas", TIMEOUT, POLL_INTERVAL, async || {
-            let cluster = checker.cluster().await?;
-            let old = cluster.nodes.iter().find(|node| node.id == lost && node.state != "REMOVED");
-            ensure!(old.is_none(), "the old identity is {old:?}");
-            let fresh = cluster.node(POD).context("no node has this name")?;
-            ensure!(fresh.alive && fresh.state == "SERVING", "the new node is {fresh:?}");
-            // With three nodes and three replicas, each node holds a replica of every partition.
-            let held =
-                cluster.partitions.iter().filter(|partition| partition.nodes.contains(&fresh.id)).count();
-            let all = cluster.partitions.len();
-            ensure!(held == all && cluster.under_replicated == 0, "it holds {held} of {all} partitions");
-            Ok((fresh.id.clone(), held))
-        });
-    let (fresh, held) = new_node_is_ready.await?;
+    let (fresh, held) = await_successor(&checker, POD, &lost, TIMEOUT).await?;
     stage.record_since("replaced after", began);
     stage.await_settled("orders", TIMEOUT).await?;
-    let check = |found: &PersistentVolumeClaim| {
-        ensure!(found.uid() != claim, "the claim has not been replaced");
-        let holds = found.labels().get(NODE_ID);
-        ensure!(holds == Some(&fresh), "its label names the node {holds:?}, expected {fresh}");
-        Ok(())
-    };
-    stage.await_check("the new claim names the new node", CLAIM, TIMEOUT, check).await?;
+    let labelled = await_claim_of(stage, POD, &fresh, TIMEOUT).await?;
+    ensure!(labelled != claim, "the claim has not been replaced");
     stage.record("replicas on the new node", held);
     let verdict = checker.finish().await?;
     stage.record("failed requests", verdict.report.failed_requests);
     stage.record("longest gap", format!("{} ms", verdict.report.longest_gap_ms));
     Ok(())
+}
+
+/// Waits until a new node has replaced the old one of a pod, in a cluster of three. Returns its id, and the
+/// number of its replicas.
+pub async fn await_successor(
+    checker: &WorkloadChecker,
+    pod: &str,
+    old: &str,
+    timeout: Duration,
+) -> anyhow::Result<(String, usize)> {
+    until_every("a new node holds all replicas", timeout, POLL_INTERVAL, async || {
+        let cluster = checker.cluster().await?;
+        let nodes: Vec<_> = cluster.nodes.iter().filter(|node| node.state != "REMOVED").collect();
+        ensure!(nodes.len() == 3 && nodes.iter().all(|node| node.id != old), "the nodes are {nodes:?}");
+        let fresh = cluster.node(pod).context("no node has this name")?;
+        ensure!(fresh.alive && fresh.state == "SERVING", "the new node is {fresh:?}");
+        // With three nodes and three replicas, each node holds a replica of every partition.
+        let held = cluster.partitions.iter().filter(|partition| partition.nodes.contains(&fresh.id)).count();
+        let all = cluster.partitions.len();
+        ensure!(held == all && cluster.under_replicated == 0, "it holds {held} of {all} partitions");
+        Ok((fresh.id.clone(), held))
+    })
+    .await
+}
+
+/// Waits until the label of a pod's claim names this node. Returns the UID of the claim.
+pub async fn await_claim_of(
+    stage: &Stage,
+    pod: &str,
+    node: &str,
+    timeout: Duration,
+) -> anyhow::Result<Option<String>> {
+    let check = |claim: &PersistentVolumeClaim| {
+        let holds = claim.labels().get(NODE_ID).map(String::as_str);
+        ensure!(holds == Some(node), "its label names the node {holds:?}, expected {node}");
+        Ok(claim.uid())
+    };
+    stage.await_check("the claim names the new node", &format!("data-{pod}"), timeout, check).await
 }

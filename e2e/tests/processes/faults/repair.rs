@@ -2,7 +2,6 @@
 //!
 //! `E2E_MEBIBYTES=1024` measures the times in `docs/repair.md`.
 
-use std::cmp::Reverse;
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -63,7 +62,7 @@ async fn each_kind_of_file_is_repaired() -> anyhow::Result<()> {
             test.cluster.metric(NODE, RECEIVED_BYTES).await? - if keeps_running { received } else { 0 };
         let copied = copied >> 20;
         test.scenario.log(format_args!(
-            "{target:?}, {file}: named after {named:.1?}, repaired {repaired:.1?} later, {copied} MiB copied"
+            "{target:?}, {file}: named after {named:.1?}, repaired {repaired:.1?} later, {copied} MiB of snapshots"
         ));
         ensure!((test.cluster.id_of(NODE).await? != id) == (target == LogSegment), "{target:?}: the id");
         ensure!((test.restarts()? > starts) == (target == Level0), "{target:?}: restarts by itself");
@@ -204,12 +203,7 @@ impl Test {
             Target::GroupRecords => files::flip_text(&by_size, "node-")?.0,
             Target::Level0 => flip_middle(by_size.into_iter().max().unwrap_or(largest))?,
             Target::Manifest => flip_middle(state.join(fs::read_to_string(state.join("CURRENT"))?.trim()))?,
-            Target::LogSegment => {
-                let segments = self.cluster.data(NODE)?.join("raft/segments");
-                let mut segments = files::with_extension(&segments, "segment")?;
-                segments.sort_by_key(|file| Reverse(file.metadata().and_then(|found| found.modified()).ok()));
-                files::flip_text(&segments, "key-0")?.0
-            }
+            Target::LogSegment => files::flip_text_in_log(self.cluster.data(NODE)?, "key-0")?,
         };
         if needs_start {
             self.cluster.spawn(NODE, &[])?;
