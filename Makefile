@@ -136,7 +136,7 @@ torture: binaries ## Inject faults into real nodes under load, for example: make
 torture-kube: binaries ## Inject faults into a cluster on Kubernetes, for example: make torture-kube SEED=7 SECONDS=3600
 	@$(if $(SEED),E2E_SEED='$(SEED)') E2E_SECONDS='$(SECONDS)' scripts/e2e.sh torture
 
-# The scenarios on Kubernetes take up to 30 minutes on two cores, after everything is built. The
+# The scenarios on Kubernetes take about 35 minutes on two cores, after everything is built. The
 # arguments select only among them.
 .PHONY: e2e
 e2e: ## Run all scenarios: with processes, in a browser, and on a real Kubernetes cluster
