@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use state_machine::engine::{Changes, StateEngine as _};
+use state_machine::item::StoredItem;
 use state_machine::keys::{self, KeyRange};
 use storage_node::raft::Group;
 use storage_node::storage::StateFile;
@@ -100,12 +101,16 @@ impl DiskDamage {
     }
 }
 
-/// Changes an item of a replica without breaking a checksum. False if it has none.
+/// Changes an item of a replica without breaking a checksum. False if it has none without a TTL: an item
+/// that expires takes the difference with it.
 pub fn change_silently(site: &Site, group: &Group) -> anyhow::Result<bool> {
     let state = site.disk.state();
     let data = group.applied().ranges().pop().filter(|_| group.applied().descriptor().is_some());
     let contents = data.map(|data| state.contents(&data)).transpose()?.unwrap_or_default();
-    let Some((key, value)) = contents.into_iter().find(|(key, _)| keys::is_item(key)) else {
+    let has_no_ttl = |value: &[u8]| matches!(StoredItem::decode_head(value), Ok((_, 0)));
+    let Some((key, value)) =
+        contents.into_iter().find(|(key, value)| keys::is_item(key) && has_no_ttl(value))
+    else {
         return Ok(false);
     };
     let mut changes = Changes::default();
