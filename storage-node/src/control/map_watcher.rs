@@ -89,7 +89,7 @@ impl MapWatcher {
             return WatchEnd::LeaderLost;
         }
         let mut changes = meta.applied().meta();
-        while self.meta_client.is_leader() {
+        while self.meta_client.is_leader_with(&changes) {
             let state = changes.borrow_and_update().clone();
             if let Some(state) = state {
                 self.apply(&map_changes(&state, self.revision(), String::new()));

@@ -13,7 +13,7 @@ use proto::v1::{
     ChangeReplicasRequest, ChangeReplicasResponse, Failure, GroupReport, GroupStatusRequest, MetaCallRequest,
     MetaCallResponse,
 };
-use state_machine::meta::MapCache;
+use state_machine::meta::{MapCache, MetaState};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -80,6 +80,12 @@ impl MetaClient {
     /// Whether this node is the confirmed metadata leader.
     pub fn is_leader(&self) -> bool {
         self.groups.meta_if_leader().is_some()
+    }
+
+    /// The same, for the replica that sends these changes. A repair replaces the replica. The new one may
+    /// become the leader at once, but the state of the old one never changes again.
+    pub fn is_leader_with(&self, changes: &watch::Receiver<Option<Arc<MetaState>>>) -> bool {
+        self.groups.meta_if_leader().is_some_and(|group| group.applied().meta().same_channel(changes))
     }
 
     /// The peer address of a node.
@@ -352,6 +358,30 @@ mod tests {
             "the quorum may return in the same term"
         );
         hosts[leader].stop().await;
+    }
+
+    /// Otherwise watches of the map would stay open, and never send a change.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_replica_that_a_repair_has_replaced_is_not_the_metadata_leader() {
+        let host = Host::start(1, &Arc::default()).await;
+        let (groups, link) = (&host.groups, link_of(&host, Vec::new()));
+        let replica = || groups.get(PartitionId::META).unwrap();
+        groups.create_meta(ReplicaId(1)).await.unwrap();
+        replica().initialize(members(1..=1)).await.unwrap();
+        let old = replica().applied().meta();
+        eventually("it is the leader", || link.is_leader_with(&old)).await;
+
+        let ownership = groups.stop_damaged(&[PartitionId::META].into(), &[]).await.unwrap();
+        groups.erase_stopped(&[]).await.unwrap();
+        drop(ownership);
+        let damaged = groups.damaged()[0];
+        let copy = groups.copy_from_log(&damaged, &MapCache::default()).unwrap();
+        groups.install(&damaged, copy).await.unwrap();
+
+        let new = replica().applied().meta();
+        eventually("the new replica is the leader", || link.is_leader_with(&new)).await;
+        assert!(!link.is_leader_with(&old));
+        host.stop().await;
     }
 
     /// Otherwise it would trust its own clock and its own map.

@@ -155,7 +155,7 @@ impl Peer for PeerService {
                 if !first {
                     let _ = tokio::time::timeout(MAX_MAP_INTERVAL, changes.changed()).await;
                 }
-                if !link.is_leader() {
+                if !link.is_leader_with(&changes) {
                     return None;
                 }
                 let state = changes.borrow_and_update().clone()?;
