@@ -3710,7 +3710,7 @@ spec:
                       description: The volume of a node.
                       properties:
                         maxSize:
-                          description: 'If a volume of the pool is 70% full, all its volumes grow by a quarter, up to this size. The storage class must allow volume expansion. Default: volumes only grow with size.'
+                          description: 'If a volume of the pool is 70% full, all its volumes grow by a quarter, up to this size. They also grow before replicas would move off a full disk. The storage class must allow volume expansion. Default: volumes only grow with size.'
                           maxLength: 17
                           pattern: ^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$
                           type: string

@@ -107,8 +107,9 @@ pub struct Storage {
         "message": "the size must be greater than 0",
     }]))]
     pub size: ByteQuantity,
-    /// If a volume of the pool is 70% full, all its volumes grow by a quarter, up to this size. The
-    /// storage class must allow volume expansion. Default: volumes only grow with size.
+    /// If a volume of the pool is 70% full, all its volumes grow by a quarter, up to this size. They
+    /// also grow before replicas would move off a full disk. The storage class must allow volume
+    /// expansion. Default: volumes only grow with size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_size: Option<ByteQuantity>,
     /// The StorageClass of the volumes. Cannot change once the pool has volumes. Default: the default
