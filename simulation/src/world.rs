@@ -10,6 +10,7 @@ use anyhow::{anyhow, bail, ensure};
 use placement::PartitionId;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use storage_node::observability::causes::with_causes;
 use storage_node::seams::simulation;
 use turmoil::Sim;
 
@@ -246,7 +247,7 @@ impl World<'_> {
             bail!("a task panicked: {panic}");
         }
         let done = stepped.map_err(|_| anyhow!("a node ended without an error"))?;
-        let done = done.map_err(|error| anyhow!("{error}"))?;
+        let done = done.map_err(|error| anyhow!(with_causes(&*error)))?;
         self.stop_failed_nodes()?;
         if let Some(node) = self.sites.iter().position(|site| site.must_restart.take()) {
             self.trace.say(format_args!("{} restarts by itself", self.sites[node].name));
