@@ -84,8 +84,8 @@ impl UnsavedChanges {
             if is_recovered || is_incomplete || recorded_after.is_none_or(|after| known.revision < after) {
                 restart(&mut known, progress.counter);
             }
-            if recorded_after.is_none() {
-                // Deadlines are renewed without a revision, so no backup fits yet.
+            if recorded_after.is_none() && progress.counter > 0 {
+                // Deadlines are renewed without a revision, so no backup fits yet. A new partition has none.
                 known.complete_after = u64::MAX;
             }
             runs.push((run, known));

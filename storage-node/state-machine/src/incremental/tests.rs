@@ -100,22 +100,29 @@ struct Table {
 
 impl Table {
     fn new() -> Self {
+        let mut table = Self::without_settings();
+        table.configure(1, true);
+        table
+    }
+
+    fn without_settings() -> Self {
         let engine = MemoryState::new();
         let lower = PartitionState::load(LOWER, descriptor(TABLE, 0, 3), &*engine).unwrap();
         let saved = SavedHistory { table: TABLE.0, last_bucket: 3, ..SavedHistory::default() };
-        let mut table = Self {
+        Self {
             engine,
             partitions: BTreeMap::from([(LOWER, lower)]),
             clock_ms: 1_000,
             next_partition: 10,
             saved: vec![saved],
             changes: Vec::new(),
-        };
-        let history = HistorySettings { backup: true, ..HistorySettings::default() };
-        let settings =
-            TableSettings { version: 1, history: Some(history), unwatched: true, ..TableSettings::default() };
-        table.apply(LOWER, command::Command::Configure(Configure { settings: Some(settings) }));
-        table
+        }
+    }
+
+    fn configure(&mut self, version: u64, backup: bool) {
+        let history = Some(HistorySettings { backup, ..HistorySettings::default() });
+        let settings = TableSettings { version, history, unwatched: true, ..TableSettings::default() };
+        self.apply(LOWER, command::Command::Configure(Configure { settings: Some(settings) }));
     }
 
     fn apply(&mut self, group: PartitionId, command: command::Command) {
@@ -299,23 +306,28 @@ fn put(table: &mut Table, key: u8) {
 #[test]
 fn earlier_backups_lack_deadlines_that_were_renewed_before_continuous_backup() {
     let mut table = Table::new();
-    let configure = |table: &mut Table, version, backup| {
-        let history = Some(HistorySettings { backup, ..HistorySettings::default() });
-        let settings = TableSettings { version, history, unwatched: true, ..TableSettings::default() };
-        table.apply(LOWER, command::Command::Configure(Configure { settings: Some(settings) }));
-    };
-    configure(&mut table, 2, false);
+    table.configure(2, false);
     table.run(&Step::Put { key: 1, has_ttl: true });
     let backup = table.partitions[&LOWER].progress.counter;
     table.run(&Step::Touch(1));
     assert_eq!(table.partitions[&LOWER].progress.counter, backup);
     table.save(false);
     assert!(table.saved[0].complete_after > backup, "{:?}", table.saved);
-    configure(&mut table, 3, true);
+    table.configure(3, true);
     table.save(false);
     assert!(table.saved[0].complete_after > backup, "{:?}", table.saved);
     // Backups from now on fit.
     assert_eq!(table.saved[0].complete_after, table.partitions[&LOWER].progress.counter);
+}
+
+#[test]
+fn an_increment_before_the_settings_of_a_new_partition_leaves_no_gap() {
+    let mut table = Table::without_settings();
+    table.save(false);
+    table.configure(1, true);
+    (0..4).for_each(|key| put(&mut table, key));
+    table.save(false);
+    assert_eq!((table.saved[0].complete_after, table.changes.len()), (0, 4));
 }
 
 #[test]
