@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use crds::KVCluster;
+use e2e::kubernetes::conditions::is_settled;
 use e2e::kubernetes::operator::requests_since;
 use e2e::kubernetes::{Stage, samples};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -20,7 +22,8 @@ const MAX_MEMORY_BYTES: u64 = 128 << 20;
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.ensure_operator().await?;
     stage.declare(&samples::cluster("orders", 3)).await?;
-    stage.declare(&samples::table("default", "orders")).await?;
+    let table = samples::table("default", "orders");
+    stage.declare(&table).await?;
     stage.await_ready("orders", "default", TIMEOUT).await?;
     // The last writes after a new table and a new cluster.
     stage.await_budget("orders", 1, TIMEOUT).await?;
@@ -30,7 +33,15 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
             Ok(())
         })
         .await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    // A status from before the first elections does not show whether leaders still have to move.
+    stage
+        .await_check("the leaders of the table are balanced", "orders", TIMEOUT, |cluster: &KVCluster| {
+            let nodes = cluster.status.iter().flat_map(|status| &status.nodes);
+            let leaders: i64 = nodes.filter_map(|node| node.leaders).sum();
+            ensure!(leaders == i64::from(table.spec.partitions), "the status has {leaders} leaders");
+            is_settled(cluster)
+        })
+        .await?;
     idle(stage).await?;
     two_hundred_tables(stage).await
 }
