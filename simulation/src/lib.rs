@@ -20,7 +20,9 @@
 
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 
@@ -41,6 +43,9 @@ mod site;
 mod state_disk;
 mod trace;
 mod world;
+
+/// A run takes seconds of real time, and a few minutes on an overloaded machine.
+const MAX_REAL_TIME: Duration = Duration::from_secs(600);
 
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,7 +78,9 @@ fn run_on_thread(
     let memory = Path::new("/dev/shm");
     let folder = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
     let folder = folder.context("cannot create a folder for the nodes")?;
+    let (running, ended) = mpsc::channel::<()>();
     let simulated = move || {
+        let _running = running;
         panics::capture();
         let trace = Rc::new(Trace::default());
         let wrong = run(folder.path(), &trace).err();
@@ -82,5 +89,9 @@ fn run_on_thread(
     };
     // `entropy.c` recognises a run by the name of its thread, and derives its seed from it.
     let thread = thread::Builder::new().name(seed.to_string()).spawn(simulated)?;
+    if ended.recv_timeout(MAX_REAL_TIME) == Err(RecvTimeoutError::Timeout) {
+        let error = Some("simulated time stands still: a task does not yield".to_owned());
+        return Ok(Outcome { error, lines: Vec::new(), checksum: 0 });
+    }
     thread.join().map_err(|_| anyhow!("the simulation itself panicked"))
 }
