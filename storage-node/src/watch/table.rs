@@ -338,7 +338,9 @@ impl Watch {
                 self.retry_at = Some(clock::now() + RETRY_DELAY);
             }
             tokio::select! {
-                ready = self.signal.take() => self.ready.extend(ready),
+                // A replica that fails at once has raised the signal. Without the delay, this loop would
+                // never yield.
+                ready = self.signal.take() => self.ready.extend(ready.difference(&self.delayed)),
                 changed = self.map.changed() => {
                     if changed.is_err() {
                         return Err(shutting_down());

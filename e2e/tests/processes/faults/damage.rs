@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{PutOptions, Table};
+use client::{Interest, Keys, PutOptions, Table, WatchOptions};
 use e2e::commands::trilith;
 use e2e::{Cluster, ClusterOptions, Scenario, files, replicas, until};
 
@@ -86,6 +86,15 @@ async fn a_single_node_with_a_damaged_state_file_serves_the_rest_and_deletes_not
     cluster.await_healthy().await?;
 
     ensure!(replicas::scan_node(&cluster, 0, "default").await.is_err(), "damaged data was returned");
+    // Each watch could block a thread of the node.
+    let threads = std::thread::available_parallelism()?.get();
+    let watches: Vec<_> =
+        (0..threads).map(|_| tokio::spawn(watch_from(client.table("default"), 170))).collect();
+    until("the watches are open", TIMEOUT, async || {
+        ensure!(cluster.metric(0, "trilith_watches").await? >= threads as u64, "some are missing");
+        Ok(())
+    })
+    .await?;
     until("the status names the file", TIMEOUT, async || {
         let status = trilith(&cluster.endpoints(), &["cluster", "status"]).await?.stdout;
         ensure!(status.contains("node-1 has damaged data") && status.contains(&name), "{status}");
@@ -105,7 +114,26 @@ async fn a_single_node_with_a_damaged_state_file_serves_the_rest_and_deletes_not
     .await?;
     let items = replicas::scan_node(&cluster, 0, "default").await?.len();
     ensure!(items == 400, "after restoring the byte there are {items} items");
+    for watch in watches {
+        let items = tokio::time::timeout(TIMEOUT, watch).await???;
+        ensure!(items == 230, "a watch has got {items} items");
+    }
     cluster.finish()
+}
+
+/// Watches the keys from this item on, and counts the existing items.
+async fn watch_from(table: Table, first: usize) -> anyhow::Result<usize> {
+    let keys = Keys::Range(format!("{{tag}}key-{first:04}").into(), "{tag}kez".into());
+    let options =
+        WatchOptions { interests: vec![Interest::new(0, keys)], with_items: true, ..WatchOptions::default() };
+    let (mut watch, mut items) = (table.with_deadline(TIMEOUT).watch(options), 0);
+    loop {
+        let changes = watch.next().await?;
+        items = changes.events.len() + if changes.restarted { 0 } else { items };
+        if changes.items_sent {
+            return Ok(items);
+        }
+    }
 }
 
 /// All items are in one bucket, so that a node does not read its middle at the start.

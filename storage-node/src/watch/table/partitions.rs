@@ -11,6 +11,7 @@ use state_machine::watch::resume_token;
 
 use super::{PartitionState, Source, Watch, restart_needed};
 use crate::raft::Group;
+use crate::raft::health::Health;
 use crate::watch::partition_watch::{PartitionWatch, WatchedPartition};
 use crate::watch::remote::{RemoteWatch, RemoteWatchRequest};
 
@@ -32,14 +33,21 @@ impl Watch {
         let is_voter = entry
             .and_then(|entry| entry.replica_on(this_node))
             .is_some_and(|replica| replica.role == Role::Voter);
-        let replica = self.router.groups().get(partition);
-        let replica = replica.filter(|group| is_voter && !group.applied().feed().is_closed());
+        let others: Vec<_> = entry
+            .into_iter()
+            .flat_map(Partition::voters)
+            .map(|replica| replica.node)
+            .filter(|node| *node != this_node)
+            .collect();
+        let replica = self.router.groups().get(partition).filter(|group| {
+            let is_healthy = group.applied().health().get() == Health::Healthy;
+            is_voter && !group.applied().feed().is_closed() && (is_healthy || others.is_empty())
+        });
         let owns = |group: &Arc<Group>| {
             group.applied().descriptor().is_some_and(|owned| owned.covers(watched.buckets))
         };
         if replica.as_ref().is_some_and(|group| !owns(group)) {
-            // The partition was split, and the new map has not arrived yet. A local watch would end
-            // immediately and raise the signal each time.
+            // The partition was split, and the new map has not arrived yet.
             self.delayed.insert(partition);
             return false;
         }
@@ -63,12 +71,6 @@ impl Watch {
             return true;
         }
         let leader = self.router.leader_of(partition).filter(|node| *node != this_node && attempts % 3 != 2);
-        let others: Vec<_> = entry
-            .into_iter()
-            .flat_map(Partition::voters)
-            .map(|replica| replica.node)
-            .filter(|node| *node != this_node)
-            .collect();
         let Some(node) = leader.or_else(|| others.get(attempts % others.len().max(1)).copied()) else {
             self.delayed.insert(partition);
             return false;
