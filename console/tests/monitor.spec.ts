@@ -109,8 +109,10 @@ test('a slow table is named, and leads to its slow operations', async ({ page })
   await new Promise((done) => setTimeout(done, 3_000));
   others.forEach((pid) => process.kill(pid, 'SIGCONT'));
   await Promise.all(writes);
-  await expect(problems(page)).toContainText(`perations on ${table} are slow`, named);
-  await problems(page).getByRole('link', { name: table }).click();
+  // Writes that fail meanwhile are another problem of the same table.
+  const slow = problems(page).getByRole('listitem').filter({ hasText: `perations on ${table} are slow` });
+  await expect(slow).toBeVisible(named);
+  await slow.getByRole('link', { name: table }).click();
   await expect(page.getByRole('region', { name: 'Slow operations' }).getByRole('row', { name: /put/ }).first()).toBeVisible();
   await awaitHealthy(page);
   await expectInTimeline(page, new RegExp(`perations on ${table} are slow`));
