@@ -1,7 +1,5 @@
 //! The summary at the top of the page, generated from the results.
 
-use std::collections::BTreeSet;
-
 use super::outage::{self, Outage};
 use super::{OperationMix, Record, Results, Scenario, clients, size};
 use crate::report::metric::thousands;
@@ -133,26 +131,16 @@ pub fn failed_operations(records: &[Record]) -> Vec<String> {
 /// Above this CPU usage of unrelated processes, a result is not reliable.
 const MAX_OTHER_CPU_PERCENT: f64 = 10.0;
 
-/// Returns a warning if unrelated processes used too much CPU time during a load. A median stays between
-/// the results of undisturbed rounds, if these are more than half of all rounds.
+/// Returns a warning if unrelated processes used too much CPU time during a load.
 pub fn busy_machine_warning(records: &[Record]) -> Option<String> {
-    let is_disturbed = |record: &&Record| record.other_cpu_percent > MAX_OTHER_CPU_PERCENT;
-    let has_unreliable_median = |disturbed: &Record| {
-        let same = || records.iter().filter(|record| record.scenario == disturbed.scenario);
-        let rounds: BTreeSet<usize> = same().map(|record| record.round).collect();
-        let disturbed: BTreeSet<usize> = same().filter(is_disturbed).map(|record| record.round).collect();
-        2 * disturbed.len() >= rounds.len()
-    };
-    let disturbed = records.iter().filter(is_disturbed).count();
-    let busy = format!(
-        "During {disturbed} of {} loads, unrelated processes or other virtual machines used more than \
-         {MAX_OTHER_CPU_PERCENT:.0} % of the CPU.",
-        records.len()
-    );
-    if records.iter().filter(is_disturbed).any(has_unreliable_median) {
-        return Some(format!("**Do not quote these results: the machine was busy.** {busy}"));
-    }
-    (disturbed > 0).then(|| format!("{busy} Most rounds of each median were undisturbed."))
+    let disturbed = records.iter().filter(|record| record.other_cpu_percent > MAX_OTHER_CPU_PERCENT).count();
+    (disturbed > 0).then(|| {
+        format!(
+            "**Do not quote these results: the machine was busy.** During {disturbed} of {} loads, unrelated \
+             processes or other virtual machines used more than {MAX_OTHER_CPU_PERCENT:.0} % of the CPU.",
+            records.len()
+        )
+    })
 }
 
 #[cfg(test)]
@@ -180,16 +168,7 @@ mod tests {
         let mut records = results().records;
         assert_eq!(busy_machine_warning(&records), None);
         records[0].other_cpu_percent = 40.0;
-        let warning = busy_machine_warning(&records).unwrap();
-        assert!(warning.contains("Do not quote") && warning.contains("1 of 4 loads"), "{warning}");
-
-        records.push(Record { round: 3, ..records[3].clone() });
-        let warning = busy_machine_warning(&records).unwrap();
-        assert!(!warning.contains("Do not quote") && warning.contains("1 of 5 loads"), "{warning}");
-
-        // Another system in another round: most ratios are disturbed.
-        records[2].other_cpu_percent = 40.0;
-        assert!(busy_machine_warning(&records).unwrap().contains("Do not quote"));
+        assert!(busy_machine_warning(&records).unwrap().contains("1 of 4 loads"));
     }
 
     #[test]
