@@ -19,6 +19,9 @@ const MIN_DISK_BYTES: u64 = 512 << 20;
 /// A restore leaves this much space for other writes, and this fraction of the disk in addition.
 const MIN_RESTORE_MARGIN_BYTES: u64 = 32 << 20;
 const RESTORE_MARGIN_DIVISOR: u64 = 100;
+/// A buffer of the Raft log has at most this fraction of the disk. The segments of the log take almost
+/// three times the size of a buffer, also when they are empty.
+const LOG_BUFFER_DIVISOR: u64 = 64;
 
 /// The space that the node reserves for itself. The process exits if its log or a compaction runs
 /// out of space.
@@ -142,6 +145,14 @@ impl DiskMonitor {
     /// send.
     pub fn has_room_for_file(&self) -> bool {
         self.free_bytes() >= reserved_bytes(self.total_bytes()) / 8
+    }
+
+    /// The size of a buffer of the Raft log: the configured one, or less on a small disk.
+    pub fn log_buffer_bytes(&self, configured: usize) -> usize {
+        match self.total_bytes() {
+            0 => configured,
+            total => configured.min((total.max(MIN_DISK_BYTES) / LOG_BUFFER_DIVISOR) as usize),
+        }
     }
 
     /// The free space.

@@ -213,7 +213,7 @@ pub struct Settings {
     #[arg(long, env = "TRILITH_WRITE_BUFFER_BYTES", value_name = "SIZE", help_heading = "Storage")]
     pub write_buffer_bytes: Option<ByteSize>,
     /// One quarter of the memory for Raft log entries that are not purged yet. Entries that do not
-    /// fit are kept only in files. Default: a part of `memory`, or 64MiB.
+    /// fit are kept only in files. Default: a part of `memory`, or 64MiB. At most 1/64 of the disk.
     #[arg(long, env = "TRILITH_RAFT_LOG_BUFFER_BYTES", value_name = "SIZE", help_heading = "Storage")]
     pub raft_log_buffer_bytes: Option<ByteSize>,
     /// The size of the Raft entry cache, shared by all partitions. Default: a part of `memory`, or

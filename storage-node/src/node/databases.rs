@@ -105,10 +105,11 @@ pub struct OnDisk;
 impl Storage for OnDisk {
     fn open_log(&self, node: &Node) -> Result<Arc<Log>, LogError> {
         let storage = node.config.storage;
+        let buffer_bytes = node.disk.log_buffer_bytes(storage.raft_log_buffer_bytes);
         let options = LogOptions {
             cipher: node.cipher.clone(),
             damage: Arc::clone(&node.damage),
-            ..LogOptions::of(storage.raft_log_buffer_bytes, storage.raft_entry_cache_bytes)
+            ..LogOptions::of(buffer_bytes, storage.raft_entry_cache_bytes)
         };
         Log::open(&node.folder.log(), &options)
     }

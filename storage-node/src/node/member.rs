@@ -417,10 +417,8 @@ impl Member {
         self.spawn(run_until(stop(), maintenance::trim_sessions(groups, memory)));
         self.spawn(run_until(stop(), maintenance::release_expired_snapshots(Arc::clone(&self.router))));
         let (groups, log, disk) = (Arc::clone(&self.groups), Arc::clone(&self.log), Arc::clone(&node.disk));
-        self.spawn(run_until(
-            stop(),
-            maintenance::purge_logs(groups, log, disk, node.config.storage.raft_log_buffer_bytes),
-        ));
+        let buffer_bytes = disk.log_buffer_bytes(node.config.storage.raft_log_buffer_bytes);
+        self.spawn(run_until(stop(), maintenance::purge_logs(groups, log, disk, buffer_bytes)));
         let (state, disk) = (Arc::clone(self.groups.engine()), Arc::clone(&node.disk));
         self.spawn(run_until(stop(), maintenance::compact_deleted(state, disk)));
         self.spawn(run_until(stop(), Arc::clone(self).catch_up()));

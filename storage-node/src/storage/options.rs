@@ -26,6 +26,11 @@ const MAX_COMPACTION_FILES: u64 = 40;
 /// How many files in level 0 slow down and stop writes on a small disk. This keeps the first
 /// compaction small. RocksDB's defaults are 20 and 36.
 const SMALL_DISK_LEVEL0_TRIGGERS: (i32, i32) = (8, 12);
+/// Writes slow down when pending compactions must rewrite this fraction of the disk. Otherwise
+/// overwritten items could fill the disk, and writes would be rejected.
+const PENDING_COMPACTION_DIVISOR: u64 = 4;
+/// RocksDB's default for that limit.
+const MAX_PENDING_COMPACTION_BYTES: u64 = 64 << 30;
 
 /// The file size on a disk of this size.
 pub(super) fn file_bytes(disk_bytes: u64) -> u64 {
@@ -136,7 +141,10 @@ impl RocksStateOptions {
     }
 
     fn adapt_to_disk_size(&self, options: &mut Options) {
-        let file = self.disk_bytes.map_or(FILE_BYTES, file_bytes);
+        let Some(disk) = self.disk_bytes else { return };
+        let pending = (disk / PENDING_COMPACTION_DIVISOR).min(MAX_PENDING_COMPACTION_BYTES);
+        options.set_soft_pending_compaction_bytes_limit(pending as usize);
+        let file = file_bytes(disk);
         if file == FILE_BYTES {
             return;
         }

@@ -193,6 +193,8 @@ async fn deletes_free_space_on_a_small_disk_that_was_full() -> anyhow::Result<()
     };
     ensure!(error.contains("writes are rejected"), "after {written} items: {error}");
     scenario.log(format_args!("{} MiB were written", (written * ITEM_BYTES) >> 20));
+    // The node reserves 20 % of this disk.
+    ensure!(written * ITEM_BYTES > (MEBIBYTES << 20) as usize * 7 / 10, "the Raft log takes too much space");
     for number in 0..written {
         ensure!(table.delete(number.to_string(), None).await?.deleted, "item {number} is missing");
     }

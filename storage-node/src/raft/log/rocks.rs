@@ -262,6 +262,9 @@ fn options(memtable_bytes: usize) -> Options {
     options.set_min_write_buffer_number_to_merge(2);
     options.set_compression_type(DBCompressionType::None);
     options.set_target_file_size_base(FILE_BYTES);
+    // A compaction of level 0 rewrites most of the next level, and needs its space twice. Files move
+    // from there to lower levels without a rewrite, because their keys do not overlap.
+    options.set_max_bytes_for_level_base(4 * FILE_BYTES);
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
     options.set_block_based_table_factory(&table);
