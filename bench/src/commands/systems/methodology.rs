@@ -11,6 +11,9 @@ pub fn all() -> Vec<String> {
         "Each client has one operation in flight and sends the next one after the response. Latencies in \
          tables and plots are corrected for coordinated omission. The median latency of one client is not \
          corrected. Background work of the servers after a load is included in the resource usage.",
+        "A load is repeated if unrelated processes or other virtual machines used more than 10 % of the CPU. \
+         It is repeated twice at most, and its last result counts. If that was disturbed too, this page \
+         begins with a warning.",
         "**Trilith**: three nodes started by `trilith dev`, and a table with one partition. A put is \
          acknowledged when two nodes have synced it. Gets are linearizable. The table is not watched, so it \
          keeps no history; etcd always keeps one. Unary calls use tonic with three connections, and go to \

@@ -34,6 +34,8 @@ const PIPELINED_CONNECTIONS: usize = 4;
 /// How long to wait for background work such as compaction.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const FILL_TIMEOUT: Duration = Duration::from_mins(2);
+/// How often a load is measured at most, if the machine is busy.
+const MAX_ATTEMPTS: usize = 3;
 
 /// One run of a system in a round.
 pub struct SystemRun<'a> {
@@ -93,7 +95,8 @@ impl SystemRun<'_> {
         for mix in OperationMix::ALL {
             for clients in self.settings.clients.iter().copied() {
                 let scenario = Scenario { mix, value_size: self.value_size, clients };
-                let record = self.measure(cluster, &target, scenario).await?;
+                let record =
+                    until_undisturbed(async || self.measure(cluster, &target, scenario).await).await?;
                 progress(&format!(
                     "round {}: {}, values of {} bytes, {mix}, {clients} clients: {:.0}/s, {:.2} ms",
                     self.round,
@@ -173,6 +176,18 @@ impl SystemRun<'_> {
     }
 }
 
+/// Repeats a measurement while the machine is busy. The last result counts, whatever its throughput.
+async fn until_undisturbed(measure: impl AsyncFn() -> anyhow::Result<Record>) -> anyhow::Result<Record> {
+    for _ in 1..MAX_ATTEMPTS {
+        let record = measure().await?;
+        if !record.is_disturbed() {
+            return Ok(record);
+        }
+        progress(&format!("others used {:.0} % of the CPU: the load is repeated", record.other_cpu_percent));
+    }
+    measure().await
+}
+
 /// The CPU time used up to a point in time.
 struct CpuTime {
     at: Instant,
@@ -194,5 +209,41 @@ impl CpuTime {
         let others = (self.machine - begin.machine) - (self.measured - begin.measured);
         let all = self.at.duration_since(begin.at).as_secs_f64() * cores;
         (others / all * 100.0).max(0.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use bench::report::systems::record::Percentiles;
+
+    use super::*;
+
+    fn record_with(other_cpu_percent: f64) -> Record {
+        let latency = Percentiles { p50: 1, p99: 1, p999: 1 };
+        Record {
+            round: 1,
+            system: String::new(),
+            scenario: Scenario { mix: OperationMix::Puts, value_size: 1, clients: 1 },
+            per_second: 1.0,
+            latency,
+            corrected: latency,
+            cpu_us: 1.0,
+            resident_mib: 1.0,
+            written_per_byte: None,
+            syncs_per_put: None,
+            other_cpu_percent,
+            failed: 0,
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_disturbed_load_is_repeated() {
+        for (percents, counted) in [([5, 1, 2, 3], 5), ([40, 5, 1, 2], 5), ([40, 30, 20, 1], 20)] {
+            let records = RefCell::new(percents.into_iter().map(|percent| record_with(percent.into())));
+            let record = until_undisturbed(async || Ok(records.borrow_mut().next().unwrap())).await.unwrap();
+            assert_eq!(record, record_with(counted.into()));
+        }
     }
 }

@@ -6,6 +6,9 @@ use thiserror::Error;
 
 use crate::load::latency::LatencySummary;
 
+/// Above this CPU usage of unrelated processes, a result is not reliable.
+pub const MAX_OTHER_CPU_PERCENT: f64 = 10.0;
+
 /// The mix of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OperationMix {
@@ -126,6 +129,11 @@ pub fn from_csv(text: &str) -> Result<Vec<Record>, InvalidLine> {
 }
 
 impl Record {
+    /// Whether unrelated processes or other virtual machines used too much CPU time during the load.
+    pub fn is_disturbed(&self) -> bool {
+        self.other_cpu_percent > MAX_OTHER_CPU_PERCENT
+    }
+
     fn fields(&self) -> Vec<String> {
         let Scenario { mix, value_size, clients } = self.scenario;
         let optional = |value: Option<f64>| value.map(|value| format!("{value:.3}")).unwrap_or_default();

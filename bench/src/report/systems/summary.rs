@@ -1,6 +1,7 @@
 //! The summary at the top of the page, generated from the results.
 
 use super::outage::{self, Outage};
+use super::record::MAX_OTHER_CPU_PERCENT;
 use super::{OperationMix, Record, Results, Scenario, clients, size};
 use crate::report::metric::thousands;
 
@@ -128,12 +129,9 @@ pub fn failed_operations(records: &[Record]) -> Vec<String> {
         .collect()
 }
 
-/// Above this CPU usage of unrelated processes, a result is not reliable.
-const MAX_OTHER_CPU_PERCENT: f64 = 10.0;
-
 /// Returns a warning if unrelated processes used too much CPU time during a load.
 pub fn busy_machine_warning(records: &[Record]) -> Option<String> {
-    let disturbed = records.iter().filter(|record| record.other_cpu_percent > MAX_OTHER_CPU_PERCENT).count();
+    let disturbed = records.iter().filter(|record| record.is_disturbed()).count();
     (disturbed > 0).then(|| {
         format!(
             "**Do not quote these results: the machine was busy.** During {disturbed} of {} loads, unrelated \
