@@ -1,13 +1,18 @@
 //! The clock that timestamps log entries: the wall clock, checked against the other nodes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 
 use state_machine::meta::reports::MAX_CLOCK_SKEW_MS;
 use tokio::time::Instant;
 
 use crate::seams::clock::{self, WallClock};
 use crate::seams::simulation::{self, Rule};
+
+/// A clock that has not jumped has skew only if it is ahead in this many consecutive checks. The common
+/// time comes from reports, and is late by their delay. Under overload, that exceeds the allowed skew, and
+/// a node that gave up leadership would add to the overload.
+const CHECKS_UNTIL_SKEW: u32 = 30;
 
 /// The node's wall clock, checked for jumps and skew.
 ///
@@ -23,6 +28,8 @@ pub struct NodeClock {
     /// Whether the clock has ever agreed with the other nodes.
     has_agreed: Arc<AtomicBool>,
     has_skew: Arc<AtomicBool>,
+    /// The number of checks since the last agreement.
+    failed_checks: Arc<AtomicU32>,
 }
 
 impl NodeClock {
@@ -35,6 +42,7 @@ impl NodeClock {
             started_at_ms,
             has_agreed: Arc::default(),
             has_skew: Arc::default(),
+            failed_checks: Arc::default(),
         }
     }
 
@@ -45,8 +53,7 @@ impl NodeClock {
     /// cannot be corrected afterwards. If entries had no timestamps in the meantime, new items
     /// would expire too early by the time that the partition's clock stood still.
     pub fn now_ms(&self) -> u64 {
-        let steady = self.measured_ms().saturating_add_signed(self.started_at_ms.load(Ordering::Acquire));
-        let now = self.wall.now_ms();
+        let (steady, now) = (self.steady_ms(), self.wall.now_ms());
         let has_jumped = now.abs_diff(steady) > MAX_CLOCK_SKEW_MS;
         if has_jumped && simulation::is_enabled(Rule::ClocksAreCompared) { steady } else { now }
     }
@@ -71,12 +78,20 @@ impl NodeClock {
         // The common time is older than now by at most the round trip.
         let apart = now.abs_diff(common_ms).saturating_sub(took_ms);
         let is_skewed = apart > MAX_CLOCK_SKEW_MS;
-        if !is_skewed || !self.has_agreed.load(Ordering::Acquire) {
+        let has_agreed = self.has_agreed.load(Ordering::Acquire);
+        if is_skewed && has_agreed && !self.has_skew.load(Ordering::Acquire) {
+            let may_be_delay = now > common_ms && now.abs_diff(self.steady_ms()) <= MAX_CLOCK_SKEW_MS;
+            if may_be_delay && self.failed_checks.fetch_add(1, Ordering::AcqRel) + 1 < CHECKS_UNTIL_SKEW {
+                return false;
+            }
+        }
+        if !is_skewed || !has_agreed {
             let corrected = if is_skewed { common_ms } else { now };
             self.started_at_ms.store(corrected.wrapping_sub(measured).cast_signed(), Ordering::Release);
         }
         if !is_skewed {
             self.has_agreed.store(true, Ordering::Release);
+            self.failed_checks.store(0, Ordering::Release);
         }
         if self.has_skew.swap(is_skewed, Ordering::AcqRel) != is_skewed {
             if is_skewed {
@@ -89,6 +104,11 @@ impl NodeClock {
             }
         }
         is_skewed
+    }
+
+    /// The time at the last agreement, plus the monotonic time since then.
+    fn steady_ms(&self) -> u64 {
+        self.measured_ms().saturating_add_signed(self.started_at_ms.load(Ordering::Acquire))
     }
 
     /// The monotonic time since the start of the node.
@@ -118,6 +138,19 @@ mod tests {
             assert!(!clocks.check_skew(10_002_000, 0));
             assert_eq!((clocks.now_ms(), clocks.agreed_ms()), (10_002_000, Some(10_002_000)));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn delayed_reports_are_not_clock_skew() {
+        let clocks = NodeClock::new(WallClock::simulated(1_000_000));
+        let (on_time, late, early) = (1_000_000, 999_300, 1_000_700);
+        for _ in 0..2 {
+            assert!(!clocks.check_skew(on_time, 0));
+            assert!((1..CHECKS_UNTIL_SKEW).all(|_| !clocks.check_skew(late, 0)));
+        }
+        assert!(clocks.check_skew(late, 0), "the clock stays ahead");
+        assert!(!clocks.check_skew(on_time, 0));
+        assert!(clocks.check_skew(early, 0), "a delay cannot make the common time early");
     }
 
     #[tokio::test(start_paused = true)]
