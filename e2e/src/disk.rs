@@ -55,11 +55,15 @@ impl Disk {
     }
 }
 
-/// Fills the file system of a folder until this many bytes are free.
+/// Fills the file system of a folder until this many bytes are free. A second call only adds or removes the
+/// difference, so that a node never sees an empty disk in between.
 pub fn fill(folder: &Path, free_bytes: u64) -> anyhow::Result<()> {
-    let excess = || statvfs(folder).map(|disk| (disk.f_bavail * disk.f_frsize).saturating_sub(free_bytes));
-    let ballast = File::create(folder.join(BALLAST))?;
-    let (mut size, mut piece) = (0, excess()?);
+    let free = || statvfs(folder).map(|disk| disk.f_bavail * disk.f_frsize);
+    let excess = || free().map(|free| free.saturating_sub(free_bytes));
+    let ballast = File::options().write(true).create(true).truncate(false).open(folder.join(BALLAST))?;
+    let mut size = ballast.metadata()?.len().saturating_sub(free_bytes.saturating_sub(free()?));
+    ballast.set_len(size)?;
+    let mut piece = excess()?;
     while piece >= PAGE_BYTES {
         match fallocate(&ballast, FallocateFlags::empty(), size, piece) {
             Ok(()) => {
