@@ -63,7 +63,7 @@ async fn idle_partitions_hibernate_while_a_node_is_down() -> anyhow::Result<()> 
 
 /// Waits until all partitions of the table hibernate on all running nodes. The metadata group is
 /// always in use.
-async fn await_hibernation(cluster: &Cluster, partitions: u32) -> anyhow::Result<()> {
+pub(super) async fn await_hibernation(cluster: &Cluster, partitions: u32) -> anyhow::Result<()> {
     until("all partitions hibernate", HIBERNATION_TIMEOUT, async || {
         for node in cluster.running() {
             let hibernating = cluster.metric(node, "trilith_replicas_hibernating").await?;

@@ -6,12 +6,15 @@
 //! that all of it is committed. The follower then stops its election timer. Once all followers have
 //! agreed, the leader stops its own timer, and with it the heartbeats.
 //!
-//! A heartbeat that was sent before that can wake a follower afterwards. The follower then asks for
-//! votes, because it receives no more heartbeats. The leader responds by renewing the hibernation.
+//! A heartbeat that was sent before that can wake the followers afterwards. They receive no more
+//! heartbeats, and would elect one of them. So the leader renews the hibernation at its next check. It
+//! also does when a follower asks for votes.
 //!
 //! Followers whose node does not respond need not agree, if the others and the leader are a
 //! majority. The leader wakes up when one of these nodes responds again. So the replicas there
-//! receive the entries that they are missing, and learn what is committed.
+//! receive the entries that they are missing, and learn what is committed. The [`monitor`] wakes only
+//! as many of these leaders at a time as the node has room for. The others wake up when the replica
+//! there asks for votes, or when it does not agree to the next renewal.
 //!
 //! # Deferred timers
 //!
@@ -105,7 +108,7 @@ struct HibernationState {
 #[derive(Debug)]
 enum Role {
     /// The leader, with the nodes of followers that did not respond. The renewal is due at once if a
-    /// follower is awake.
+    /// follower may be awake.
     Leader { unresponsive: Vec<NodeId>, renewal_due: bool },
     /// A follower, with the node and the process of its leader.
     Follower { leader: NodeId, process: Process },
@@ -115,6 +118,8 @@ enum Role {
 enum Step {
     Wait,
     Wake,
+    /// Wakes the leader, because the node of a follower responds again.
+    CatchUp,
     /// Starts or renews the hibernation of the group, if it is idle.
     Hibernate,
 }
@@ -239,7 +244,7 @@ impl Hibernation {
     pub(in crate::raft) async fn tick(&self, awake: usize) {
         match self.next_step() {
             Step::Wait => {}
-            Step::Wake => self.touch(),
+            Step::Wake | Step::CatchUp => self.touch(),
             Step::Hibernate => {
                 let is_due = self.is_hibernating() || self.idle_for() >= idle_time(&self.timing, awake);
                 if is_due && !self.hibernate_as_leader().await {
@@ -255,6 +260,11 @@ impl Hibernation {
         !matches!(self.next_step(), Step::Wait)
     }
 
+    /// Whether the next check wakes this leader, so that a follower can catch up.
+    fn must_catch_up(&self) -> bool {
+        matches!(self.next_step(), Step::CatchUp)
+    }
+
     fn next_step(&self) -> Step {
         let liveness = self.peers.liveness();
         let responds = |node: &NodeId| !liveness.is_unresponsive(*node, Duration::ZERO);
@@ -265,10 +275,10 @@ impl Hibernation {
                 let is_gone = liveness.is_gone(*leader, *process, self.node_timeout());
                 if is_gone || since.elapsed() > RENEWAL_TIMEOUT { Step::Wake } else { Step::Wait }
             }
-            Role::Leader { unresponsive, .. } if unresponsive.iter().any(responds) => Step::Wake,
             Role::Leader { renewal_due, .. } if *renewal_due || since.elapsed() >= RENEWAL_INTERVAL => {
                 Step::Hibernate
             }
+            Role::Leader { unresponsive, .. } if unresponsive.iter().any(responds) => Step::CatchUp,
             Role::Leader { .. } => Step::Wait,
         }
     }
@@ -295,7 +305,7 @@ impl Hibernation {
             )
         });
         join_all(requests).await.into_iter().all(|hibernating| hibernating)
-            && self.start(Role::Leader { unresponsive, renewal_due: false })
+            && self.start(Role::Leader { unresponsive, renewal_due: !self.is_hibernating() })
             // `touch` first counts and then checks whether the replica hibernates. This is the opposite
             // order, so one of them always notices the other.
             && self.uses.load(Ordering::SeqCst) == uses

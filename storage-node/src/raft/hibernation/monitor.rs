@@ -1,6 +1,7 @@
 //! Tasks that watch all replicas of a node: periodic hibernation checks, and the end of the
 //! replication backoff.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,20 +10,30 @@ use tokio::sync::watch;
 
 use super::MANY_AWAKE_REPLICAS;
 use crate::raft::{Group, Groups};
+use crate::seams::runtime;
 
 /// How often each replica is checked. The loss of a leader is noticed later by this time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_CONCURRENT_CHECKS: usize = 32;
 /// Each check starts this many deferred timers even on a busy node, where other groups may never hibernate.
 const MIN_TIMER_STARTS: usize = 2;
+/// Catch-ups take only a part of the room at a time. Leaders on other nodes wake followers here too.
+const CATCH_UP_DIVISOR: usize = 4;
+/// With more awake replicas, each one ticks about once per heartbeat interval instead of five times. Ticks
+/// are most of the cost of an idle replica, and without processor time all heartbeats are late.
+const MAX_REPLICAS_WITH_FAST_TICKS: usize = 32;
 
 /// Lets idle groups hibernate, and wakes groups whose leader is gone. Runs until it is dropped.
 pub async fn run(groups: Arc<Groups>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let due = groups.matching(|group| group.hibernation().needs_check());
+        let mut due = groups.matching(|group| group.hibernation().needs_check());
         let awake = due.iter().filter(|group| !group.hibernation().is_hibernating()).count();
+        let slow_ticks = awake > MAX_REPLICAS_WITH_FAST_TICKS;
+        runtime::delay_ticks(if slow_ticks { groups.timing().heartbeat_interval } else { Duration::ZERO });
         start_deferred_timers(&due, awake);
+        // Like deferred replicas, the postponed ones make the others hibernate sooner.
+        let awake = awake + postpone_catch_ups(&mut due, awake);
         stream::iter(&due)
             .for_each_concurrent(MAX_CONCURRENT_CHECKS, |group| group.hibernation().tick(awake))
             .await;
@@ -36,6 +47,18 @@ fn start_deferred_timers(all: &[Arc<Group>], awake: usize) {
     deferred.sort_unstable_by_key(|group| group.group);
     let room = (MANY_AWAKE_REPLICAS + deferred.len()).saturating_sub(awake).max(MIN_TIMER_STARTS);
     deferred.into_iter().take(room).for_each(|group| group.hibernation().touch());
+}
+
+/// Removes the leaders for whose catch-up the node has no room yet, and returns their number. Hundreds of
+/// groups that wake at once can overload a node. Late heartbeats then cause elections, which keep them awake.
+fn postpone_catch_ups(due: &mut Vec<Arc<Group>>, awake: usize) -> usize {
+    let waiting = due.iter().filter(|group| group.hibernation().must_catch_up());
+    let waiting: BTreeSet<_> = waiting.map(|group| group.group).collect();
+    let room = MANY_AWAKE_REPLICAS.saturating_sub(awake) / CATCH_UP_DIVISOR;
+    // The node that has returned starts its timers in the same order.
+    let postponed: BTreeSet<_> = waiting.into_iter().skip(room).collect();
+    due.retain(|group| !postponed.contains(&group.group));
+    postponed.len()
 }
 
 /// Resumes the replication of these groups whenever a node responds again. Until then, Raft does

@@ -80,8 +80,8 @@ impl ThreeReplicas {
     }
 
     async fn tick_until_hibernating(&self) {
-        self.tick_until("all hibernate", |sites| {
-            sites.iter().all(|site| site.group.hibernation().is_hibernating())
+        self.tick_until("all hibernate, and no renewal is due", |sites| {
+            sites.iter().all(|site| !awake(site) && !site.group.hibernation().needs_check())
         })
         .await;
     }
@@ -272,6 +272,27 @@ async fn a_node_that_does_not_respond_does_not_prevent_purging() {
     three.reconnect(lost, address);
     all_equal(&three.sites).await;
     assert!(three.sites[lost].node.received.read().snapshot_bytes_received > 0);
+}
+
+/// On busy nodes, the last heartbeat reaches both followers after the request to hibernate. They are a
+/// majority, so each attempt to hibernate would end in an election.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_that_a_late_heartbeat_woke_hibernate_again_before_they_ask_for_votes() {
+    const MAX_ATTEMPTS: usize = 10;
+    let (three, _) = ThreeReplicas::hibernating().await;
+    // On a busy machine, an election can disturb an attempt.
+    for _ in 0..MAX_ATTEMPTS {
+        let leader = &three.sites[leader_of(&three.sites).await];
+        leader.group.hibernation().touch();
+        three.tick_until("all hibernate", |sites| !sites.iter().any(awake)).await;
+        let followers = three.sites.iter().filter(|site| !site.group.is_leader());
+        followers.for_each(|site| site.group.hibernation().touch());
+        leader.group.hibernation().tick(1).await;
+        if !three.sites.iter().any(awake) {
+            return;
+        }
+    }
+    panic!("the followers stay awake");
 }
 
 /// Such a candidate has received a heartbeat that was sent before its leader hibernated. On busy nodes,
