@@ -74,7 +74,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 async fn lose_machine(stage: &mut Stage, checker: &WorkloadChecker, mut pods: Uids) -> anyhow::Result<()> {
     let (lost, machine) = choose_node(stage, checker).await?;
     machines::kill(&machine).await?;
-    pods.remove(&lost.name);
+    let lost_uid = pods.remove(&lost.name);
     let (killed, outage) = (Instant::now(), scenario::duration_or(20));
     while killed.elapsed() < outage {
         checker.await_more_writes(300, TIMEOUT).await?;
@@ -86,8 +86,21 @@ async fn lose_machine(stage: &mut Stage, checker: &WorkloadChecker, mut pods: Ui
     machines::start(&machine).await?;
     let started = Instant::now();
     stage.kube.await_machine(&machine, true, TIMEOUT).await?;
+    // After a short outage, the pod and the cluster may still have their status from before it.
+    until_every("the node has restarted and caught up", TABLES_TIMEOUT, POLL_INTERVAL, async || {
+        let pod = stage.pod(&lost.name).await?;
+        ensure!(pod.uid() != lost_uid || pods::restarts(&pod) > 0, "it has not restarted");
+        ensure!(pods::is_ready(&pod), "it is not ready");
+        Ok(())
+    })
+    .await?;
     stage.await_condition::<KVCluster>("orders", "Ready", "True", TABLES_TIMEOUT).await?;
     stage.record_since("ready after its return", started);
+    checker.await_more_writes(300, TIMEOUT).await?;
+    stage.record(
+        "longest gap during its return",
+        format!("{} ms", checker.reset_gaps().await?.longest_gap_ms),
+    );
     ensure_never_restarted(stage, &pods).await
 }
 
