@@ -114,6 +114,7 @@ e2e-processes: binaries test-prerequisites ## Run the scenarios with real nodes 
 
 .PHONY: e2e-backups
 e2e-backups: ## Run the slow scenarios of backups, and all of them with an S3 server; Azure needs Node.js
+	@e2e/clients/prepare.sh azurite >/dev/null
 	@$(MAKE) e2e-processes ARGS='backup:: --ignored'
 	@E2E_BACKUP_STORE=s3 $(MAKE) e2e-processes ARGS='backup:: --include-ignored --skip azure --skip store_failures'
 
