@@ -86,6 +86,7 @@ async fn lose_machine(stage: &mut Stage, checker: &WorkloadChecker, mut pods: Ui
     machines::start(&machine).await?;
     let started = Instant::now();
     stage.kube.await_machine(&machine, true, TIMEOUT).await?;
+    let machine_ready = Instant::now();
     // After a short outage, the pod and the cluster may still have their status from before it.
     until_every("the node has restarted and caught up", TABLES_TIMEOUT, POLL_INTERVAL, async || {
         let pod = stage.pod(&lost.name).await?;
@@ -94,7 +95,8 @@ async fn lose_machine(stage: &mut Stage, checker: &WorkloadChecker, mut pods: Ui
         Ok(())
     })
     .await?;
-    stage.await_condition::<KVCluster>("orders", "Ready", "True", TABLES_TIMEOUT).await?;
+    let remaining = TABLES_TIMEOUT.saturating_sub(machine_ready.elapsed());
+    stage.await_condition::<KVCluster>("orders", "Ready", "True", remaining).await?;
     stage.record_since("ready after its return", started);
     checker.await_more_writes(300, TIMEOUT).await?;
     stage.record(
