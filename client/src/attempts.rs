@@ -24,6 +24,9 @@ use crate::sequence::Ticket;
 /// A write is not retried after this time. Nodes store responses for ten minutes by their own
 /// clocks, and the difference allows for clock skew.
 const MAX_WRITE_AGE: Duration = Duration::from_secs(5 * 60);
+/// A retry starts only if this time is left, or a tenth of the call's time if that is less. A later
+/// retry could time out before its response, and replace a definite error with an unknown outcome.
+const RETRY_MARGIN: Duration = Duration::from_millis(200);
 
 /// The node that a call is for.
 #[derive(Debug, Clone)]
@@ -122,7 +125,8 @@ impl Attempts {
             Delay::Backoff => backoff,
             Delay::AtLeast(least) => least.max(backoff),
         };
-        if Instant::now() + delay >= self.deadline {
+        let margin = RETRY_MARGIN.min((self.deadline - self.started) / 10);
+        if delay + margin >= self.remaining() {
             return Err(retry::final_error(self.effect, &self.history, failure));
         }
         tokio::time::sleep(delay).await;

@@ -22,6 +22,9 @@ const (
 	// A write is not retried after this time. Nodes store responses for ten minutes by their own
 	// clocks, and the difference allows for clock skew.
 	maxWriteAge = 5 * time.Minute
+	// A retry starts only if this time is left, or a tenth of the call's time if that is less. A later
+	// retry could time out before its response, and replace a definite error with an unknown outcome.
+	retryMargin = 200 * time.Millisecond
 	// The type of the typed reason in the details of a status.
 	errorDetailType = "type.googleapis.com/trilith.v1.ErrorDetail"
 )
@@ -127,7 +130,8 @@ func (c *call) afterFailure(ctx context.Context, failure attemptFailure) error {
 	if !decision.delay.none {
 		pause = max(backoff(c.history.failed, rand.Float64()), decision.delay.least)
 	}
-	if time.Now().Add(pause).After(c.deadline) {
+	margin := min(retryMargin, c.deadline.Sub(c.started)/10)
+	if pause+margin >= time.Until(c.deadline) {
 		return c.giveUp(context.DeadlineExceeded, failure)
 	}
 	select {

@@ -11,6 +11,11 @@ import { AttemptFailure, AttemptHistory, type Effect, backoffMs, decide, finalEr
  * difference allows for clock skew.
  */
 const MAX_WRITE_AGE_MS = 5 * 60_000;
+/**
+ * A retry starts only if this time is left, or a tenth of the call's time if that is less. A later retry
+ * could time out before its response, and replace a definite error with an unknown outcome.
+ */
+const RETRY_MARGIN_MS = 200;
 /** The maximum time of a timer of Node.js. */
 const MAX_TIMER_MS = 2 ** 31 - 1;
 
@@ -99,7 +104,8 @@ export class Attempts {
       delay === 'immediately'
         ? 0
         : Math.max(backoffMs(this.history.failed, Math.random()), delay === 'backoff' ? 0 : delay);
-    if (this.ageMs + pauseMs >= this.deadlineMs) throw finalError(this.effect, this.history, failure);
+    const marginMs = Math.min(RETRY_MARGIN_MS, this.deadlineMs / 10);
+    if (pauseMs + marginMs >= this.remainingMs) throw finalError(this.effect, this.history, failure);
     if (pauseMs > 0) await this.wait(pauseMs);
     this.throwIfCancelled();
   }

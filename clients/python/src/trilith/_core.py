@@ -25,8 +25,9 @@ from .operations import Operation
 # own clocks, and the difference allows for clock skew.
 _MAX_WRITE_AGE = 300.0
 _DEADLINE_EXCEEDED = 4
-# There is no further attempt to connect if less time in seconds is left.
-_MIN_CONNECT_TIME = 0.2
+# A retry starts only if this time in seconds is left, or a tenth of the call's time if that is less. A
+# later retry could time out before its response, and replace a definite error with an unknown outcome.
+_RETRY_MARGIN = 0.2
 # How long fetching the partition map may delay a call.
 _MAP_TIMEOUT = 1.0
 
@@ -209,9 +210,12 @@ class Attempts:
             delay = backoff(self.history.failed, random.random())
             if isinstance(decision, int):
                 delay = max(delay, decision / 1000)
-        # A connection that is not open at the deadline would count as a request that was sent.
-        needed = _MIN_CONNECT_TIME if failure.kind == "not_sent" else 0.0
-        if time.monotonic() + delay + needed >= self._ends:
+        margin = _RETRY_MARGIN
+        # Connecting gets the whole margin. A connection that is not open at the deadline would count as
+        # a request that was sent.
+        if failure.kind != "not_sent":
+            margin = min(margin, (self._ends - self._started) / 10)
+        if time.monotonic() + delay + margin >= self._ends:
             raise final_error(self._is_write, self.history, failure)
         yield Sleep(delay)
 

@@ -114,6 +114,11 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
         node.always(step);
         client.fails(&["OutcomeUnknown"], &["DeadlineExceeded", "Unavailable"]).await?;
     }
+    // A retry just before the deadline could only replace the rejection with an unknown outcome.
+    let late = RetryAfter { milliseconds: u64::try_from(DEADLINE.as_millis())? * 19 / 20 };
+    node.script([Step::refuse(Code::Unavailable, Detail::RetryAfter(late))]);
+    node.always(Step::Hang);
+    client.fails_with("put", &["Unavailable"]).await?;
     // The deadline of a read can also end during an attempt.
     node.always(Step::not_leader(None));
     client.fails(&["Unavailable"], &["Unavailable", "DeadlineExceeded"]).await?;

@@ -17,6 +17,11 @@ import trilith.v1.Kv;
 final class Attempts {
     /** Nodes store responses for ten minutes by their own clocks. The difference allows for clock skew. */
     private static final Duration MAX_WRITE_AGE = Duration.ofMinutes(5);
+    /**
+     * A retry starts only if this time is left, or a tenth of the call's time if that is less. A later
+     * retry could time out before its response, and replace a definite error with an unknown outcome.
+     */
+    private static final long RETRY_MARGIN_MILLIS = 200;
 
     private final Cluster cluster;
     private final String table;
@@ -103,7 +108,8 @@ final class Attempts {
         }
         long backoff = RetryPolicy.backoff(history.failed(), ThreadLocalRandom.current().nextDouble());
         long delay = decision.hasBackoff() ? Math.max(backoff, decision.minDelayMillis()) : 0;
-        if (delay >= remainingMillis()) {
+        long margin = Math.min(RETRY_MARGIN_MILLIS, TimeUnit.NANOSECONDS.toMillis(allowedNanos) / 10);
+        if (delay + margin >= remainingMillis()) {
             return CompletableFuture.failedFuture(RetryPolicy.finalError(isWrite, history, failure));
         }
         return CompletableFuture.runAsync(
