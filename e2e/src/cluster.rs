@@ -198,13 +198,13 @@ impl Cluster {
         Ok(node)
     }
 
-    /// Creates a table with one replica per node, at most three.
+    /// Creates a table with one replica per node, at most three. Returns when all running nodes know it.
     pub async fn create_table(&self, name: &str, partitions: u32) -> anyhow::Result<()> {
         let admin = self.client()?.admin().with_deadline(NODE_TIMEOUT);
         let request =
             CreateTableRequest { name: name.to_owned(), partitions, wait: true, ..Default::default() };
         admin.create_table(request).await.with_context(|| format!("cannot create the table {name}"))?;
-        Ok(())
+        self.await_table(name).await
     }
 
     /// Starts a stopped node, and returns when it responds.

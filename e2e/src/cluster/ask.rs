@@ -181,6 +181,20 @@ impl Cluster {
         Ok(response.group.filter(|_| !response.absent))
     }
 
+    /// Waits until every running node has a table in its partition map. A node answers from its own
+    /// copy of the map, which can be older than that of the node that created the table.
+    pub(super) async fn await_table(&self, table: &str) -> anyhow::Result<()> {
+        let client = self.client()?;
+        until("all nodes know the table", HEALTHY_TIMEOUT, async || {
+            for node in self.running() {
+                let map = client.admin_at(&self.endpoint(node)?).map().await?;
+                ensure!(map.tables.iter().any(|entry| entry.name == table), "node {node} has no {table}");
+            }
+            Ok(())
+        })
+        .await
+    }
+
     /// The partitions of a table, from the partition map.
     pub async fn partitions(&self, table: &str) -> anyhow::Result<Vec<u64>> {
         let map = self.client()?.admin().map().await?;
