@@ -1,13 +1,12 @@
 //! A well-behaved client. It checks that the server stays responsive, and measures the server's
 //! memory.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::redis::{Connection, Reply};
 use rustix::process::Pid;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -22,7 +21,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 pub struct Bystander {
     target: Target,
     before: u64,
-    stop: Arc<AtomicBool>,
+    /// The client stops when this is dropped. After a failed check, it would disturb the next one.
+    stop: oneshot::Receiver<()>,
     task: JoinHandle<anyhow::Result<Measurements>>,
 }
 
@@ -37,13 +37,12 @@ pub struct Measurements {
 impl Bystander {
     /// Starts the client.
     pub async fn begin(target: Target) -> anyhow::Result<Self> {
-        let stop = Arc::new(AtomicBool::new(false));
+        let (running, stop) = oneshot::channel();
         let mut connection = Connection::open(target.address).await?;
         let before = resident_bytes(target.process)?;
-        let task_stop = Arc::clone(&stop);
         let task = tokio::spawn(async move {
             let mut measurements = Measurements::default();
-            while !task_stop.load(Ordering::Acquire) {
+            while !running.is_closed() {
                 let value = measurements.rounds.to_string();
                 let began = Instant::now();
                 let set = connection.command(&["SET", "bystander", &value]).await?;
@@ -67,7 +66,7 @@ impl Bystander {
         let mut late = Connection::open(self.target.address).await?;
         let pong = late.command(&["PING"]).await.context("a new client")?;
         ensure!(pong == Reply::Simple("PONG".to_owned()), "PING returned {pong}");
-        self.stop.store(true, Ordering::Release);
+        drop(self.stop);
         let seen = self.task.await.context("the bystander failed")??;
         let Measurements { rounds, slowest, max_bytes: most_bytes } = seen;
         ensure!(rounds > 0, "the bystander had no successful round");

@@ -6,6 +6,7 @@ use anyhow::{Context as _, ensure};
 use e2e::redis::{Connection, Reply, encode};
 use e2e::{Scenario, until};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::sync::Mutex;
 
 use crate::redis_bad_input::Target;
 use crate::redis_bad_input::bystander::Bystander;
@@ -76,6 +77,9 @@ pub async fn byte_by_byte(target: Target) -> anyhow::Result<String> {
 
 /// Connections that send one command and are then idle.
 pub async fn idle(target: Target) -> anyhow::Result<String> {
+    // All scenarios run in one process, and share its limit of open files.
+    static OPEN_FILES: Mutex<()> = Mutex::const_new(());
+    let _open_files = OPEN_FILES.lock().await;
     let permitted = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let count = IDLE_CONNECTIONS.min(permitted.saturating_sub(OTHER_FILES));
     let bystander = Bystander::begin(target).await?;
