@@ -20,7 +20,7 @@ use proto::v1::{
 use server::resp::commands::{Handler, find};
 use server::resp::parse::Parser;
 use server::resp::reply::{Reply, Version};
-use state_machine::engine::StateEngine;
+use state_machine::engine::{Change, StateEngine};
 use state_machine::index::Definition;
 use state_machine::index::extract::extract;
 use state_machine::item::StoredItem;
@@ -245,7 +245,14 @@ fn filled() -> Arc<MemoryState> {
     for number in 0..OPERATIONS as usize / TOGETHER {
         apply(&entry(number), &mut partition, &engine);
     }
-    engine.write(partition.take_changes()).expect("writes to memory succeed");
+    // The changes come in the random order of a hash map. That order would determine the shape of the
+    // engine's B-tree, and with it the number of comparisons of a read.
+    let mut changes = partition.take_changes();
+    changes.changes.sort_by_key(|change| match change {
+        Change::Put(key, _) => key.clone(),
+        other => panic!("the entries have only puts, but a change is {other:?}"),
+    });
+    engine.write(changes).expect("writes to memory succeed");
     engine
 }
 
