@@ -2,26 +2,22 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::commands::{run, trilith};
-use e2e::curl::curl;
 use e2e::{Cluster, ClusterOptions, Scenario, until};
 use proto::v1::DescribeTableRequest;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
-/// How long a new node may take until it serves its table.
-const START_TIMEOUT: Duration = Duration::from_secs(1);
-/// Other processes may delay a start, so the fastest of several counts.
-const MAX_STARTS: usize = 5;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_grows_from_one_node() -> anyhow::Result<()> {
     let scenario = Scenario::start("first node").await?;
-    let mut cluster = start_first_node(&scenario).await?;
+    let mut cluster = Cluster::start_nodes(ClusterOptions { nodes: 0, ..ClusterOptions::default() }).await?;
+    cluster.start_node(None, &["--create"]).await?;
     let endpoint = cluster.endpoint(0)?;
     trilith(&endpoint, &["put", "a", "1"]).await?.success()?;
     let mut text = BufReader::new(TcpStream::connect(cluster.text_address(0)?).await?);
@@ -64,30 +60,6 @@ async fn a_cluster_grows_from_one_node() -> anyhow::Result<()> {
     ensure!(tables_before == tables_after, "a restart with --create changed the tables:\n{tables_after}");
     scenario.log("with existing data, --create has no effect");
     cluster.finish()
-}
-
-/// Starts a node with `--create`, and checks how long it takes until a client is served.
-async fn start_first_node(scenario: &Scenario) -> anyhow::Result<Cluster> {
-    let mut fastest = Duration::MAX;
-    for _ in 0..MAX_STARTS {
-        let options = ClusterOptions { nodes: 0, ..ClusterOptions::default() };
-        let mut cluster = Cluster::start_nodes(options).await?;
-        let node = cluster.add_stopped_node(None)?;
-        let url = format!("http://{}/api/v1/kv/a", cluster.http_address(node)?);
-        let started = Instant::now();
-        cluster.spawn(node, &["--create"])?;
-        until("the node serves its table", TIMEOUT, async || {
-            curl(&[&url]).await?.problem(404, "no-such-key").map(drop)
-        })
-        .await?;
-        fastest = fastest.min(started.elapsed());
-        if fastest <= START_TIMEOUT {
-            scenario.log(format_args!("a new node served its table after {} ms", fastest.as_millis()));
-            return Ok(cluster);
-        }
-        cluster.finish()?;
-    }
-    anyhow::bail!("the fastest of {MAX_STARTS} starts took {} ms", fastest.as_millis())
 }
 
 async fn use_sockets(data: &Path) -> anyhow::Result<()> {

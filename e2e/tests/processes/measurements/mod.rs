@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   failover         how long writes fail after the leader is killed
+//!   first_start      how long a new node takes until it serves a client
 //!   hibernation      what idle partitions cost
 //!   hostile          thousands of connections that do not authenticate
 //!   many_partitions  how long a thousand partitions take to elect their leaders
@@ -11,6 +12,7 @@
 //! ```
 
 mod failover;
+mod first_start;
 mod hibernation;
 mod hostile;
 mod many_partitions;
