@@ -112,9 +112,11 @@ async fn all_pages_are_of_one_snapshot() -> anyhow::Result<()> {
     })
     .await?;
 
-    let short_lived = ScanOptions { snapshot: Some(Duration::from_millis(500)), ..options.clone() };
-    let (_, cursor) = page(&table, &short_lived).await?;
+    let lifetime = Duration::from_millis(500);
+    let short_lived = ScanOptions { snapshot: Some(lifetime), ..options.clone() };
+    // The lifetime begins on the node, before the first page arrives here.
     let started = std::time::Instant::now();
+    let (_, cursor) = page(&table, &short_lived).await?;
     let message = until("the snapshot has expired", TIMEOUT, async || {
         match page(&table, &ScanOptions { cursor: cursor.clone(), ..short_lived.clone() }).await {
             Err(Error::SnapshotExpired(message)) => Ok(message),
@@ -123,7 +125,7 @@ async fn all_pages_are_of_one_snapshot() -> anyhow::Result<()> {
         }
     })
     .await?;
-    ensure!(started.elapsed() >= Duration::from_millis(400), "the snapshot expired too early");
+    ensure!(started.elapsed() >= lifetime, "the snapshot expired too early");
     ensure!(message.contains("restart without a cursor"), "{message}");
 
     // A scan must fail if the node with its snapshot is lost.
