@@ -71,7 +71,8 @@ async fn await_status(cluster: &Cluster, problem: &str) -> anyhow::Result<()> {
 /// such a check, and only if the problem still exists.
 async fn await_recorded(cluster: &Cluster, kind: &str) -> anyhow::Result<()> {
     const MIN_AGE_MS: u64 = 8_000;
-    until(&format!("{kind} lasts for {MIN_AGE_MS} ms"), STATUS_TIMEOUT, async || {
+    let timeout = Duration::from_millis(MIN_AGE_MS) + STATUS_TIMEOUT;
+    until(&format!("{kind} lasts for {MIN_AGE_MS} ms"), timeout, async || {
         let status = trilith(&cluster.endpoints(), &["cluster", "status", "-o", "json"]).await?.stdout;
         let status: Value = serde_json::from_str(&status)?;
         let problems = status.get("problems").and_then(Value::as_array).context("no problems")?;
