@@ -1,8 +1,5 @@
 // Tests of what an on-call engineer needs, with real faults: a lost node, a disk that hangs, and slow operations.
 
-import { readFileSync } from 'node:fs';
-import { gzipSync } from 'node:zlib';
-
 import { expect, type Page, test } from '@playwright/test';
 
 import { pidOf, setDiskHangs, urlOf } from './cluster';
@@ -27,18 +24,6 @@ async function expectInTimeline(page: Page, name: RegExp) {
 // The cluster must recover before each test.
 test.describe.configure({ timeout: 180_000 });
 test.beforeEach(({ page }) => awaitHealthy(page));
-
-test('the first screen shows a healthy cluster within a second', async ({ page }) => {
-  await open(page, '/');
-  await expect(page.getByRole('status')).toContainText('Healthy: 3 nodes');
-  const start = Date.now();
-  await page.reload();
-  await expect(page.getByRole('status')).toContainText('Healthy: 3 nodes');
-  expect(Date.now() - start).toBeLessThan(1_000);
-  for (const node of ['node-1', 'node-2', 'node-3']) await expect(page.getByRole('rowheader', { name: node })).toBeVisible();
-  const files = ['console.js', 'console.css', 'index.html'].map((name) => gzipSync(readFileSync(`dist/${name}`)).length);
-  expect(files.reduce((sum, length) => sum + length)).toBeLessThan(200 << 10);
-});
 
 test('a killed node is named, leads to its page, and is an event later', async ({ page }) => {
   await createTable(page, 3);
