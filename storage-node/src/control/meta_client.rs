@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, PartitionId};
 use proto::failure;
@@ -131,13 +132,18 @@ impl MetaClient {
     }
 
     /// A connection to a peer address, which is reused.
-    pub async fn channel(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
-        if let Some(channel) = self.channels.lock().get(address) {
-            return Ok(channel.clone());
-        }
-        let channel = rpc::connect(address, CONNECT_TIMEOUT).await?;
-        self.channels.lock().insert(address.to_owned(), channel.clone());
-        Ok(channel)
+    pub fn channel<'a>(
+        &'a self,
+        address: &'a str,
+    ) -> BoxFuture<'a, Result<Channel, tonic::transport::Error>> {
+        Box::pin(async move {
+            if let Some(channel) = self.channels.lock().get(address) {
+                return Ok(channel.clone());
+            }
+            let channel = rpc::connect(address, CONNECT_TIMEOUT).await?;
+            self.channels.lock().insert(address.to_owned(), channel.clone());
+            Ok(channel)
+        })
     }
 
     /// The current report of a partition's leader; none if it is no longer the leader or cannot
@@ -173,30 +179,33 @@ impl MetaClient {
     }
 
     /// Calls a method on the node at a peer address.
-    pub async fn call_at(
-        &self,
-        address: &str,
-        method: &str,
+    pub fn call_at<'a>(
+        &'a self,
+        address: &'a str,
+        method: &'a str,
         request: Bytes,
         timeout: Duration,
-    ) -> Result<MetaCallResponse, CallError> {
-        let channel = self.channel(address).await.map_err(|error| CallError::NotSent(error.to_string()))?;
-        let mut call = tonic::Request::new(MetaCallRequest {
-            cluster: self.cluster.to_bytes().to_vec().into(),
-            method: method.to_owned(),
-            request,
-        });
-        call.set_timeout(timeout);
-        match rpc::client(channel).meta_call(call).await {
-            Ok(response) => Ok(response.into_inner()),
-            Err(status) => {
-                self.channels.lock().remove(address);
-                Err(match may_have_been_sent(&status) {
-                    true => CallError::Status(Box::new(status)),
-                    false => CallError::NotSent(with_causes(&status)),
-                })
+    ) -> BoxFuture<'a, Result<MetaCallResponse, CallError>> {
+        Box::pin(async move {
+            let channel =
+                self.channel(address).await.map_err(|error| CallError::NotSent(error.to_string()))?;
+            let mut call = tonic::Request::new(MetaCallRequest {
+                cluster: self.cluster.to_bytes().to_vec().into(),
+                method: method.to_owned(),
+                request,
+            });
+            call.set_timeout(timeout);
+            match rpc::client(channel).meta_call(call).await {
+                Ok(response) => Ok(response.into_inner()),
+                Err(status) => {
+                    self.channels.lock().remove(address);
+                    Err(match may_have_been_sent(&status) {
+                        true => CallError::Status(Box::new(status)),
+                        false => CallError::NotSent(with_causes(&status)),
+                    })
+                }
             }
-        }
+        })
     }
 
     /// Calls the metadata leader on another node, until the deadline or until this node becomes the
@@ -323,7 +332,7 @@ mod tests {
     }
 
     /// Otherwise it would ignore the new leader, and send an outdated map to other nodes.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[tokio::test]
     async fn a_metadata_leader_without_a_quorum_does_not_count() {
         let book = Arc::default();
         let mut hosts = Vec::new();
@@ -361,7 +370,7 @@ mod tests {
     }
 
     /// Otherwise watches of the map would stay open, and never send a change.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[tokio::test]
     async fn a_replica_that_a_repair_has_replaced_is_not_the_metadata_leader() {
         let host = Host::start(1, &Arc::default()).await;
         let (groups, link) = (&host.groups, link_of(&host, Vec::new()));
@@ -385,7 +394,7 @@ mod tests {
     }
 
     /// Otherwise it would trust its own clock and its own map.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[tokio::test]
     async fn a_node_does_not_call_itself_if_others_name_it_as_the_leader() {
         let host = Host::start(1, &Arc::default()).await;
         let link = link_of(&host, vec!["127.0.0.1:1".to_owned()]);
@@ -394,7 +403,7 @@ mod tests {
         host.stop().await;
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[tokio::test]
     async fn a_call_ends_when_this_node_becomes_the_metadata_leader() {
         let host = Host::start(1, &Arc::default()).await;
         let meta = host.groups.create_meta(ReplicaId(1)).await.unwrap();

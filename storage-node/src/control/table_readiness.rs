@@ -162,7 +162,7 @@ mod tests {
     }
 
     /// Otherwise the caller would create the table again, and report that it already exists.
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[tokio::test]
     async fn a_created_table_is_not_created_again_if_the_metadata_leader_changes() {
         let folder = tempfile::tempdir().unwrap();
         let host = Host::start(1, &Arc::default()).await;

@@ -411,9 +411,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(10), sorted)
-            .await
-            .expect("the change is dispatched in time");
+        tokio::time::timeout(Duration::from_mins(4), sorted).await.expect("the change is dispatched in time");
     }
 
     #[tokio::test]

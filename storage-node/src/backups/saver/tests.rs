@@ -187,7 +187,7 @@ fn sorted(mut runs: Vec<BucketRun>) -> Vec<BucketRun> {
     runs
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn all_items_are_saved_once_even_if_the_node_restarts_in_between() {
     let mut node = TestNode::start(0).await;
     node.write_all("old").await;
@@ -215,7 +215,7 @@ async fn all_items_are_saved_once_even_if_the_node_restarts_in_between() {
     node.host.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn files_that_have_not_changed_are_not_saved_again() {
     let node = TestNode::start(0).await;
     node.write_all("old").await;
@@ -239,7 +239,7 @@ async fn files_that_have_not_changed_are_not_saved_again() {
     node.host.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_deadline_that_a_read_has_renewed_is_saved() {
     let node = TestNode::start(0).await;
     let key = Bytes::from(keys().find(|key| !is_in_second_half(key)).unwrap());
@@ -262,7 +262,7 @@ async fn a_deadline_that_a_read_has_renewed_is_saved() {
 }
 
 /// A renewed deadline has no revision, and could have been on its way with an earlier time.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn files_that_were_saved_without_holding_writes_are_saved_again() {
     let node = TestNode::start(0).await;
     node.write_all("value").await;
@@ -279,7 +279,7 @@ async fn files_that_were_saved_without_holding_writes_are_saved_again() {
     node.host.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_node_without_the_key_of_the_others_saves_nothing() {
     let node = TestNode::start(0).await;
     node.write_all("value").await;
@@ -306,7 +306,7 @@ async fn a_node_without_the_key_of_the_others_saves_nothing() {
     node.host.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn changes_are_saved_once_and_up_to_a_moment() {
     let node = TestNode::start(0).await;
     for partition in PARTITIONS {
@@ -354,16 +354,14 @@ async fn errors_of_the_store_only_delay_a_backup() {
     let node = TestNode::start(3).await;
     node.write_all("value").await;
     node.take_moment("moment").await;
-    tokio::time::pause();
     let request = node.request(BACKUPS[0], "moment", &[FIRST_HALF, SECOND_HALF]);
     let (files, problems) = node.save(&request).await;
-    tokio::time::resume();
     assert!(problems.iter().any(|problem| problem.contains("is not mounted")), "{problems:?}");
     assert_eq!(node.items(&files).await.len(), keys().count());
     node.host.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_moment_counts_only_if_writes_were_held_until_the_state_was_pinned() {
     let node = TestNode::start(0).await;
     assert_eq!(node.hold("moment", 200).await.unwrap(), [FIRST_HALF, SECOND_HALF]);
@@ -376,7 +374,7 @@ async fn a_moment_counts_only_if_writes_were_held_until_the_state_was_pinned() {
     node.host.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_nearly_full_disk_releases_the_pinned_state() {
     let node = TestNode::start(0).await;
     node.take_moment("moment").await;

@@ -75,8 +75,8 @@ impl Bucket {
 mod tests {
     use super::*;
 
-    #[test]
-    fn callers_wait_for_their_bytes_in_order() {
+    #[tokio::test(start_paused = true)]
+    async fn callers_wait_for_their_bytes_in_order() {
         let throttle = SnapshotThrottle::new(1 << 20);
         let mut bucket = throttle.bucket.lock();
         let first = bucket.take(1 << 20);

@@ -114,7 +114,7 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(3600);
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn it_ends_after_the_timeout() {
         let guard = VoteGuard::after_restart(clock::now(), Duration::from_millis(30));
         assert!(guard.is_active());

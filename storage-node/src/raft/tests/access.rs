@@ -66,7 +66,7 @@ async fn start() -> (TestCluster, Arc<Router>, watch::Sender<Arc<MapCache>>) {
     (world, router, map)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_scan_stays_in_the_granted_prefix_even_with_a_forged_cursor() {
     let (world, router, map) = start().await;
     let code = async |start: &'static str, end: &'static str| {
@@ -98,7 +98,7 @@ async fn a_scan_stays_in_the_granted_prefix_even_with_a_forged_cursor() {
     world.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_watch_stays_in_the_granted_prefix_and_ends_when_the_right_is_revoked() {
     let (world, router, _map) = start().await;
     let interest = |id, prefix: &'static str| Interest {
@@ -127,7 +127,7 @@ async fn a_watch_stays_in_the_granted_prefix_and_ends_when_the_right_is_revoked(
 }
 
 /// The node that received an operation has checked it. The other one may not know the user yet.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_forwarded_operation_is_not_checked_again() {
     let (world, router, _map) = start().await;
     let get = GetRequest { table: "orders".to_owned(), key: "a:1".into(), ..GetRequest::default() };

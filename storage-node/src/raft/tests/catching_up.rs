@@ -23,7 +23,7 @@ use crate::raft::network::vote_guard::VoteGuard;
 use crate::raft::type_config::{SnapshotMeta, TypeConfig, Vote};
 use crate::seams::clock;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_replica_that_was_down_catches_up_without_a_snapshot() {
     let (book, mut sites) = (Arc::new(TestAddressBook::default()), Vec::new());
     for number in 1..=3 {
@@ -57,7 +57,7 @@ async fn a_replica_that_was_down_catches_up_without_a_snapshot() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn commands_that_wait_without_a_majority_are_rejected_and_release_their_memory() {
     let (book, mut sites) = (Arc::new(TestAddressBook::default()), Vec::new());
     for number in 1..=3 {
@@ -141,7 +141,7 @@ impl Endpoint for Slow {
 }
 
 /// Raft does not purge entries that are being sent, and a slow follower is always being sent some.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_slow_follower_does_not_prevent_purging() {
     let (book, mut sites, mut watching) = (Arc::new(TestAddressBook::default()), Vec::new(), JoinSet::new());
     for number in 1..=3 {

@@ -13,7 +13,7 @@ use super::{DEADLINE, eventually};
 use crate::raft::network::tests::node::TestAddressBook;
 use crate::raft::network::vote_guard::VoteGuard;
 use crate::raft::type_config::{TypeConfig, Vote, log_id_of};
-use crate::seams::clock;
+use crate::seams::{clock, threads};
 
 /// Three replicas whose nodes ping each other.
 struct ThreeReplicas {
@@ -98,7 +98,7 @@ fn vote_request(candidate: &ReplicaNode) -> VoteRequest<TypeConfig> {
 
 /// Some callers do not retry, such as the index build. And a retried command comes after later
 /// ones.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_first_write_after_hibernation_succeeds() {
     let (three, leader) = ThreeReplicas::hibernating().await;
     let since = clock::now();
@@ -121,9 +121,10 @@ async fn a_follower_processes_the_heartbeat_before_it_wakes() {
         AppendEntriesRequest { vote, prev_log_id: last, entries: Vec::new(), leader_commit: last };
     // Keeps Raft busy for longer than the interval of its timer.
     let (begins, began) = oneshot::channel();
+    let (release, released) = std::sync::mpsc::channel::<()>();
     let busy = site.group.raft().with_raft_state(move |_| {
         let _ = begins.send(());
-        thread::sleep(2 * TIMING.heartbeat_interval);
+        let _ = released.recv();
     });
     let endpoint = site.group.endpoint();
     let heard = async {
@@ -131,15 +132,17 @@ async fn a_follower_processes_the_heartbeat_before_it_wakes() {
         endpoint.append(heartbeat).await.unwrap()
     };
     let while_busy = async {
-        tokio::time::sleep(TIMING.heartbeat_interval).await;
+        // A timer of tokio may depend on the thread that is blocked.
+        threads::blocking(|| thread::sleep(2 * TIMING.heartbeat_interval)).await;
         assert!(!awake(site), "the follower woke before it processed the heartbeat");
+        drop(release);
     };
     let (_, answer, ()) = tokio::join!(busy, heard, while_busy);
     assert!(answer.is_ok(), "{answer:?}");
     assert!(awake(site));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn an_idle_group_hibernates_and_a_write_wakes_all_replicas() {
     let (three, leader) = ThreeReplicas::hibernating().await;
     three.tick_until("the lease runs out", |sites| !sites[leader].group.lease_holds()).await;
@@ -157,7 +160,7 @@ async fn an_idle_group_hibernates_and_a_write_wakes_all_replicas() {
 
 /// Otherwise the follower would not know that it has caught up, and would receive no message about
 /// it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_restarted_follower_hibernates_only_after_a_message_from_its_leader() {
     let mut three = ThreeReplicas::start().await;
     let leader = leader_of(&three.sites).await;
@@ -188,7 +191,7 @@ async fn a_restarted_follower_hibernates_only_after_a_message_from_its_leader() 
     assert_eq!(ask(&three).await, Ok(false));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn followers_wake_and_elect_when_the_leaders_node_is_gone() {
     let (mut three, leader) = ThreeReplicas::hibernating().await;
     let gone = three.sites.swap_remove(leader);
@@ -206,7 +209,7 @@ async fn followers_wake_and_elect_when_the_leaders_node_is_gone() {
 
 /// The end of the guard would start its election timer again, or waking up would start it before
 /// the guard ends.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_follower_does_not_hibernate_before_it_may_vote() {
     let mut three = ThreeReplicas::start().await;
     let leader = leader_of(&three.sites).await;
@@ -220,7 +223,7 @@ async fn a_follower_does_not_hibernate_before_it_may_vote() {
     assert_eq!(three.sites[follower].group.endpoint().hibernate(vote, last).await, Ok(false));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_group_hibernates_while_a_node_does_not_respond_and_wakes_when_it_does() {
     let (three, leader) = ThreeReplicas::hibernating().await;
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -236,7 +239,7 @@ async fn a_group_hibernates_while_a_node_does_not_respond_and_wakes_when_it_does
 }
 
 /// Otherwise it would still count as the leader, although it cannot commit anything.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_leader_without_a_majority_does_not_hibernate() {
     let (three, leader) = ThreeReplicas::hibernating().await;
     for lost in (0..3).filter(|site| *site != leader) {
@@ -253,7 +256,7 @@ async fn a_leader_without_a_majority_does_not_hibernate() {
 }
 
 /// Raft keeps entries that it is sending, and makes no attempt before the node responds.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_node_that_does_not_respond_does_not_prevent_purging() {
     let (three, leader) = ThreeReplicas::hibernating().await;
     let lost = (leader + 1) % 3;
@@ -276,7 +279,7 @@ async fn a_node_that_does_not_respond_does_not_prevent_purging() {
 
 /// On busy nodes, the last heartbeat reaches both followers after the request to hibernate. They are a
 /// majority, so each attempt to hibernate would end in an election.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn followers_that_a_late_heartbeat_woke_hibernate_again_before_they_ask_for_votes() {
     const MAX_ATTEMPTS: usize = 10;
     let (three, _) = ThreeReplicas::hibernating().await;
@@ -297,7 +300,7 @@ async fn followers_that_a_late_heartbeat_woke_hibernate_again_before_they_ask_fo
 
 /// Such a candidate has received a heartbeat that was sent before its leader hibernated. On busy nodes,
 /// most groups have one. If they all woke up, the nodes would stay busy.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_candidate_gets_no_votes_from_a_hibernating_group_and_hibernates_again() {
     const MAX_ATTEMPTS: usize = 10;
     let (three, leader) = ThreeReplicas::hibernating().await;
@@ -329,7 +332,7 @@ async fn ask_for_votes(three: &ThreeReplicas, leader: usize) -> Result<(), &'sta
 }
 
 /// The candidate may be missing entries, and does not know what is committed.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_leader_wakes_up_for_a_restarted_candidate() {
     let (mut three, leader) = ThreeReplicas::hibernating().await;
     let candidate = (leader + 1) % 3;

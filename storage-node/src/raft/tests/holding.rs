@@ -25,7 +25,7 @@ async fn three_replicas() -> (Vec<ReplicaNode>, JoinSet<()>) {
     (sites, watching)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn held_writes_wait_and_then_succeed() {
     let (sites, _watching) = three_replicas().await;
     let site = &sites[leader_of(&sites).await];
@@ -46,7 +46,7 @@ async fn held_writes_wait_and_then_succeed() {
     assert_eq!(site.value("key").unwrap(), "after");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_hold_ends_at_its_deadline_and_when_the_group_stops() {
     let (sites, _watching) = three_replicas().await;
     let site = &sites[leader_of(&sites).await];
@@ -62,7 +62,7 @@ async fn a_hold_ends_at_its_deadline_and_when_the_group_stops() {
 }
 
 /// Another replica may have acknowledged writes in the meantime.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_hold_of_a_deposed_leader_is_not_confirmed() {
     let (sites, _watching) = three_replicas().await;
     let old = leader_of(&sites).await;
@@ -76,7 +76,7 @@ async fn the_hold_of_a_deposed_leader_is_not_confirmed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_leader_without_a_majority_confirms_no_hold() {
     let (sites, _watching) = three_replicas().await;
     let leader = leader_of(&sites).await;
@@ -90,7 +90,7 @@ async fn a_leader_without_a_majority_confirms_no_hold() {
     assert!(!site.group.is_still_held(&hold).await);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_hibernating_group_can_be_held() {
     let (sites, _watching) = three_replicas().await;
     let site = &sites[leader_of(&sites).await];

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use placement::{BucketCount, PartitionId};
@@ -16,6 +17,7 @@ use crate::raft::groups::{Groups, Parts};
 use crate::raft::log::memory::MemoryEngine;
 use crate::raft::log::{Log, LogOptions};
 use crate::raft::network::tests::node::{Node, TestAddressBook, node_id};
+use crate::raft::network::tests::simulated;
 use crate::seams::clock;
 
 /// A node with its disks and groups.
@@ -30,6 +32,7 @@ pub struct Host {
 impl Host {
     /// Starts an empty node.
     pub async fn start(number: u64, book: &Arc<TestAddressBook>) -> Self {
+        simulated::begin();
         let node = Node::start(number, book).await;
         let (disk, state) = (Arc::new(MemoryEngine::default()), MemoryState::new());
         let log = open_log(&disk);
@@ -70,8 +73,13 @@ impl Host {
     }
 }
 
-fn open_log(disk: &Arc<MemoryEngine>) -> Arc<Log> {
-    Log::with_engine(Arc::clone(disk) as _, &LogOptions::default()).unwrap()
+pub fn open_log(disk: &Arc<MemoryEngine>) -> Arc<Log> {
+    let (engine, options) = (Arc::clone(disk) as _, LogOptions::default());
+    if simulated::is_active() {
+        Log::simulated(engine, &options, Box::new(|| Duration::from_millis(1))).unwrap()
+    } else {
+        Log::with_engine(engine, &options).unwrap()
+    }
 }
 
 pub async fn open_groups(node: &Node, log: &Arc<Log>, engine: &Arc<dyn StateEngine>) -> Arc<Groups> {

@@ -47,7 +47,7 @@ fn candidate() -> VoteRequest<TypeConfig> {
 }
 
 /// Each replica would stop at such an entry, again after each restart.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_meta_group_rejects_the_commands_of_partitions() {
     let host = Host::start(1, &Arc::default()).await;
     let meta = host.groups.create_meta(ReplicaId(1)).await.unwrap();
@@ -61,7 +61,7 @@ async fn the_meta_group_rejects_the_commands_of_partitions() {
     host.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn only_a_restarted_replica_waits_for_a_lease_before_it_votes() {
     let mut host = Host::start(1, &Arc::default()).await;
     let began = clock::now();
@@ -110,7 +110,7 @@ fn map_of_node_one() -> MapCache {
     map
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_replica_is_deleted_if_a_newer_map_does_not_list_it() {
     let host = Host::start(2, &Arc::default()).await;
     let meta = host.groups.create_meta(ReplicaId(5)).await.unwrap();
@@ -129,7 +129,7 @@ async fn a_replica_is_deleted_if_a_newer_map_does_not_list_it() {
     host.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_new_replica_ignores_the_state_of_an_earlier_one() {
     let mut host = Host::start(1, &Arc::default()).await;
     host.stop().await;

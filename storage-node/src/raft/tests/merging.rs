@@ -130,7 +130,7 @@ async fn two_partitions_on(nodes: u8) -> (TestCluster, Written) {
     (world, written)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_merged_partition_has_the_data_of_both() {
     let (mut world, mut written) = two_partitions_on(3).await;
     world.freeze().await;
@@ -147,7 +147,7 @@ async fn a_merged_partition_has_the_data_of_both() {
     world.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_partition_continues_after_an_aborted_merge() {
     let (mut world, mut written) = two_partitions_on(3).await;
     world.freeze_and_thaw().await;
@@ -163,7 +163,7 @@ async fn a_partition_continues_after_an_aborted_merge() {
 
 /// The node needs the data of the absorbed partition, although its map may no longer list that
 /// partition.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_node_that_was_down_completes_the_merge() {
     for by_snapshot in [false, true] {
         let (mut world, mut written) = two_partitions_on(3).await;
@@ -192,7 +192,7 @@ async fn a_node_that_was_down_completes_the_merge() {
 
 /// When the node restarts, the surviving partition has been split again and owns fewer buckets than
 /// it absorbed.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_node_that_was_down_during_a_merge_and_a_split_destroys_the_absorbed_replica() {
     let (mut world, mut written) = two_partitions_on(3).await;
     world.freeze().await;
@@ -219,7 +219,7 @@ async fn a_node_that_was_down_during_a_merge_and_a_split_destroys_the_absorbed_r
 }
 
 /// The surviving partition's replica may still apply the merge as long as it exists.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn when_a_table_is_dropped_the_surviving_partition_is_destroyed_first() {
     let (mut world, _) = two_partitions_on(3).await;
     world.freeze().await;
@@ -236,7 +236,7 @@ async fn when_a_table_is_dropped_the_surviving_partition_is_destroyed_first() {
 
 /// After the restart the new partition has state but no replica, while a replica with the same
 /// buckets is being erased.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_new_partition_keeps_its_data_when_the_absorbed_one_is_erased() {
     let (mut world, written) = two_partitions_on(3).await;
     world.freeze().await;
@@ -261,7 +261,7 @@ async fn a_new_partition_keeps_its_data_when_the_absorbed_one_is_erased() {
     world.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_merge_survives_crashes_of_all_nodes() {
     let (mut world, mut written) = two_partitions_on(3).await;
     world.freeze().await;
@@ -290,7 +290,7 @@ async fn a_merge_survives_crashes_of_all_nodes() {
 }
 
 /// The log of the merged partition begins when half of its keys belonged to another partition.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_replica_added_after_a_merge_starts_from_a_snapshot() {
     let (mut world, mut written) = two_partitions_on(4).await;
     world.freeze().await;
@@ -307,7 +307,7 @@ async fn a_replica_added_after_a_merge_starts_from_a_snapshot() {
 
 /// A new replica starts with the current epoch. From the log alone, it would accept writes that the
 /// other replicas rejected.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_replica_added_after_an_aborted_merge_skips_rejected_writes() {
     let (mut world, mut written) = two_partitions_on(4).await;
     world.freeze_and_thaw().await;

@@ -1,4 +1,7 @@
-//! Tests of replicas with real logs, states and connections, in one process.
+//! Tests of replicas with their logs, states and connections, in one process.
+//!
+//! They run in simulated time. A test that must block a thread uses a runtime with several threads, and
+//! then has real time and TCP.
 
 mod access;
 mod catching_up;

@@ -19,7 +19,7 @@ use crate::raft::network::wire;
 use crate::raft::type_config::{LogId, SnapshotMeta, Vote};
 use crate::storage::{RocksState, RocksStateOptions};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_group_moves_by_snapshot_without_changing_other_groups() {
     let book = Arc::new(TestAddressBook::default());
     let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
@@ -74,7 +74,7 @@ async fn a_group_moves_by_snapshot_without_changing_other_groups() {
     assert_eq!(sites[1].value("after the flush point").unwrap(), "x");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_snapshot_with_keys_of_other_groups_is_rejected() {
     let (book, folder) = (Arc::new(TestAddressBook::default()), tempfile::tempdir().unwrap());
     let disk = Arc::new(DiskMonitor::new(folder.path(), 0).unwrap());
@@ -107,7 +107,7 @@ async fn a_snapshot_with_keys_of_other_groups_is_rejected() {
 
 /// Otherwise the learner would receive all entries forever, and a task that waits for its removal
 /// would never finish.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_learner_that_is_not_listed_is_removed() {
     let book = Arc::new(TestAddressBook::default());
     let sites = [

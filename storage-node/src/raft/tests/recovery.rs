@@ -66,9 +66,13 @@ async fn lose_two_nodes() -> TestCluster {
         told.await.unwrap().unwrap();
     }
     host.start_again().await;
+    await_configuration(host).await;
+    world
+}
+
+async fn await_configuration(host: &Host) {
     eventually("the survivor reports its configuration", || group_of(host).report().configuration.is_some())
         .await;
-    world
 }
 
 fn group_of(host: &Host) -> Arc<Group> {
@@ -98,7 +102,7 @@ async fn await_sole_leader(host: &Host) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_surviving_replica_keeps_its_whole_log_and_ignores_the_others() {
     let mut world = lose_two_nodes().await;
     let host = &world.hosts[SURVIVOR];
@@ -136,7 +140,7 @@ async fn the_surviving_replica_keeps_its_whole_log_and_ignores_the_others() {
     world.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_delayed_request_does_not_remove_new_replicas() {
     let world = lose_two_nodes().await;
     let host = &world.hosts[SURVIVOR];
@@ -152,7 +156,7 @@ async fn a_delayed_request_does_not_remove_new_replicas() {
     world.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_recovery_can_be_repeated_after_a_crash_at_each_step() {
     for step in [Step::Nothing, Step::Vote, Step::Configuration] {
         let mut world = lose_two_nodes().await;
@@ -169,6 +173,7 @@ async fn a_recovery_can_be_repeated_after_a_crash_at_each_step() {
             }
         }
         host.crash().await;
+        await_configuration(host).await;
         host.groups.become_only_voter(request(host)).await.unwrap();
         await_sole_leader(host).await;
         let term = group_of(host).report().term;

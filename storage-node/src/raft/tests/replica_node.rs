@@ -14,13 +14,15 @@ use state_machine::partition::read::{ReadResult, read_key};
 use state_machine::partition::{CommandResult, Descriptor};
 
 use super::eventually;
+use super::host::open_log;
 use crate::raft::group::StartOptions;
 use crate::raft::hibernation::monitor;
+use crate::raft::log::Log;
 use crate::raft::log::engine::{ReplicaRecord, ReplicaState};
 use crate::raft::log::memory::MemoryEngine;
-use crate::raft::log::{Log, LogOptions};
 use crate::raft::network::liveness;
 use crate::raft::network::tests::node::{Node, TestAddressBook, node_id};
+use crate::raft::network::tests::simulated;
 use crate::raft::network::vote_guard::VoteGuard;
 use crate::raft::type_config::ReplicaLocation;
 use crate::raft::{Group, GroupError, Timing};
@@ -94,6 +96,7 @@ pub struct ReplicaNode {
 
 impl ReplicaNode {
     pub async fn start(number: u64, book: &Arc<TestAddressBook>, engine: Arc<dyn StateEngine>) -> Self {
+        simulated::begin();
         let node = Node::start(number, book).await;
         let disk = Arc::new(MemoryEngine::default());
         let log = open(&disk, number).await;
@@ -156,7 +159,7 @@ impl ReplicaNode {
 }
 
 async fn open(disk: &Arc<MemoryEngine>, number: u64) -> Arc<Log> {
-    let log = Log::with_engine(Arc::clone(disk) as _, &LogOptions::default()).unwrap();
+    let log = open_log(disk);
     if log.replica_records().is_empty() {
         log.put_replica_record(record(number)).await.unwrap();
     }

@@ -208,7 +208,7 @@ fn item(host: &Host, key: &str) -> Option<StoredItem> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_restored_group_elects_a_leader_and_sends_snapshots() {
     let (backup, mut world) = (TestBackup::write().await, TestCluster::with_partitions(4, 1).await);
     world.apply_meta(backup.restore_table(1, 3));

@@ -239,7 +239,7 @@ pub(super) async fn write_all(
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn both_partitions_work_after_a_split() {
     let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
     write_all(&world, &mut written, "before", false).await;
@@ -299,7 +299,7 @@ async fn a_read_has_no_result_if_its_key_is_split_off_meanwhile() {
     world.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_node_that_was_down_applies_the_split_after_its_restart() {
     let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
     write_all(&world, &mut written, "before", false).await;
@@ -323,7 +323,7 @@ async fn a_node_that_was_down_applies_the_split_after_its_restart() {
     world.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_split_survives_crashes_of_all_nodes() {
     for flush in [false, true] {
         let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
@@ -363,7 +363,7 @@ async fn a_split_survives_crashes_of_all_nodes() {
 
 /// Both partitions get a replica on another node, the lower one last. Its log begins when it still
 /// owned the keys of the other one.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_replica_added_after_a_split_does_not_change_keys_of_the_other_partition() {
     let (mut world, mut written) = (TestCluster::new(4).await, BTreeMap::new());
     write_all(&world, &mut written, "before", false).await;
@@ -406,7 +406,7 @@ async fn a_replica_added_after_a_split_does_not_change_keys_of_the_other_partiti
     world.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn after_a_snapshot_past_the_split_the_other_partition_gets_its_own() {
     let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
     write_all(&world, &mut written, "before", false).await;
@@ -434,7 +434,7 @@ async fn after_a_snapshot_past_the_split_the_other_partition_gets_its_own() {
 }
 
 /// One follower has applied the split and purged the log before it. The other follower is behind.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_split_is_completed_if_the_leader_is_lost_right_after_it() {
     let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
     write_all(&world, &mut written, "before", false).await;
@@ -471,7 +471,7 @@ async fn a_split_is_completed_if_the_leader_is_lost_right_after_it() {
 
 /// The node's replica of the new partition is empty. It must not apply entries from before the
 /// second split.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_node_that_was_down_during_two_splits_receives_a_snapshot() {
     let (mut world, mut written) = (TestCluster::new(3).await, BTreeMap::new());
     write_all(&world, &mut written, "before", false).await;

@@ -54,7 +54,7 @@ pub(super) fn router_of(
     })
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_replica_without_a_leader_serves_only_stale_reads() {
     let mut world = TestCluster::with_partitions(3, 1).await;
     world.write(PARENT, "key", "value").await;

@@ -337,7 +337,7 @@ fn the_space_of_purged_entries_is_freed_without_further_writes() {
     }
     // The database writes and compacts its files in the background.
     let eventually = |what: &str, is_so: &dyn Fn(u64) -> bool| {
-        for _ in 0..200 {
+        for _ in 0..4_800 {
             if is_so(segments.database.file_bytes()) {
                 return;
             }

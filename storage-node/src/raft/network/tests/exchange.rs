@@ -273,6 +273,7 @@ async fn a_slow_replica_does_not_delay_others() {
 
 #[tokio::test]
 async fn a_pipeline_without_responses_ends_with_an_error() {
+    super::simulated::begin();
     let book = Arc::new(TestAddressBook::default());
     let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
     second.add_replica(

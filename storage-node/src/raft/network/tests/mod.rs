@@ -5,6 +5,7 @@ mod memory;
 pub(in crate::raft) mod node;
 mod replicas;
 mod restart;
+pub(crate) mod simulated;
 mod snapshot;
 
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::raft::type_config::LogId;
 use crate::seams::clock;
 
 /// Longer than any step takes on a busy machine.
-const DEADLINE: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = Duration::from_mins(4);
 
 /// For a leader that has applied all committed entries.
 fn all_applied() -> AppliedUpTo {

@@ -1,11 +1,11 @@
 //! A node for tests: its peers, its listener and its replicas.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::io;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, Stream};
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId};
 use prost::Message as _;
@@ -13,10 +13,11 @@ use proto::OperationKind;
 use proto::v1::peer_server::Peer as PeerContract;
 use proto::v1::*;
 use tokio::net::TcpListener;
-use tonic::transport::server::TcpIncoming;
+use tonic::transport::server::{Connected, TcpIncoming};
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
+use super::simulated;
 use crate::disk::DiskMonitor;
 use crate::raft::network::acceptor::accept;
 use crate::raft::network::counters::Counters;
@@ -27,6 +28,8 @@ use crate::raft::network::peers::{AddressBook, Identity, PeerSettings, Peers};
 use crate::raft::network::rpc;
 use crate::raft::network::scratch::Scratch;
 use crate::raft::network::throttle::SnapshotThrottle;
+use crate::seams::network::ByteStream;
+use crate::seams::simulation;
 
 pub fn cluster() -> ClusterId {
     ClusterId(Uuid::from_u128(42))
@@ -110,18 +113,15 @@ impl Node {
             Arc::clone(&holds) as Arc<dyn ForwardHandler>,
             Arc::clone(&received),
         ));
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address: SocketAddr = listener.local_addr().unwrap();
-        book.0.lock().insert(identity.node, address.to_string());
-        let service = rpc::service(Service(Arc::clone(&inbound)));
-        let server = rpc::server().add_service(service);
-        let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-        let takes = Arc::clone(&inbound);
-        let accepted = accept(incoming, move |link| {
-            let takes = Arc::clone(&takes);
-            tokio::spawn(async move { takes.serve(link).await });
-        });
-        let server = tokio::spawn(server.serve_with_incoming(accepted).map(|ended| ended.unwrap()));
+        let (address, server) = if simulated::is_active() {
+            let (address, incoming) = simulated::listen();
+            (address, serve(&inbound, incoming))
+        } else {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            (address, serve(&inbound, TcpIncoming::from(listener).with_nodelay(Some(true))))
+        };
+        book.0.lock().insert(identity.node, address);
         Self { id: identity.node, peers, inbound, replicas: holds, throttle, received, server, folder }
     }
 
@@ -146,7 +146,23 @@ impl Drop for Node {
         self.peers.close();
         self.inbound.close();
         self.server.abort();
+        // A real node would have aborted the process.
+        let stops = simulation::take_stops();
+        assert!(stops.is_empty() || std::thread::panicking(), "{stops:?}");
     }
+}
+
+fn serve<C: Connected + ByteStream>(
+    inbound: &Arc<Inbound>,
+    incoming: impl Stream<Item = io::Result<C>> + Send + 'static,
+) -> tokio::task::JoinHandle<()> {
+    let inbound = Arc::clone(inbound);
+    let server = rpc::server().add_service(rpc::service(Service(Arc::clone(&inbound))));
+    let accepted = accept(incoming, move |transport| {
+        let inbound = Arc::clone(&inbound);
+        tokio::spawn(async move { inbound.serve(transport).await });
+    });
+    tokio::spawn(server.serve_with_incoming(accepted).map(|ended| ended.unwrap()))
 }
 
 /// The parts of the peer service that this module implements.
