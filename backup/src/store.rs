@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use object_store::buffered::BufWriter;
 use object_store::path::Path as ObjectPath;
@@ -192,16 +193,22 @@ impl Store {
     }
 
     /// Reads a range of an object, which must have it.
-    pub(crate) async fn read(&self, path: &str, range: Range<u64>) -> Result<Bytes, BackupError> {
-        let length = range.end.saturating_sub(range.start);
-        let options = GetOptions::new().with_range(Some(range));
-        let found = self.objects.get_opts(&self.location(path), options).await;
-        let found = found.map_err(|error| self.read_failure(path, &error))?;
-        let bytes = found.bytes().await.map_err(|error| self.read_failure(path, &error))?;
-        if bytes.len() as u64 != length {
-            return Err(BackupError::Damaged { path: self.name(path), why: "it is cut off".to_owned() });
-        }
-        Ok(bytes)
+    pub(crate) fn read<'a>(
+        &'a self,
+        path: &'a str,
+        range: Range<u64>,
+    ) -> BoxFuture<'a, Result<Bytes, BackupError>> {
+        Box::pin(async move {
+            let length = range.end.saturating_sub(range.start);
+            let options = GetOptions::new().with_range(Some(range));
+            let found = self.objects.get_opts(&self.location(path), options).await;
+            let found = found.map_err(|error| self.read_failure(path, &error))?;
+            let bytes = found.bytes().await.map_err(|error| self.read_failure(path, &error))?;
+            if bytes.len() as u64 != length {
+                return Err(BackupError::Damaged { path: self.name(path), why: "it is cut off".to_owned() });
+            }
+            Ok(bytes)
+        })
     }
 
     /// Writes an object, unless it exists.

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use encryption::Cipher;
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use placement::{ClusterId, NodeId, NodeState, PartitionId, ReplicaId, Revision, TableId};
 use proto::Code;
@@ -157,69 +158,71 @@ pub enum NodeError {
 
 impl Node {
     /// Opens the data folder, and rejoins the cluster if the node belongs to one.
-    pub async fn start(
+    pub fn start(
         config: NodeConfig,
         addresses: Addresses,
         began: Instant,
         environment: Environment,
-    ) -> Result<Arc<Self>, NodeError> {
-        let folder = DataFolder::open(&config.data)?;
-        let cipher = folder.open_cipher(config.encryption_key.as_deref())?;
-        let disk = Arc::new(DiskMonitor::new(&config.data, config.storage.min_free_disk_percent)?);
-        let metrics = Arc::new(Metrics::new());
-        memory_metrics::export_budgets(metrics.registry(), &config);
-        let Observability { slow_operation, tracing } = &config.observability;
-        let slow = SlowOperations::new(*slow_operation, metrics.registry(), environment.clock.clone());
-        let traces = Traces::start(tracing.as_ref(), &config.name, metrics.registry())?;
-        let access = AccessControl::new(config.security);
-        let tls = Tls::start(&config.certificates, Arc::clone(&access));
-        let certificates = Arc::clone(&tls);
-        metrics.registry().gauge_fn(
-            "trilith_certificate_expires_seconds",
-            "Unix time at which the first certificate of the node expires. 0: it has none.",
-            &[],
-            move || certificates.report().certificate_expires_ms / 1_000,
-        );
-        let stores = Stores::new(environment.stores, config.backup.clone());
-        let damage = Arc::new(Damage::open(&config.data, environment.clock.clone()));
-        let counted = Arc::clone(&damage);
-        metrics.registry().counter_fn(
-            "trilith_damage_found_total",
-            "Damaged files and disk errors that the node has found.",
-            &[],
-            move || counted.incidents(),
-        );
-        let settings = Arc::new(SharedSettings::new(environment.startup_settings, &config));
-        let node = Arc::new(Self {
-            damage,
-            unusable_data: Mutex::default(),
-            stores,
-            access,
-            tls,
-            config: Arc::new(config),
-            metrics,
-            slow: Arc::new(slow),
-            traces: Arc::new(traces),
-            folder,
-            cipher,
-            addresses,
-            disk,
-            clocks: NodeClock::new(environment.clock),
-            settings,
-            storage: environment.storage,
-            started_at: began,
-            member: RwLock::default(),
-            membership_lock: tokio::sync::Mutex::default(),
-            join_address: OnceLock::new(),
-            removed: CancellationToken::new(),
-            leaving: CancellationToken::new(),
-            tasks: Mutex::default(),
-        });
-        match node.folder.identity()? {
-            Some(identity) if identity.cluster.is_some() => node.rejoin(identity).await?,
-            _ => node.join_as_configured(),
-        }
-        Ok(node)
+    ) -> BoxFuture<'static, Result<Arc<Self>, NodeError>> {
+        Box::pin(async move {
+            let folder = DataFolder::open(&config.data)?;
+            let cipher = folder.open_cipher(config.encryption_key.as_deref())?;
+            let disk = Arc::new(DiskMonitor::new(&config.data, config.storage.min_free_disk_percent)?);
+            let metrics = Arc::new(Metrics::new());
+            memory_metrics::export_budgets(metrics.registry(), &config);
+            let Observability { slow_operation, tracing } = &config.observability;
+            let slow = SlowOperations::new(*slow_operation, metrics.registry(), environment.clock.clone());
+            let traces = Traces::start(tracing.as_ref(), &config.name, metrics.registry())?;
+            let access = AccessControl::new(config.security);
+            let tls = Tls::start(&config.certificates, Arc::clone(&access));
+            let certificates = Arc::clone(&tls);
+            metrics.registry().gauge_fn(
+                "trilith_certificate_expires_seconds",
+                "Unix time at which the first certificate of the node expires. 0: it has none.",
+                &[],
+                move || certificates.report().certificate_expires_ms / 1_000,
+            );
+            let stores = Stores::new(environment.stores, config.backup.clone());
+            let damage = Arc::new(Damage::open(&config.data, environment.clock.clone()));
+            let counted = Arc::clone(&damage);
+            metrics.registry().counter_fn(
+                "trilith_damage_found_total",
+                "Damaged files and disk errors that the node has found.",
+                &[],
+                move || counted.incidents(),
+            );
+            let settings = Arc::new(SharedSettings::new(environment.startup_settings, &config));
+            let node = Arc::new(Self {
+                damage,
+                unusable_data: Mutex::default(),
+                stores,
+                access,
+                tls,
+                config: Arc::new(config),
+                metrics,
+                slow: Arc::new(slow),
+                traces: Arc::new(traces),
+                folder,
+                cipher,
+                addresses,
+                disk,
+                clocks: NodeClock::new(environment.clock),
+                settings,
+                storage: environment.storage,
+                started_at: began,
+                member: RwLock::default(),
+                membership_lock: tokio::sync::Mutex::default(),
+                join_address: OnceLock::new(),
+                removed: CancellationToken::new(),
+                leaving: CancellationToken::new(),
+                tasks: Mutex::default(),
+            });
+            match node.folder.identity()? {
+                Some(identity) if identity.cluster.is_some() => node.rejoin(identity).await?,
+                _ => node.join_as_configured(),
+            }
+            Ok(node)
+        })
     }
 
     /// The node's membership in its cluster; an error if it belongs to none.
@@ -240,11 +243,16 @@ impl Node {
         })
     }
 
-    async fn become_member(self: &Arc<Self>, identity: &Identity) -> Result<Arc<Member>, MemberError> {
-        let member = Member::open(self, identity).await?;
-        self.folder.delete_retired();
-        *self.member.write() = Some(Arc::clone(&member));
-        Ok(member)
+    fn become_member<'a>(
+        self: &'a Arc<Self>,
+        identity: &'a Identity,
+    ) -> BoxFuture<'a, Result<Arc<Member>, MemberError>> {
+        Box::pin(async move {
+            let member = Member::open(self, identity).await?;
+            self.folder.delete_retired();
+            *self.member.write() = Some(Arc::clone(&member));
+            Ok(member)
+        })
     }
 
     /// The entry of this node for the meta group.
@@ -360,31 +368,33 @@ impl Node {
     }
 
     /// Creates the meta group and its first record. Each step may already have been done.
-    async fn create_cluster(&self, member: &Arc<Member>) -> Result<(), Failure> {
-        let meta = member
-            .groups
-            .create_meta(FIRST_META_REPLICA)
-            .await
-            .map_err(|error| failure::internal(error.to_string()))?;
-        let place = crate::raft::type_config::ReplicaLocation { node: member.node };
-        meta.initialize([(FIRST_META_REPLICA.0, place)].into())
-            .await
-            .map_err(|error| failure::internal(error.to_string()))?;
-        let command = InitCluster {
-            cluster: member.cluster.to_bytes().to_vec().into(),
-            first_node: Some(self.entry(member.node)),
-            first_meta_replica: FIRST_META_REPLICA.0,
-        };
-        let deadline = clock::now() + Duration::from_secs(10);
-        loop {
-            meta.wait_for_leader(Duration::from_secs(1)).await;
-            let command = MetaCommand { command: Some(Command::InitCluster(command.clone())) };
-            match member.meta.propose(command).await {
-                Ok(_) => return self.mark_created(),
-                Err(error) if clock::now() > deadline => return Err(error),
-                Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
+    fn create_cluster<'a>(&'a self, member: &'a Arc<Member>) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let meta = member
+                .groups
+                .create_meta(FIRST_META_REPLICA)
+                .await
+                .map_err(|error| failure::internal(error.to_string()))?;
+            let place = crate::raft::type_config::ReplicaLocation { node: member.node };
+            meta.initialize([(FIRST_META_REPLICA.0, place)].into())
+                .await
+                .map_err(|error| failure::internal(error.to_string()))?;
+            let command = InitCluster {
+                cluster: member.cluster.to_bytes().to_vec().into(),
+                first_node: Some(self.entry(member.node)),
+                first_meta_replica: FIRST_META_REPLICA.0,
+            };
+            let deadline = clock::now() + Duration::from_secs(10);
+            loop {
+                meta.wait_for_leader(Duration::from_secs(1)).await;
+                let command = MetaCommand { command: Some(Command::InitCluster(command.clone())) };
+                match member.meta.propose(command).await {
+                    Ok(_) => return self.mark_created(),
+                    Err(error) if clock::now() > deadline => return Err(error),
+                    Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
+                }
             }
-        }
+        })
     }
 
     fn mark_created(&self) -> Result<(), Failure> {
@@ -393,35 +403,41 @@ impl Node {
     }
 
     /// Joins the cluster of the node at a gRPC address or peer address.
-    pub async fn join(self: &Arc<Self>, address: &str, timeout: Duration) -> Result<JoinResponse, Failure> {
-        if address.is_empty() {
-            return Err(failure::invalid(
-                "the address is missing: use the gRPC address or peer address of any node of the cluster",
-            ));
-        }
-        self.check_data()?;
-        let _becoming = self.membership_lock.lock().await;
-        if let Ok(member) = self.member() {
-            return self.check_repeated_join(&member, address).await;
-        }
-        let deadline = clock::now() + timeout;
-        let outside = join::discover(address).await?;
-        // Write the identity first, so that a repeated join uses the same node id.
-        let pending = self.new_identity(None, None)?;
-        let request = join::registration(self.entry(pending.node), outside.cluster);
-        let registered = join::register(&request, &outside.peers, deadline).await?;
-        let known = registered
-            .nodes
-            .iter()
-            .filter_map(known_node)
-            .filter(|known| known.node != pending.node.0)
-            .collect();
-        let identity = Identity { cluster: Some(outside.cluster), known_nodes: known, ..pending };
-        self.folder.write_identity(&identity).map_err(|error| failure::internal(error.to_string()))?;
-        let member =
-            self.become_member(&identity).await.map_err(|error| failure::internal(error.to_string()))?;
-        let _ = self.join_address.set(address.to_owned());
-        Ok(join_response(&member, false))
+    pub fn join<'a>(
+        self: &'a Arc<Self>,
+        address: &'a str,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<JoinResponse, Failure>> {
+        Box::pin(async move {
+            if address.is_empty() {
+                return Err(failure::invalid(
+                    "the address is missing: use the gRPC address or peer address of any node of the cluster",
+                ));
+            }
+            self.check_data()?;
+            let _becoming = self.membership_lock.lock().await;
+            if let Ok(member) = self.member() {
+                return self.check_repeated_join(&member, address).await;
+            }
+            let deadline = clock::now() + timeout;
+            let outside = join::discover(address).await?;
+            // Write the identity first, so that a repeated join uses the same node id.
+            let pending = self.new_identity(None, None)?;
+            let request = join::registration(self.entry(pending.node), outside.cluster);
+            let registered = join::register(&request, &outside.peers, deadline).await?;
+            let known = registered
+                .nodes
+                .iter()
+                .filter_map(known_node)
+                .filter(|known| known.node != pending.node.0)
+                .collect();
+            let identity = Identity { cluster: Some(outside.cluster), known_nodes: known, ..pending };
+            self.folder.write_identity(&identity).map_err(|error| failure::internal(error.to_string()))?;
+            let member =
+                self.become_member(&identity).await.map_err(|error| failure::internal(error.to_string()))?;
+            let _ = self.join_address.set(address.to_owned());
+            Ok(join_response(&member, false))
+        })
     }
 
     /// Handles a join request to a node that already belongs to a cluster. It only compares the

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use placement::{
     BucketCount, Leaders, NodeId, NodeState, PartitionMap, TableName, describe, place_table, plan,
@@ -108,30 +109,43 @@ impl ClusterAdmin {
         A::decode(result?).map_err(undecodable)
     }
 
-    pub(super) async fn call_leader(
-        &self,
+    pub(super) fn call_leader<'a>(
+        &'a self,
         method: &'static str,
-        bytes: &Bytes,
+        bytes: &'a Bytes,
         deadline: Instant,
-    ) -> Result<Bytes, Failure> {
-        loop {
-            let result = if self.meta_client.is_leader() {
-                self.execute(method, bytes.clone(), deadline).await
-            } else {
-                self.meta_client.call(method, bytes.clone(), idempotence(method, bytes), deadline).await
-            };
-            match result {
-                // Leadership has moved to or from this node before anything was changed. Try again.
-                Err(failure) if is_not_leader(&failure) && clock::now() < deadline => {
-                    tokio::time::sleep(Duration::from_millis(50)).await;
+    ) -> BoxFuture<'a, Result<Bytes, Failure>> {
+        Box::pin(async move {
+            loop {
+                let result = if self.meta_client.is_leader() {
+                    self.execute(method, bytes.clone(), deadline).await
+                } else {
+                    self.meta_client.call(method, bytes.clone(), idempotence(method, bytes), deadline).await
+                };
+                match result {
+                    // Leadership has moved to or from this node before anything was changed. Try again.
+                    Err(failure) if is_not_leader(&failure) && clock::now() < deadline => {
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                    }
+                    result => return result,
                 }
-                result => return result,
             }
-        }
+        })
     }
 
     /// Executes a call as the metadata leader. The node that received it has checked the rights.
-    pub async fn execute(&self, method: &str, request: Bytes, deadline: Instant) -> Result<Bytes, Failure> {
+    ///
+    /// The future is boxed, so that it is compiled only once: see docs/decisions/0002.
+    pub fn execute<'a>(
+        &'a self,
+        method: &'a str,
+        request: Bytes,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Bytes, Failure>> {
+        Box::pin(self.dispatch(method, request, deadline))
+    }
+
+    async fn dispatch(&self, method: &str, request: Bytes, deadline: Instant) -> Result<Bytes, Failure> {
         match method {
             "Status" => handle(request, |request: StatusRequest| self.status(request)).await,
             "ListNodes" => handle(request, |request: ListNodesRequest| self.list_nodes(request)).await,

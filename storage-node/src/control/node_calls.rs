@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use placement::NodeId;
 use prost::Message;
 use proto::failure;
@@ -71,36 +72,42 @@ impl NodeCalls {
     }
 
     /// Executes a request to this node. None: this is no such method.
-    pub async fn execute(&self, method: &str, request: Bytes) -> Option<Result<Bytes, Failure>> {
-        let Self { groups, saver, compactor, scrub, history, slow, .. } = self;
-        Some(match method {
-            "HoldWrites" => handle(request, |request| saver.hold_writes(request)).await,
-            "PinState" => handle(request, |request| saver.pin_state(request)).await,
-            "SaveBuckets" => handle(request, |request| saver.save_buckets(request)).await,
-            "SaveChanges" => handle(request, |request| saver.save_changes(request)).await,
-            "CheckStore" => handle(request, |request| saver.check_store(request)).await,
-            "CompactRange" => handle(request, |request| compactor.compact(request)).await,
-            "VerifyFile" => handle(request, |request| scrub.verify_file(request)).await,
-            "StartDigest" => handle(request, |request| scrub.start_digest(request)).await,
-            "DigestRange" => handle(request, |request| scrub.digest_range(request)).await,
-            "KeepDifferences" => handle(request, |request| scrub.keep_differences(request)).await,
-            "EndDigest" => {
-                handle(request, |request| async move {
-                    scrub.end_digest(request);
-                    Ok(())
-                })
-                .await
-            }
-            "Metrics" => handle(request, |request| async move { Ok(history.read(request).await) }).await,
-            "SlowOperations" => {
-                let recent = |_: ListSlowOperationsRequest| async move {
-                    let operations = slow.recent();
-                    Ok(ListSlowOperationsResponse { operations, ..ListSlowOperationsResponse::default() })
-                };
-                handle(request, recent).await
-            }
-            "BecomeOnlyVoter" => handle(request, |request| groups.become_only_voter(request)).await,
-            _ => return None,
+    pub fn execute<'a>(
+        &'a self,
+        method: &'a str,
+        request: Bytes,
+    ) -> BoxFuture<'a, Option<Result<Bytes, Failure>>> {
+        Box::pin(async move {
+            let Self { groups, saver, compactor, scrub, history, slow, .. } = self;
+            Some(match method {
+                "HoldWrites" => handle(request, |request| saver.hold_writes(request)).await,
+                "PinState" => handle(request, |request| saver.pin_state(request)).await,
+                "SaveBuckets" => handle(request, |request| saver.save_buckets(request)).await,
+                "SaveChanges" => handle(request, |request| saver.save_changes(request)).await,
+                "CheckStore" => handle(request, |request| saver.check_store(request)).await,
+                "CompactRange" => handle(request, |request| compactor.compact(request)).await,
+                "VerifyFile" => handle(request, |request| scrub.verify_file(request)).await,
+                "StartDigest" => handle(request, |request| scrub.start_digest(request)).await,
+                "DigestRange" => handle(request, |request| scrub.digest_range(request)).await,
+                "KeepDifferences" => handle(request, |request| scrub.keep_differences(request)).await,
+                "EndDigest" => {
+                    handle(request, |request| async move {
+                        scrub.end_digest(request);
+                        Ok(())
+                    })
+                    .await
+                }
+                "Metrics" => handle(request, |request| async move { Ok(history.read(request).await) }).await,
+                "SlowOperations" => {
+                    let recent = |_: ListSlowOperationsRequest| async move {
+                        let operations = slow.recent();
+                        Ok(ListSlowOperationsResponse { operations, ..ListSlowOperationsResponse::default() })
+                    };
+                    handle(request, recent).await
+                }
+                "BecomeOnlyVoter" => handle(request, |request| groups.become_only_voter(request)).await,
+                _ => return None,
+            })
         })
     }
 }

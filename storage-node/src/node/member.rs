@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, NodeState, PartitionId, Revision};
 use prost::Message;
@@ -350,6 +351,8 @@ impl Member {
 
     /// Spawns a task that runs until the shutdown. If it ends earlier, the process exits.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        // With one type for all tasks, the code of tokio that runs them is compiled once.
+        let task: BoxFuture<'static, ()> = Box::pin(task);
         self.tasks.lock().push(tokio::spawn(fatal::stop_on_panic(task)));
     }
 

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use parking_lot::{Mutex, RwLock};
 use placement::{NodeId, Partition, PartitionId, ReplicaId, Revision};
@@ -416,15 +417,17 @@ impl Groups {
     }
 
     /// Starts a replica. With damaged state, it waits for its repair instead.
-    async fn start(&self, record: ReplicaRecord, guard: VoteGuard) -> Result<(), GroupsError> {
-        match self.try_start(&record, guard).await {
-            Err(error) if error.is_damage() => {
-                tracing::error!(partition = %record.group, %error, "a replica cannot start, and must be repaired");
-                self.add_stopped(record);
-                Ok(())
+    fn start(&self, record: ReplicaRecord, guard: VoteGuard) -> BoxFuture<'_, Result<(), GroupsError>> {
+        Box::pin(async move {
+            match self.try_start(&record, guard).await {
+                Err(error) if error.is_damage() => {
+                    tracing::error!(partition = %record.group, %error, "a replica cannot start, and must be repaired");
+                    self.add_stopped(record);
+                    Ok(())
+                }
+                started => started,
             }
-            started => started,
-        }
+        })
     }
 
     async fn try_start(&self, record: &ReplicaRecord, guard: VoteGuard) -> Result<(), GroupsError> {
