@@ -5,8 +5,11 @@
 mod server;
 
 use std::{
-    sync::Arc,
-    time::{Duration, Instant},
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
 };
 
 use bench::{
@@ -17,6 +20,7 @@ use bench::{
     },
 };
 use server::{Behaviour, Server};
+use tokio::time::Instant;
 
 const KEYS: u64 = 200;
 
@@ -92,19 +96,13 @@ async fn a_broken_stream_is_opened_again() {
     assert!(measured.failed > 0 && measured.succeeded >= 1_500, "{measured:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn in_an_open_loop_a_stall_delays_all_operations_that_should_have_started_during_it() {
-    let stall = Duration::from_millis(400);
-    let behaviour = Behaviour { stall_at: Some((100, stall)), ..Behaviour::default() };
-    let (open, closed) = (Server::start(behaviour.clone()).await, Server::start(behaviour).await);
+    let target = || Stalling::after(100, Duration::from_millis(400));
     let base = Load::closed(1, Duration::from_secs(1), workload(Distribution::Uniform, 0.0));
     let paced = Load { model: LoadModel::Open { per_second: 500.0 }, ..base.clone() };
-    let unary = |server: &Server| {
-        let endpoints = server.endpoints().to_vec();
-        async move { Trilith::open(&endpoints, 1, "", Routing::Any).await.unwrap() }
-    };
-    let open = run_load(unary(&open).await, &paced).await;
-    let closed = run_load(unary(&closed).await, &base).await;
+    let open = run_load(target(), &paced).await;
+    let closed = run_load(target(), &base).await;
     // 500 operations were due within the second. All were executed, 200 of them late.
     assert_eq!(open.succeeded, 500);
     assert!(open.latency.p90_us > 200_000, "{:?}", open.latency);
@@ -114,11 +112,9 @@ async fn in_an_open_loop_a_stall_delays_all_operations_that_should_have_started_
     assert!(closed.corrected.p90_us > closed.latency.p90_us * 2, "{:?}", closed.corrected);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_operation_without_a_response_times_out() {
-    let behaviour = Behaviour { stall_at: Some((5, Duration::from_hours(1))), ..Behaviour::default() };
-    let server = Server::start(behaviour).await;
-    let target = Trilith::open(server.endpoints(), 1, "", Routing::Any).await.unwrap();
+    let target = Stalling::after(5, Duration::from_hours(1));
     let load =
         Load { timeout: Duration::from_millis(100), ..counted(1, 20, workload(Distribution::Uniform, 0.0)) };
     let measured = run_load(target, &load).await;
@@ -133,6 +129,36 @@ async fn a_load_without_a_successful_operation_returns_the_last_error() {
     let load = counted(1, 3, workload(Distribution::Uniform, 0.0));
     let error = load::run(&Arc::new(target), &load).await.unwrap_err().to_string();
     assert!(error.contains("refused on purpose"), "{error}");
+}
+
+/// Responds after a millisecond, but delays one operation.
+#[derive(Clone)]
+struct Stalling {
+    /// The number of operations before the delayed one.
+    remaining: Arc<AtomicI64>,
+    stall: Duration,
+}
+
+impl Stalling {
+    fn after(operations: i64, stall: Duration) -> Self {
+        Self { remaining: Arc::new(operations.into()), stall }
+    }
+}
+
+impl Caller for Stalling {
+    async fn call(&mut self, _operation: Operation) -> Result<Outcome, TargetError> {
+        let stalls = self.remaining.fetch_sub(1, Ordering::Relaxed) == 0;
+        tokio::time::sleep(if stalls { self.stall } else { Duration::from_millis(1) }).await;
+        Ok(Outcome::Done)
+    }
+}
+
+impl Target for Stalling {
+    type Connection = Unary<Self>;
+
+    async fn connect(&self, _client: usize) -> Result<Self::Connection, TargetError> {
+        Ok(Unary::new(self.clone()))
+    }
 }
 
 /// Rejects connections until a point in time, and accepts all operations afterwards.
@@ -154,7 +180,7 @@ impl Target for DownUntil {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn failed_connections_do_not_use_up_operations_that_are_not_due() {
     let load = Load {
         model: LoadModel::Open { per_second: 500.0 },

@@ -24,13 +24,8 @@ pub struct Kv(pub Arc<State>);
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl State {
-    async fn execute(&self, operation: OperationKind) -> OperationResult {
+    fn execute(&self, operation: OperationKind) -> OperationResult {
         let number = self.served.fetch_add(1, Ordering::Relaxed) + 1;
-        if let Some((at, stall)) = self.behaviour.stall_at
-            && at == number
-        {
-            tokio::time::sleep(stall).await;
-        }
         if self.behaviour.fail_every.is_some_and(|every| number.is_multiple_of(every)) {
             return Failure::new(Code::Unavailable, "refused on purpose", None).into();
         }
@@ -83,12 +78,12 @@ impl kv_server::Kv for Kv {
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
-        let result = self.0.execute(request.into_inner().into()).await;
+        let result = self.0.execute(request.into_inner().into());
         GetRequest::response(result).map(Response::new).map_err(Failure::into_status)
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        let result = self.0.execute(request.into_inner().into()).await;
+        let result = self.0.execute(request.into_inner().into());
         PutRequest::response(result).map(Response::new).map_err(Failure::into_status)
     }
 
@@ -109,7 +104,7 @@ impl kv_server::Kv for Kv {
                 state.largest_frame.fetch_max(operations.len(), Ordering::Relaxed);
                 let mut results = Vec::new();
                 for operation in operations.into_iter().filter_map(|operation| operation.operation) {
-                    results.push(state.execute(operation).await);
+                    results.push(state.execute(operation));
                 }
                 Some(Ok(StreamResponse { results }))
             }

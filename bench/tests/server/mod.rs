@@ -11,7 +11,6 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -28,8 +27,6 @@ pub struct Behaviour {
     pub fail_every: Option<u64>,
     /// Each stream fails after this many operations.
     pub break_after: Option<u64>,
-    /// The operation with this number is delayed by this time.
-    pub stall_at: Option<(u64, Duration)>,
 }
 
 /// The state of a server, shared by its services.
