@@ -10,12 +10,6 @@ SHELL := /bin/bash
 .NOTPARALLEL:
 MAKEFLAGS += --no-print-directory
 
-# CI starts from a fresh clone, but keeps its build output. Developers build in ./target.
-ifeq ($(CI),true)
-export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/trilith/target
-# CI compares with Redis under fixed seeds. Developers get random seeds.
-export TRILITH_DIFFERENTIAL_SEEDS ?= 16609,624285,728038,166251
-endif
 BINARIES := $(abspath $(or $(CARGO_TARGET_DIR),target))/debug
 OPTIMISED := $(abspath $(BINARIES)/../optimised)
 # Profile-guided optimisation of measured and released programs, for example: make release PGO=yes
@@ -23,23 +17,33 @@ export PGO ?=
 
 # Arguments of many targets, for example: make run ARGS="--nodes 5"
 ARGS ?=
+
+MAIN_TARGETS := run shop test test-all verify fix simulate bench clients images kube release
+
 .PHONY: help
-help: ## List all targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
+help:
+	@awk -F ':.*## ' -v main='$(MAIN_TARGETS)' ' \
+		/^[a-z0-9%-]+:.*## / { \
+			sub(/%/, "PART", $$1); lines[$$1] = sprintf("  make %-16s %s\n", $$1, $$2); \
+			if (!index(" " main " ", " " $$1 " ")) others = others lines[$$1] \
+		} \
+		END { \
+			print "Main targets:"; count = split(main, names, " "); \
+			for (i = 1; i <= count; i++) printf "%s", lines[names[i]]; \
+			printf "\nOther targets:\n%s", others \
+		}' $(firstword $(MAKEFILE_LIST))
 
 .PHONY: prerequisites
 prerequisites:
 	@scripts/prerequisites.sh
 
-# Additional programs for tests and benchmarks: a real Redis, a browser, and Redis clients.
-.PHONY: test-prerequisites
-test-prerequisites:
-	@scripts/prerequisites.sh tests
-	@e2e/clients/prepare.sh >/dev/null
+.PHONY: bench-prerequisites
+bench-prerequisites:
+	@scripts/prerequisites.sh redis wrk
 
 .PHONY: run
 run: prerequisites console ## Build, and start a cluster of three nodes on this machine; Ctrl-C stops it
-	@[ -e '$(BINARIES)/trilith-node' ] || echo 'Building trilith and trilith-node. The first build takes about 13 minutes on two cores.'
+	@[ -e '$(BINARIES)/trilith-node' ] || echo 'Building trilith and trilith-node. The first build takes about 16 minutes on two cores.'
 	@cargo build --locked --package cli --package server --bins
 	@printf '\nIn another terminal, add trilith to the PATH:\n\n    export PATH="%s:$$PATH"\n\n' '$(BINARIES)'
 	@exec '$(BINARIES)/trilith' dev $(ARGS)
@@ -68,55 +72,27 @@ console: ## Build the web console, if Node.js is installed
 clients: ## Build the clients in other languages whose tools are installed
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' clients/build.sh $(ARGS)
 
-# Uses the system's browser and three nodes. Each width has its own cluster, because nodes that were killed
-# too often are reported as a problem. For example:
-#     make console-tests WIDTHS=wide ARGS=monitor
-WIDTHS ?= wide narrow
-
-.PHONY: console-tests
-console-tests: binaries test-prerequisites ## Test the console in a browser
-	@cd console; [ -d node_modules ] || { echo 'skipped: the tests of the console need Node.js' >&2; exit; }; \
-		for width in $(WIDTHS); do TRILITH_PROGRAMS='$(BINARIES)' npx playwright test --project="$$width" $(ARGS); done
-
-# Tests that need a Kubernetes cluster or a browser are run by `make e2e`. The scenarios wait for
-# timeouts half of the time. Models, simulations and the compiler do not depend on the clock, so they run
-# meanwhile.
-SIMULATIONS ?= models simulation-tests
-
+# docs/testing.md describes the parts. The arguments select tests by name, for example:
+#     make test ARGS=hibernation
 .PHONY: test
-test: binaries ## Run all tests that need only this machine
-	@scripts/beside.sh '$(MAKE) e2e-processes api' '$(MAKE) $(SIMULATIONS) unit-tests ARGS=--no-run'
-	@$(MAKE) unit-tests ARGS=
-	@cargo test --locked --workspace --doc
+test: ## Run the unit tests, and short scenarios with real nodes
+	@scripts/test.sh fast
 
-# The argument selects tests by name, for example: make unit-tests ARGS=hibernation
-.PHONY: unit-tests
-unit-tests: prerequisites console ## Run the unit tests of all crates
-	@cargo test --locked --workspace --exclude fuzz --lib --bins $(ARGS)
+.PHONY: test-all
+test-all: ## Run `make verify` and all parts of the tests; this needs root, and takes hours
+	@scripts/test.sh --prepare all
+	@$(MAKE) verify
+	@scripts/test.sh all
 
-# The first 30 seeds are simulated by simulation/tests/runs/hibernation.rs.
-.PHONY: simulation-tests
-simulation-tests: binaries ## Simulate 40 seeds, and check that the simulation finds injected bugs
-	@cargo test --locked --workspace --test runs -- --show-output
-	@'$(BINARIES)/trilith-simulation' --seed 31 --runs 10
+test-%: ## Run one part of the tests, for example: make test-kubernetes ARGS="2 3"
+	@scripts/test.sh $*
 
-# The argument is the number of examples per operation, for example: make api ARGS=200
-.PHONY: api
-api: binaries test-prerequisites ## Test the REST API with requests generated from its OpenAPI document
-	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' scripts/schemathesis.sh $(ARGS)
+# The parts whose tests have limits on real time, for example: make bench-limits PARTS=load ARGS=failover
+PARTS ?= benchmarks fast clients faults load backups redis programs console kubernetes torture
 
-# The argument selects tests by name, for example: make e2e-processes ARGS=kills
-# Three scenarios run at a time, also on two cores: see e2e/src/scenario.rs.
-.PHONY: e2e-processes
-e2e-processes: binaries test-prerequisites ## Run the scenarios with real nodes as processes on this machine
-	@$(MAKE) clients ARGS=
-	@RUST_TEST_THREADS=3 cargo test --locked --workspace --exclude simulation --test '*' -- $(ARGS)
-
-.PHONY: e2e-backups
-e2e-backups: ## Run the slow scenarios of backups, and all of them with an S3 server; Azure needs Node.js
-	@e2e/clients/prepare.sh azurite >/dev/null
-	@$(MAKE) e2e-processes ARGS='backup:: --ignored'
-	@E2E_BACKUP_STORE=s3 $(MAKE) e2e-processes ARGS='backup:: --include-ignored --skip azure --skip store_failures'
+.PHONY: bench-limits
+bench-limits: ## Run scenarios one at a time, and enforce their limits on time; needs an idle machine
+	@E2E_LIMITS=yes JOBS=1 scripts/test.sh $(PARTS)
 
 # The seed of `make simulate`, `make torture` and `make torture-kube`. It determines all random
 # decisions.
@@ -128,8 +104,9 @@ SECONDS ?=
 FAULTS ?=
 
 .PHONY: torture
-torture: binaries ## Inject faults into real nodes under load, for example: make torture SEED=7 SECONDS=300
-	@scripts/prerequisites.sh torture
+torture: ## Inject faults into real nodes under load, for example: make torture SEED=7 SECONDS=300
+	@scripts/prerequisites.sh root ip nft
+	@$(MAKE) binaries
 	@$(if $(SEED),E2E_SEED='$(SEED)') E2E_SECONDS='$(SECONDS)' TRILITH_TORTURE_FAULTS='$(FAULTS)' \
 		cargo test --locked --workspace --test processes -- torture --include-ignored --nocapture
 
@@ -137,32 +114,12 @@ torture: binaries ## Inject faults into real nodes under load, for example: make
 torture-kube: binaries ## Inject faults into a cluster on Kubernetes, for example: make torture-kube SEED=7 SECONDS=3600
 	@$(if $(SEED),E2E_SEED='$(SEED)') E2E_SECONDS='$(SECONDS)' scripts/e2e.sh torture
 
-# The scenarios on Kubernetes take about 35 minutes on two cores, after everything is built. The
-# arguments select only among them.
-.PHONY: e2e
-e2e: ## Run all scenarios: with processes, in a browser, and on a real Kubernetes cluster
-	@$(MAKE) e2e-processes e2e-backups console-tests ARGS=
-	@$(MAKE) e2e-kubernetes
-
-.PHONY: e2e-kubernetes
-e2e-kubernetes: binaries ## Run scenarios on Kubernetes, for example: make e2e-kubernetes ARGS="2 3"
-	@scripts/e2e.sh $(ARGS)
-
-.PHONY: e2e-smoke
-e2e-smoke: binaries ## Run the most important scenarios on Kubernetes, in eight minutes
-	@scripts/e2e.sh smoke
-
-# With a target folder of their own, their build does not block other ones.
-.PHONY: models
-models: prerequisites ## Check all reachable states of our own protocols
-	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/../models)' cargo test --locked --manifest-path models/Cargo.toml
-
 # Each seed is a separate cluster with 30 seconds of load in simulated time, which takes about
 # four seconds of a core. The optimised build of `make soak` needs a third of that.
 RUNS ?= 10
 
 .PHONY: simulate
-simulate: binaries ## Run clusters in simulated time with several seeds, for example: make simulate SEED=7 RUNS=100
+simulate: binaries ## Run clusters in simulated time, for example: make simulate SEED=7 RUNS=100
 	@'$(BINARIES)/trilith-simulation' --seed '$(or $(SEED),1)' --runs '$(RUNS)' $(ARGS)
 
 SOAKED := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/trilith/soaked
@@ -173,7 +130,7 @@ soak: prerequisites ## Simulate ten thousand seeds at low priority; continues af
 	@nice '$(OPTIMISED)/trilith-simulation' --runs 10000 --progress '$(SOAKED)' $(ARGS)
 
 .PHONY: verify
-verify: checks lints ## Check format, lints, dependencies, generated files, the chart and the wording; changes nothing
+verify: checks lints ## Check format, lints, dependencies, generated files and the chart
 
 # The part of `make verify` that compiles nothing.
 .PHONY: checks
@@ -186,19 +143,19 @@ checks: prerequisites
 	@scripts/words.sh
 	@scripts/chart.sh
 
+# Clones share the results of clippy. This argument makes it check again after another clone has run it.
+CLONE := --cfg 'clone="$(CURDIR)"'
+
 .PHONY: lints
 lints: prerequisites console
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' scripts/generated.sh
-	@cargo clippy --locked --workspace --all-targets -- --deny warnings
-
-.PHONY: fuzz
-fuzz: prerequisites ## Run the fuzz targets of the parsers, for example: make fuzz ARGS=300
-	@scripts/fuzz.sh $(ARGS)
+	@cargo clippy --locked --workspace --all-targets -- --deny warnings $(CLONE)
+	@cargo clippy --locked --workspace --test kubernetes -- --deny warnings $(CLONE)
 
 # Instruction counts hardly depend on the load of the machine. An incremental build inlines less.
 .PHONY: counts
 counts: console ## Compare the instruction counts of hot paths with the recorded ones; ARGS=record updates them
-	@scripts/prerequisites.sh counts
+	@scripts/prerequisites.sh valgrind
 	@CARGO_INCREMENTAL=0 cargo build --locked --workspace --exclude fuzz --bin counts
 	@'$(BINARIES)/counts' $(ARGS)
 
@@ -209,7 +166,7 @@ fix: prerequisites ## Format the code and apply clippy's suggestions
 	@cargo fmt --all
 
 .PHONY: bench
-bench: optimised ## Compare three nodes with three of etcd (needs Go), and the protocols with Redis; measure table features
+bench: optimised ## Compare Trilith with etcd and Redis; needs Go
 	@bench/etcd.sh >/dev/null
 	@'$(OPTIMISED)/trilith-bench' compare $(ARGS)
 	@'$(OPTIMISED)/trilith-bench' security --against-etcd
@@ -218,8 +175,9 @@ bench: optimised ## Compare three nodes with three of etcd (needs Go), and the p
 
 # The page names the commit, because the results are only valid for it.
 .PHONY: compare
-compare: optimised test-prerequisites ## Compare Trilith with etcd, Redis, NATS and ZooKeeper, and write a page; ARGS=--quick is faster
+compare: bench-prerequisites optimised ## Compare Trilith with etcd, Redis, NATS and ZooKeeper, and write a page; ARGS=--quick is faster
 	@bench/etcd.sh >/dev/null
+	@scripts/prerequisites.sh java
 	@bench/nats.sh >/dev/null
 	@bench/zookeeper.sh >/dev/null
 	@'$(OPTIMISED)/trilith-bench' systems --commit "$$(git describe --always --dirty --exclude '*')" $(ARGS)
@@ -228,7 +186,7 @@ compare: optimised test-prerequisites ## Compare Trilith with etcd, Redis, NATS 
 PROTOCOLS_ARGS ?=
 
 .PHONY: bench-protocols
-bench-protocols: optimised test-prerequisites ## Compare the Redis protocol and REST with a single Redis
+bench-protocols: bench-prerequisites optimised ## Compare the Redis protocol and REST with a single Redis
 	@'$(OPTIMISED)/trilith-bench' protocols $(PROTOCOLS_ARGS)
 
 # Arguments for the table benchmark, for example:
@@ -245,8 +203,8 @@ bench-tables: optimised ## Measure the cost of watches, indexes and security, an
 # The arguments select the number and the length of loads, for example:
 #     make bench-clients ARGS="--rounds 1 --seconds 1"
 .PHONY: bench-clients
-bench-clients: optimised test-prerequisites ## Compare the clients in all languages with gRPC stubs and Redis clients
-	@$(MAKE) clients ARGS=
+bench-clients: bench-prerequisites optimised ## Compare the clients in all languages with gRPC stubs and Redis clients
+	@scripts/test.sh --prepare redis
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' bench/clients/build.sh
 	@'$(OPTIMISED)/trilith-bench' clients $(ARGS)
 
@@ -266,7 +224,7 @@ images: ## Build the images of the node, the operator, the command line and the 
 
 .PHONY: release
 release: prerequisites console ## Put optimised programs, images, the chart, SBOMs and checksums into dist/
-	@scripts/prerequisites.sh release
+	@scripts/prerequisites.sh qemu
 	@scripts/optimised.sh trilith trilith-node trilith-operator trilith-shop
 	@scripts/release.sh '$(OPTIMISED)'
 

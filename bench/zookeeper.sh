@@ -10,7 +10,7 @@ out=${TRILITH_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/trilith/tools}/zookeeper
 pins=$(sha256sum <"$here/zookeeper/pom.xml" | cut -c1-16)
 if [ ! -e "$out/.$pins" ]; then
   if ! command -v mvn >/dev/null; then
-    echo "zookeeper.sh: Maven is missing, and is needed to download ZooKeeper. \`make test-prerequisites\` installs it." >&2
+    echo "zookeeper.sh: Maven is missing, and is needed to download ZooKeeper. \`make compare\` installs it." >&2
     exit 1
   fi
   rm -rf "$out" "$out.new"

@@ -8,7 +8,8 @@ oldest_node=20.19
 
 skip() {
     echo "Building the node without the web console: $1. The console requires Node.js $oldest_node or newer." >&2
-    exit 0
+    [ "${CI:-}" != true ]
+    exit
 }
 
 command -v npm >/dev/null || skip "npm is not installed"

@@ -10,8 +10,9 @@ export default defineConfig({
   workers: 1,
   fullyParallel: false,
   reporter: 'line',
-  timeout: 60_000,
-  expect: { timeout: 15_000 },
+  // These only end hangs: see `limit` in tests/page.ts.
+  timeout: 600_000,
+  expect: { timeout: 240_000 },
   use: { launchOptions, trace: 'retain-on-failure' },
   outputDir: process.env.CONSOLE_TEST_RESULTS ?? 'test-results',
   projects: [

@@ -13,8 +13,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 mode=${1:-}
 chart=charts/trilith
-# Helm is built once if it is not installed.
 helm=$(e2e/cluster/cluster tool helm)
+scripts/prerequisites.sh promtool
 failed=
 
 report() {
@@ -65,12 +65,7 @@ for values in examples/*/values.yaml; do
     "$helm" template trilith "$chart" "${version_options[@]}" --values "$values" >/dev/null || report "the chart rejects $values"
 done
 
-# Debian's package prometheus contains promtool.
-if command -v promtool >/dev/null; then
-    promtool test rules charts/tests/alerts.yaml >/dev/null || report "the alert rules do not behave as in charts/tests/alerts.yaml"
-else
-    echo "skipped: the tests of the alert rules need promtool" >&2
-fi
+promtool test rules charts/tests/alerts.yaml >/dev/null || report "the alert rules do not behave as in charts/tests/alerts.yaml"
 
 # expect_rejection REASON VALUES...: checks that the chart rejects these values.
 expect_rejection() {

@@ -8,7 +8,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-deny=$(command -v cargo-deny || scripts/cargo-tool.sh cargo-deny 0.20.2 --no-default-features)
+deny=$(scripts/prebuilt.sh cargo-deny || command -v cargo-deny || scripts/cargo-tool.sh cargo-deny 0.20.2 --no-default-features)
 
 features() {
     cargo tree --locked --prefix none --format '{p} {f}' "$@" | sed 's/ (\*)$//' | sort --unique

@@ -2,7 +2,7 @@
 # Runs the scenarios on Kubernetes: starts a cluster, loads the images, runs the scenarios, and
 # always cleans up.
 #
-#   scripts/e2e.sh [smoke | torture | SCENARIO...]     numbers of scenarios; all by default
+#   scripts/e2e.sh [torture | SCENARIO...]     numbers of scenarios; all by default
 #
 # The programs must have been built (make binaries). The results are written to target/e2e
 # (TRILITH_E2E_LOGS): a table, and for each failed scenario its resources, its Events and the logs
@@ -130,7 +130,7 @@ main() {
     fi
     say "the cluster is running with the images after $((SECONDS - started)) s"
 
-    TRILITH_E2E=1 TRILITH_E2E_LOGS=$logs "$scenarios" "$@" &
+    TRILITH_E2E_LOGS=$logs "$scenarios" "$@" &
     playing=$!
     wait "$playing"
     playing=

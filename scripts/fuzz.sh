@@ -21,14 +21,12 @@ case $seconds in
         exit 2
         ;;
 esac
-if ! rustc +nightly --version >/dev/null 2>&1; then
-    echo "skipped: fuzzing needs nightly Rust (rustup toolchain install nightly)"
-    exit 0
-fi
+scripts/prerequisites.sh nightly
 tool=$(scripts/cargo-tool.sh cargo-fuzz 0.13.1)
 
 # A separate target folder: the compiler flags differ, and builds do not block each other.
 export CARGO_TARGET_DIR="$cache/fuzz-target"
+export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR
 # With the dev profile and without a sanitizer, RocksDB has the compiler flags of all other builds,
 # so that .cargo/cxx takes it from its cache. The fuzzed code has no unsafe blocks that a sanitizer
 # could check.

@@ -1,111 +1,151 @@
 #!/usr/bin/env bash
-# Checks that this machine can build Trilith, and installs missing packages if possible.
+# Checks that this machine can build Trilith, and installs missing packages of the system.
 #
-#     prerequisites.sh            for building and running
-#     prerequisites.sh tests      also for tests and benchmarks with third-party programs
-#     prerequisites.sh torture    also for dropping packets between nodes
-#     prerequisites.sh counts     also for counting the instructions of hot paths
-#     prerequisites.sh release    also for testing released programs on other processors
+#     scripts/prerequisites.sh [NEED...]     also checks these: see `check`
 #
-# RocksDB is C++, and its Rust bindings are generated with libclang. So besides Rust this needs a
-# C++ compiler, clang with its headers, and libclang. Cargo downloads everything else. The tests use
-# a real Redis, several Redis clients, and an S3 server that is built with Go.
+# It checks everything before it installs anything, and names what it installs. It starts no service.
+#
+# RocksDB is C++, and its Rust bindings are generated with libclang. So besides Rust, a build needs a C++
+# compiler, clang with its headers, and libclang. Cargo downloads everything else.
 set -euo pipefail
-
-for_what=${1:-}
-
-oldest_rust=1.95
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+PATH=$PATH:/usr/sbin:/sbin
 
 fail() {
     printf '%s\n' "$@" >&2
     exit 1
 }
 
-# Whether version $1 is at least $2.
-at_least() {
-    [ "$(printf '%s\n%s\n' "$2" "$1" | sort --version-sort | head -n 1)" = "$2" ]
+has() { type "$@" >/dev/null 2>&1; }
+
+# has_version MINIMUM COMMAND...: compares the first version number that the command prints.
+has_version() {
+    [[ $("${@:2}" 2>/dev/null) =~ [0-9][0-9.]* ]] &&
+        printf '%s\n' "$1" "${BASH_REMATCH[0]}" | sort --version-sort --check=silent
 }
 
-has_libclang() {
-    # The file names and folders that the bindings search.
-    local found
-    for folder in "${LIBCLANG_PATH:-}" /usr/lib/llvm-*/lib /usr/lib/*-linux-gnu /usr/lib64 /usr/lib /usr/local/lib; do
-        [ -n "$folder" ] || continue
-        for found in "$folder"/libclang.so* "$folder"/libclang-*.so*; do
-            [ -e "$found" ] && return 0
-        done
+exists() {
+    local file
+    for file in "$@"; do
+        [ ! -e "$file" ] || return 0
     done
     return 1
 }
 
-if ! command -v cargo >/dev/null; then
-    fail "Rust is missing: install it from https://rustup.rs, open a new terminal, and run this again."
-fi
-rust=$(rustc --version | cut -d ' ' -f 2)
-if ! at_least "${rust%%-*}" "$oldest_rust"; then
-    fail "Rust $rust is too old; $oldest_rust or newer is needed. With rustup: rustup update stable"
-fi
+# Adds Debian's packages to `missing`, and what only the user can solve to `problems`.
+missing=() problems=()
+check() {
+    case $1 in
+        build)
+            has cargo && has_version 1.95 rustc --version ||
+                problems+=("Rust 1.95 or newer is missing: install it from https://rustup.rs, and open a new terminal.")
+            has cc c++ || missing+=(g++)
+            has clang clang++ || missing+=(clang)
+            # The bindings search these folders.
+            exists {"${LIBCLANG_PATH:-/usr/lib}",/usr/lib/llvm-*/lib,/usr/lib/*-linux-gnu,/usr/lib64,/usr/local/lib}/libclang{,-[0-9]*}.so* ||
+                missing+=(libclang-dev)
+            ;;
+        root) [ "$(id -u)" -eq 0 ] || problems+=("These tests need root, for mounts and network namespaces.") ;;
+        cluster) [ -n "${KUBECONFIG:-}" ] || { has kind && docker info >/dev/null 2>&1; } || check root ;;
+        # From this version on, Go downloads the release that a module needs.
+        go-1.21) has_version 1.21 go version || check go ;;
+        go)
+            local version
+            version=$(sed -n 's/^go //p' clients/go/go.mod)
+            has_version "$version" go version || problems+=("Go $version or newer is missing: install it from https://go.dev/dl.")
+            ;;
+        node)
+            has npm && has_version 20.19 node --version ||
+                problems+=("Node.js 20.19 or newer is missing: install it from https://nodejs.org.")
+            ;;
+        nightly)
+            rustup run nightly rustc --version >/dev/null 2>&1 ||
+                problems+=("Nightly Rust is missing: run \`rustup toolchain install nightly\`.")
+            ;;
+        java)
+            has javac || missing+=(default-jdk-headless)
+            ! has javac || has_version 17 javac --version || problems+=("The JDK is older than 17.")
+            has mvn || missing+=(maven)
+            ;;
+        python)
+            python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
+            ! has python3 || has_version 3.10 python3 --version || problems+=("Python is older than 3.10.")
+            ;;
+        chromium)
+            if ! grep -qsx ID=ubuntu /etc/os-release; then
+                has chromium || missing+=(chromium)
+            elif ! has chromium; then
+                problems+=("Chromium is missing, and Ubuntu has it only as a snap: install it, and set CHROMIUM to its path.")
+            fi
+            ;;
+        redis) has redis-server redis-cli || missing+=(redis-server redis-tools) ;;
+        # This netcat closes the connection when its input ends.
+        netcat) [[ $(nc -h 2>&1) = *-N* ]] || missing+=(netcat-openbsd) ;;
+        nginx) has nginx || missing+=(nginx-light libnginx-mod-stream) ;;
+        cni) exists {/usr/lib/cni,/opt/cni/bin,/usr/libexec/cni}/bridge || missing+=(containernetworking-plugins) ;;
+        ip) has ip tc || missing+=(iproute2) ;;
+        nft) has nft || missing+=(nftables) ;;
+        promtool) has promtool || missing+=(prometheus) ;;
+        qemu) has qemu-x86_64 || missing+=(qemu-user) ;;
+        script) has script || missing+=(bsdutils) ;;
+        # All other programs have the name of their package.
+        *) has "$1" || missing+=("$1") ;;
+    esac
+}
 
-missing=()
-command -v cc >/dev/null && command -v c++ >/dev/null || missing+=(g++)
-command -v clang >/dev/null && command -v clang++ >/dev/null || missing+=(clang)
-has_libclang || missing+=(libclang-dev)
-if [ "$for_what" = tests ]; then
-    # Built once for this machine. Without it, scenarios with this server are skipped.
-    "$(dirname "${BASH_SOURCE[0]}")/../e2e/cluster/cluster" tool versitygw >/dev/null ||
-        echo "The S3 server for tests cannot be built, so backups to S3 are not tested." >&2
-    command -v redis-server >/dev/null || missing+=(redis-server)
-    command -v redis-cli >/dev/null || missing+=(redis-tools)
-    command -v curl >/dev/null || missing+=(curl)
-    # Ubuntu has chromium only as a snap. Without it, tests with a browser are skipped.
-    grep -qx 'ID=ubuntu' /etc/os-release 2>/dev/null || command -v chromium >/dev/null || missing+=(chromium)
-    command -v socat >/dev/null || missing+=(socat)
-    # This netcat exits when the other side closes the connection, and when its input ends.
-    nc -h 2>&1 | grep -q -- -N || missing+=(netcat-openbsd)
-    command -v wrk >/dev/null || missing+=(wrk)
-    python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
-    command -v javac >/dev/null || missing+=(default-jdk-headless)
-    command -v mvn >/dev/null || missing+=(maven)
-    # Some distributions have nginx's stream module in a separate package.
-    command -v nginx >/dev/null || [ -x /usr/sbin/nginx ] || missing+=(nginx-light libnginx-mod-stream)
-fi
-if [ "$for_what" = torture ]; then
-    command -v ip >/dev/null && command -v tc >/dev/null || missing+=(iproute2)
-    command -v nft >/dev/null || missing+=(nftables)
-fi
-if [ "$for_what" = counts ]; then
-    command -v valgrind >/dev/null || missing+=(valgrind)
-fi
-if [ "$for_what" = release ]; then
-    command -v qemu-x86_64 >/dev/null || missing+=(qemu-user)
-fi
-[ ${#missing[@]} -eq 0 ] && exit 0
+installed_packages() { dpkg-query --show --showformat '${db:Status-Status} ${Package}\n' | sed -n 's/^installed //p' | sort; }
 
-if ! command -v apt-get >/dev/null; then
-    fail "Missing: ${missing[*]} (Debian's names). Install the packages of your system, and run this again."
-fi
-install="apt-get update && apt-get -o DPkg::Lock::Timeout=600 install -y --no-install-recommends ${missing[*]}"
-if [[ " ${missing[*]} " == *" redis-server "* ]]; then
-    # Debian would start Redis as a service, now and after every reboot. The tests start their own
-    # servers. (This code is used within single quotes below, so it must not contain any.)
-    policy=/usr/sbin/policy-rc.d
-    refuse="printf \"#!/bin/sh\\nexit 101\\n\" >$policy && chmod +x $policy"
-    disable="if command -v systemctl >/dev/null; then systemctl --quiet disable redis-server; fi"
-    install="[ -e $policy ] || { trap \"rm -f $policy\" EXIT; trap \"exit 130\" INT TERM HUP; $refuse; }; $install && $disable"
-fi
-if [ "$(id -u)" -eq 0 ]; then
-    root=(env)
-elif command -v sudo >/dev/null && sudo -n true 2>/dev/null; then
-    root=(sudo -n env)
-else
-    fail "Missing: ${missing[*]}. Run this command, and then this script again:" "" "    sudo sh -c '$install'"
-fi
-case $for_what in
-    tests) purpose=" and tests" ;;
-    torture) purpose=" and dropping packets" ;;
-    counts) purpose=" and counting instructions" ;;
-    release) purpose=" and testing on other processors" ;;
-    *) purpose= ;;
+# Debian starts the services of a new package, now and after each boot. Tests start their own servers.
+install() {
+    before=$(installed_packages) policy=
+    trap disable_new_services EXIT
+    trap 'exit 130' INT TERM HUP
+    if [ ! -e /usr/sbin/policy-rc.d ]; then
+        policy=/usr/sbin/policy-rc.d
+        printf '#!/bin/sh\nexit 101\n' >"$policy"
+        chmod +x "$policy"
+    fi
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 install --yes --quiet \
+        --no-install-recommends --no-remove "$@"
+}
+
+disable_new_services() {
+    local file
+    [ -z "$policy" ] || rm -f "$policy"
+    installed_packages | comm -13 <(echo "$before") - | xargs -r dpkg-query --listfiles | while read -r file; do
+        case $file in
+            */lib/systemd/system/?*) rm -f /etc/systemd/system/*.wants/"${file##*/}" ;;
+            /etc/init.d/?*) update-rc.d "${file##*/}" disable || true ;;
+        esac
+    done
+}
+
+case $(uname -sm) in
+    "Linux x86_64" | "Linux aarch64") ;;
+    *) fail "Trilith builds only on Linux (x86-64 or arm64), not on $(uname -sm): use a Linux container or virtual machine." ;;
 esac
-echo "Installing ${missing[*]} for building RocksDB$purpose."
-"${root[@]}" DEBIAN_FRONTEND=noninteractive sh -c "$install" </dev/null
+if [ "${1:-}" = --install ]; then
+    install "${@:2}" </dev/null >&2
+    exit
+fi
+
+for need in build "$@"; do
+    check "$need"
+done
+root=(env)
+[ "$(id -u)" -eq 0 ] || root=(sudo -n)
+if [ ${#missing[@]} -gt 0 ]; then
+    if ! has apt-get; then
+        problems+=("These packages are missing (Debian's names): ${missing[*]}. Install those of your system.")
+    elif ! "${root[@]}" true 2>/dev/null; then
+        problems+=("Packages are missing. This command installs them with apt, and starts no service:"
+            "    sudo scripts/prerequisites.sh --install ${missing[*]}")
+    fi
+fi
+[ ${#problems[@]} -eq 0 ] || fail "$(printf '%s\n' "${problems[@]}" | awk '!seen[$0]++')"
+if [ ${#missing[@]} -gt 0 ]; then
+    echo "Installing with apt: ${missing[*]}. No service is started or enabled." >&2
+    "${root[@]}" scripts/prerequisites.sh --install "${missing[@]}"
+fi
+scripts/build-cache.sh

@@ -63,7 +63,7 @@ mod tests {
 
     use super::*;
 
-    const TEST_TIMEOUT: Duration = Duration::from_secs(10);
+    const TEST_TIMEOUT: Duration = Duration::from_mins(4);
 
     /// Starts a server that reads one request per connection, responds and closes it. Returns its
     /// address.

@@ -1,12 +1,13 @@
 //! Tests of single calls against scripted nodes that fail.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{Client, Error, Options, PutOptions};
 use proto::Code;
 use proto::v1::error_detail::Detail;
 use proto::v1::{CreateTableRequest, Failure, PartitionEntry, RetryAfter, UnknownTable, WrongEpoch};
 use scripted::{Cluster, Step, eventually, quick};
+use tokio::time::Instant;
 
 const LONG_DEADLINE: Duration = Duration::from_secs(10);
 const SHORT_DEADLINE: Duration = Duration::from_millis(900);
@@ -17,6 +18,7 @@ fn plain() -> PutOptions {
 
 #[tokio::test]
 async fn a_redirect_is_followed_at_once() {
+    scripted::slow_clock();
     let cluster = Cluster::of(2).await;
     cluster.nodes[0].script([Step::not_leader(Some(&cluster.nodes[1]))]);
     let table = cluster.simple_client(LONG_DEADLINE).await.table("");
@@ -24,12 +26,13 @@ async fn a_redirect_is_followed_at_once() {
     let retry = &cluster.nodes[1].retries()[0];
     assert_eq!((retry.attempt, retry.sequence), (0, 1), "the first attempt was certainly not applied");
     assert_eq!(retry.client.len(), 16);
-    assert_eq!(cluster.nodes[1].timeouts(), [true], "the call contains its deadline");
+    assert!(matches!(cluster.nodes[1].timeouts()[..], [Some(_)]), "the call contains its deadline");
     assert_eq!(table.get("k").await.unwrap().unwrap().value, "v");
 }
 
 #[tokio::test]
 async fn a_write_whose_response_was_lost_is_applied_once() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     cluster.nodes[0].script([Step::DisconnectAfter, Step::DisconnectAfter]);
     let table = cluster.simple_client(LONG_DEADLINE).await.table("");
@@ -44,6 +47,7 @@ async fn a_write_whose_response_was_lost_is_applied_once() {
 
 #[tokio::test]
 async fn an_outcome_that_cannot_be_learned_is_unknown() {
+    scripted::slow_clock();
     for step in [Step::DisconnectBefore, Step::DisconnectAfter, Step::Hang] {
         let cluster = Cluster::of(1).await;
         cluster.nodes[0].always(step.clone());
@@ -58,6 +62,7 @@ async fn an_outcome_that_cannot_be_learned_is_unknown() {
 
 #[tokio::test]
 async fn a_definite_failure_never_becomes_unknown() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     let table = cluster.simple_client(SHORT_DEADLINE).await.table("");
     cluster.nodes[0].always(Step::not_leader(None));
@@ -71,6 +76,7 @@ async fn a_definite_failure_never_becomes_unknown() {
 
 #[tokio::test]
 async fn a_rejection_after_a_lost_response_stays_unknown() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     cluster.nodes[0].script([Step::DisconnectAfter]);
     cluster.nodes[0].always(Step::not_leader(None));
@@ -82,6 +88,7 @@ async fn a_rejection_after_a_lost_response_stays_unknown() {
 
 #[tokio::test]
 async fn a_retry_waits_as_long_as_the_node_asks() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     let busy = RetryAfter { milliseconds: 150 };
     cluster.nodes[0].script([Step::refuse(Code::ResourceExhausted, Detail::RetryAfter(busy))]);
@@ -94,6 +101,7 @@ async fn a_retry_waits_as_long_as_the_node_asks() {
 
 #[tokio::test]
 async fn an_unknown_table_is_retried_for_a_while() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     let unknown = || Step::refuse(Code::NotFound, Detail::UnknownTable(UnknownTable { table: "new".into() }));
     cluster.nodes[0].script([unknown(), unknown()]);
@@ -105,6 +113,7 @@ async fn an_unknown_table_is_retried_for_a_while() {
 
 #[tokio::test]
 async fn endpoints_are_tried_in_turn() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     let unused =
         tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
@@ -126,6 +135,7 @@ async fn endpoints_are_tried_in_turn() {
 
 #[tokio::test]
 async fn keys_go_to_the_leader_that_the_map_names() {
+    scripted::slow_clock();
     let cluster = Cluster::of(3).await;
     cluster.publish_map(1, [1, 2]);
     let options = Options { deadline: LONG_DEADLINE, ..quick() };
@@ -171,6 +181,7 @@ async fn keys_go_to_the_leader_that_the_map_names() {
 
 #[tokio::test]
 async fn a_call_that_is_not_idempotent_is_not_repeated() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     cluster.nodes[0].script([Step::not_leader(None), Step::DisconnectBefore]);
     let admin = cluster.simple_client(LONG_DEADLINE).await.admin();

@@ -19,6 +19,7 @@ fn put(key: String) -> Operation {
 
 #[tokio::test]
 async fn a_batch_of_any_length_keeps_its_order() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     cluster.nodes[0].script([Step::DisconnectAfter]);
     let table = cluster.simple_client(LONG_DEADLINE).await.table("");
@@ -52,6 +53,7 @@ async fn a_batch_of_any_length_keeps_its_order() {
 
 #[tokio::test]
 async fn a_failed_batch_has_an_error_for_each_operation() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     let over = OverLimit { what: "key".into(), limit: 4096, actual: 5000 };
     let failure = Failure::new(Code::InvalidArgument, "too large", Some(Detail::OverLimit(over)));
@@ -66,6 +68,7 @@ async fn a_failed_batch_has_an_error_for_each_operation() {
 
 #[tokio::test]
 async fn a_retried_transaction_is_applied_once() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     cluster.nodes[0].script([Step::DisconnectAfter]);
     let table = cluster.simple_client(LONG_DEADLINE).await.table("");
@@ -78,6 +81,7 @@ async fn a_retried_transaction_is_applied_once() {
 
 #[tokio::test]
 async fn a_scan_continues_after_a_lost_connection() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     let table = cluster.simple_client(LONG_DEADLINE).await.table("");
     let keys: Vec<String> = (10..31).map(|n| format!("k{n}")).collect();
@@ -97,6 +101,7 @@ async fn a_scan_continues_after_a_lost_connection() {
 
 #[tokio::test]
 async fn a_limited_scan_ends_with_a_cursor_for_the_rest() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     let table = cluster.simple_client(LONG_DEADLINE).await.table("");
     table.batch((10..20).map(|n| put(format!("k{n}"))).collect()).await;
@@ -114,6 +119,7 @@ async fn a_limited_scan_ends_with_a_cursor_for_the_rest() {
 
 #[tokio::test]
 async fn a_pipeline_fills_its_frames_and_returns_each_result() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     let pipeline = cluster.simple_client(LONG_DEADLINE).await.pipeline("");
     let mut pending = FuturesUnordered::new();
@@ -136,6 +142,7 @@ async fn a_pipeline_fills_its_frames_and_returns_each_result() {
 
 #[tokio::test]
 async fn results_release_permits_before_they_are_polled() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     let pipeline = cluster.simple_client(LONG_DEADLINE).await.pipeline("");
     let mut pending = Vec::new();
@@ -148,6 +155,7 @@ async fn results_release_permits_before_they_are_polled() {
 
 #[tokio::test]
 async fn a_pipeline_survives_broken_streams_and_applies_each_write_once() {
+    scripted::slow_clock();
     let cluster = Cluster::of(2).await;
     cluster.publish_map(1, [0, 1]);
     for node in &cluster.nodes {
@@ -170,6 +178,7 @@ async fn a_pipeline_survives_broken_streams_and_applies_each_write_once() {
 
 #[tokio::test]
 async fn a_pipeline_follows_redirects_and_reports_failures_alone() {
+    scripted::slow_clock();
     let cluster = Cluster::of(2).await;
     let moved = Step::not_leader(Some(&cluster.nodes[1]));
     let wrong = Failure::new(Code::InvalidArgument, "no", None);
@@ -186,6 +195,7 @@ async fn a_pipeline_follows_redirects_and_reports_failures_alone() {
 
 #[tokio::test]
 async fn a_pipeline_without_a_response_reports_the_outcome_as_unknown() {
+    scripted::slow_clock();
     let cluster = Cluster::of(1).await;
     cluster.nodes[0].always(Step::Hang);
     let pipeline = cluster.simple_client(Duration::from_millis(800)).await.pipeline("");

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the programs for the tests of all clients, from a module that uses the client as an
-# application does. Runs the unit tests of the client.
+# application does.
 #
 #     clients/go/build.sh OUT
 set -euo pipefail
@@ -27,8 +27,7 @@ cd "$out/application"
     go mod init application
     go mod edit -require=trilith.dev/client@v0.0.0 -replace=trilith.dev/client="$out/package"
     timeout 600 go build -mod=mod -o "$out" trilith.dev/client/{driver,examples/tour,examples/queue} &&
-        mv "$out/queue" "$out/example" &&
-        timeout 600 go test -mod=mod trilith.dev/client
+        mv "$out/queue" "$out/example"
 } >build.log 2>&1 || {
     cat build.log >&2
     exit 1

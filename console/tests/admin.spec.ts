@@ -74,7 +74,7 @@ test('rebalancing returns the leaders of a restarted node', async ({ page }) => 
   process.kill(pidOf(2), 'SIGSTOP');
   await expect(page.getByText('node-2 is unreachable', { exact: true })).toBeVisible();
   process.kill(pidOf(2), 'SIGKILL');
-  await expect(page.getByRole('status')).toContainText('Not balanced; 3 nodes', { timeout: 40_000 });
+  await expect(page.getByRole('status')).toContainText('Not balanced; 3 nodes');
   await open(page, '/rebalancing');
   await expect(page.getByRole('region', { name: 'Planned load' }).getByRole('row', { name: /node-2/ })).toContainText('0 →');
   await page.getByRole('button', { name: 'Start rebalancing' }).click();
@@ -135,7 +135,7 @@ test('set a store, back up, and restore a table under another name', async ({ pa
   await dialog.getByRole('button', { name: 'Save' }).click();
   await expect(page.getByText('No backups yet')).toBeVisible();
   await page.getByRole('button', { name: 'Back up now' }).click();
-  await expect(page.getByRole('status')).toContainText('Newest backup', { timeout: 30_000 });
+  await expect(page.getByRole('status')).toContainText('Newest backup');
 
   await page.getByRole('region', { name: 'Backups' }).getByRole('button', { name: 'Restore table as…' }).click();
   await dialog.getByRole('combobox').selectOption(table);
@@ -143,7 +143,7 @@ test('set a store, back up, and restore a table under another name', async ({ pa
   await dialog.getByRole('button', { name: 'Restore' }).click();
   await expect(page.getByRole('heading', { name: `${table}-copy` })).toBeVisible();
   const restored = async () => (await page.request.get(`${urlOf(2)}/api/v1/tables/${table}-copy/kv/ann`)).json();
-  await expect.poll(restored, { timeout: 30_000 }).toMatchObject({ value: { city: 'Graz' } });
+  await expect.poll(restored).toMatchObject({ value: { city: 'Graz' } });
 });
 
 test('generate mock data and run a load test', async ({ page }) => {

@@ -17,7 +17,7 @@ export const pidOf = (node: number) => Number(readFileSync(join(process.env.CONS
 
 function programs(): string {
   const folder = process.env.TRILITH_PROGRAMS;
-  if (!folder) throw new Error('TRILITH_PROGRAMS must be the folder of the trilith binary: run `make console-tests`');
+  if (!folder) throw new Error('TRILITH_PROGRAMS must be the folder of the trilith binary: run `make test-console`');
   return folder;
 }
 

@@ -1,5 +1,5 @@
 // Measures what an open console costs the nodes of a cluster with 1,000 partitions. It takes minutes, and needs an
-// idle machine: `CONSOLE_COST=yes make console-tests WIDTHS=wide ARGS=cost`.
+// idle machine: `make bench-limits PARTS=console WIDTHS=wide ARGS=cost`.
 
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -16,7 +16,7 @@ const VIEWS = ['/', '/partitions', '/tables/table-1'];
 const MEASURED_MS = 30_000;
 const TICK_MS = 10;
 
-test.skip(!process.env.CONSOLE_COST, 'it runs only with CONSOLE_COST=yes');
+test.skip(process.env.E2E_LIMITS !== 'yes', 'it is a benchmark: make bench-limits');
 
 /** The processor time of each node in the next period, in percent of a core. */
 async function processorPercent(data: string): Promise<number[]> {
@@ -36,7 +36,6 @@ async function hibernatingReplicas(node: number): Promise<number> {
 }
 
 test('an open console costs a node less than 1 % of a core', async ({ page }) => {
-  test.setTimeout(600_000);
   const { data, stop } = await startCluster(offset);
   try {
     // Two cores cannot hold a thousand elections at the same time.

@@ -7,6 +7,7 @@ import AxeBuilder from '@axe-core/playwright';
 import { expect, type Page, test } from '@playwright/test';
 
 import { startCluster, trilith, urlOf } from './cluster';
+import { limit } from './page';
 
 const offset = 8_100;
 const consoleUrl = `${urlOf(1, offset)}/console`;
@@ -125,7 +126,7 @@ test('behind a load balancer, the page reconnects to another node with the same 
   await logIn(page, secret);
   await expect(page.getByText(/node-1 · updated/)).toBeVisible();
   balancer.use(0);
-  await expect(page.getByRole('alert').first()).toContainText('Reconnecting…', { timeout: 5_000 });
+  await expect(page.getByRole('alert').first()).toContainText('Reconnecting…', { timeout: limit(5_000) });
   balancer.use(2);
   await expect(page.getByText(/node-2 · updated/)).toBeVisible();
   await expect(page.getByRole('banner')).toContainText('ann');

@@ -3,17 +3,17 @@
 import { expect, type Page, test } from '@playwright/test';
 
 import { pidOf, setDiskHangs, urlOf } from './cluster';
-import { awaitHealthy, createTable, open, put } from './page';
+import { awaitHealthy, createTable, limit, open, put } from './page';
 
 /** The first screen must name a problem within this time. */
-const named = { timeout: 10_000 };
+const named = { timeout: limit(10_000) };
 
 const problems = (page: Page) => page.getByRole('list', { name: 'Active problems' });
 
 /** Waits until the cluster has recorded an event. */
 async function awaitEvent(page: Page, text: RegExp, after: number) {
   const events = async () => (await page.request.get(`${urlOf(1)}/api/v1/cluster/events`, { params: { after } })).text();
-  await expect.poll(events, { timeout: 30_000 }).toMatch(text);
+  await expect.poll(events).toMatch(text);
 }
 
 async function expectInTimeline(page: Page, name: RegExp) {
@@ -22,7 +22,6 @@ async function expectInTimeline(page: Page, name: RegExp) {
 }
 
 // The cluster must recover before each test.
-test.describe.configure({ timeout: 180_000 });
 test.beforeEach(({ page }) => awaitHealthy(page));
 
 test('a killed node is named, leads to its page, and is an event later', async ({ page }) => {
@@ -70,7 +69,7 @@ test('a disk that hangs is named', async ({ page }) => {
   const load = setInterval(() => void write(), 200);
   try {
     // It is a problem after five seconds.
-    await expect(problems(page)).toContainText(`the disk of ${node} does not complete a write`, { ignoreCase: true, timeout: 15_000 });
+    await expect(problems(page)).toContainText(`the disk of ${node} does not complete a write`, { ignoreCase: true, timeout: limit(15_000) });
     await problems(page).getByRole('link', { name: node }).first().click();
     await expect(page.getByRole('heading', { name: node, level: 1 })).toBeVisible();
     await awaitEvent(page, event, since);
@@ -116,14 +115,14 @@ test('the curves of the last hour are the same after a restart of a node', async
     // The newest step may not be on disk yet.
     before = await metrics((await metrics(Date.now())).axis.times.at(-2));
     expect(sum(before.operations.writesPerSecond)).toBeGreaterThanOrEqual(2);
-  }).toPass({ timeout: 40_000 });
+  }).toPass();
   const uptime = async () => {
     const { nodes } = await (await page.request.get(`${urlOf(1)}/api/v1/cluster/nodes`)).json();
     return nodes.find(({ name }: { name: string }) => name === 'node-2').uptimeSeconds;
   };
   const uptimeBefore = await uptime();
   process.kill(pidOf(2), 'SIGKILL');
-  await expect.poll(uptime, { timeout: 30_000 }).toBeLessThan(uptimeBefore);
+  await expect.poll(uptime).toBeLessThan(uptimeBefore);
   await awaitHealthy(page);
   const until = before.axis.times.at(-1);
   const after = await metrics(until);
@@ -141,7 +140,7 @@ test('the page says that its node is gone, and opens the same view on another on
   await expect(page.getByText(/node-3 · updated/)).toBeVisible();
   process.kill(pidOf(3), 'SIGSTOP');
   try {
-    await expect(page.getByRole('alert').first()).toContainText('Connection to node-3 lost', { timeout: 5_000 });
+    await expect(page.getByRole('alert').first()).toContainText('Connection to node-3 lost', { timeout: limit(5_000) });
     await expect(page.getByRole('rowheader', { name: 'node-1' })).toBeVisible();
     await page.getByRole('alert').getByRole('link', { name: 'node-1' }).click();
     await expect(page.getByText(/node-1 · updated/)).toBeVisible();
@@ -178,7 +177,7 @@ test('a browser that was asleep for a day shows new data, and no lost connection
   const table = await createTable(page);
   await page.clock.fastForward('24:00:00');
   await setHidden(false);
-  await expect(page.getByText('node-1 · updated now')).toBeVisible({ timeout: 3_000 });
+  await expect(page.getByText('node-1 · updated now')).toBeVisible({ timeout: limit(3_000) });
   await expect(page.getByRole('alert')).toHaveCount(0);
   await expect(page.getByRole('link', { name: table })).toBeVisible();
 });

@@ -4,6 +4,9 @@ import { expect, type Page, test } from '@playwright/test';
 
 import { urlOf } from './cluster';
 
+/** Returns a limit on real time. Only `make bench-limits` enforces it, because tests must pass on a busy machine. */
+export const limit = (milliseconds: number) => (process.env.E2E_LIMITS === 'yes' ? milliseconds : 240_000);
+
 /** Returns a unique name. */
 export const uniqueName = (what: string) => `${what}-${test.info().project.name}-${Math.random().toString(36).slice(2, 7)}`;
 
@@ -23,7 +26,7 @@ export async function put(page: Page, table: string, key: string, value: unknown
   expect(done.ok()).toBe(true);
 }
 
-/** Takes a screenshot for `docs/console.md`: `CONSOLE_PICTURES=folder make console-tests`. */
+/** Takes a screenshot for `docs/console.md`: `CONSOLE_PICTURES=folder make test-console`. */
 export async function takePicture(page: Page, name: string) {
   const folder = process.env.CONSOLE_PICTURES;
   const suffix = test.info().project.name === 'narrow' ? '-phone' : '';
@@ -38,5 +41,5 @@ export async function awaitHealthy(page: Page) {
     if (!balanced) await page.request.post(`${cluster}/rebalance`, { params: { mapRevision } });
     expect(balanced).toBe(true);
     expect((await (await page.request.get(`${cluster}/status`)).json()).problems).toEqual([]);
-  }).toPass({ timeout: 60_000 });
+  }).toPass();
 }

@@ -1,5 +1,5 @@
 // Takes the screenshots of an incident for `docs/console.md`: a node is lost under load, and then the disk of another one
-// is slow. It takes four minutes: `CONSOLE_PICTURES=FOLDER make console-tests WIDTHS=wide ARGS=pictures`.
+// is slow. It takes four minutes: `CONSOLE_PICTURES=FOLDER make test-console WIDTHS=wide ARGS=pictures`.
 
 import { setTimeout } from 'node:timers/promises';
 
@@ -30,7 +30,6 @@ const send = (table: string, method: 'GET' | 'PUT') => {
 };
 
 test('an incident', async ({ page }) => {
-  test.setTimeout(420_000);
   for (const [name, partitions] of Object.entries(TABLES)) await page.request.post(`${urlOf(1)}/api/v1/tables`, { data: { name, partitions } });
   await awaitHealthy(page);
   const load = setInterval(() => {

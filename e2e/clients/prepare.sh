@@ -3,7 +3,7 @@
 # cache folder, and prints the name and the folder of each.
 #
 # The versions are pinned, and a second run with the same versions does nothing. An interrupted
-# download is repeated. Outside of CI, Go and Node.js are optional.
+# download is repeated.
 #
 # With the argument `azurite`, it downloads only this emulator of Azure's storage, which is large.
 set -euo pipefail
@@ -16,6 +16,7 @@ prepare() {
     hash=$(cd "$here/$name" && cat "${@:2}" | sha256sum | cut -c 1-16)
     folder=${XDG_CACHE_HOME:-$HOME/.cache}/trilith/clients/$name-$hash
     if [ ! -e "$folder/whole" ]; then
+        echo "Installing $name for tests into ${folder%/*}." >&2
         rm -rf "$folder"
         mkdir -p "$folder"
         "install_$name" "$folder" >&2
@@ -42,11 +43,6 @@ install_packages() {
 install_node() { install_packages node "$1"; }
 install_azurite() { install_packages azurite "$1"; }
 
-skip() {
-    echo "$1 is not tested: this needs $2 or newer" >&2
-    [ "${CI:-}" != true ]
-}
-
 if [ "${1:-}" = azurite ]; then
     prepare azurite package-lock.json
     exit
@@ -57,13 +53,5 @@ prepare spring pom.xml
 prepare kafka pom.xml
 # An older version of Go must not download another one.
 export GOTOOLCHAIN=local
-if (cd "$here/go" && go list -m) >/dev/null 2>&1; then
-    prepare go go.mod go.sum rounds.go
-else
-    skip go-redis "Go $(sed -n 's/^go //p' "$here/go/go.mod")"
-fi
-if node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)' 2>/dev/null && command -v npm >/dev/null; then
-    prepare node package-lock.json
-else
-    skip ioredis "Node.js 20"
-fi
+prepare go go.mod go.sum rounds.go
+prepare node package-lock.json

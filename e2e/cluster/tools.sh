@@ -1,9 +1,19 @@
-# Builds programs from Go modules and keeps them in the cache. No package archive or release page is
-# needed. Each module pins all its dependencies.
+# Installs programs in the cache: prebuilt ones if scripts/prebuilt.sh has them, otherwise from Go modules.
+# Each module pins all its dependencies.
+
+readonly scripts=$here/../../scripts
+# For programs that have little work in tests. They build much faster.
+readonly unoptimised="all=-N -l -dwarf=false"
 
 # build_tool NAME: builds a program unless the cache has it for the current state of its module.
 build_tool() {
-    local name=$1 module=$here/modules/$1 package version flags="-s -w" compiler_flags= stamp
+    local name=$1 module=$here/modules/$1 package version flags="-s -w" compiler_flags= stamp prebuilt
+    mkdir -p "$bin"
+    if prebuilt=$("$scripts/prebuilt.sh" "$name"); then
+        rm -f "$bin/.$name".*
+        [ "$bin/$name" -ef "$prebuilt" ] || ln -sf "$prebuilt" "$bin/$name"
+        return
+    fi
     case $name in
         kube-apiserver | kube-controller-manager | kube-scheduler | kubelet | kube-proxy | kubectl)
             module=$here/modules/kubernetes
@@ -20,12 +30,16 @@ build_tool() {
         coredns) package=github.com/coredns/coredns ;;
         versitygw)
             package=github.com/versity/versitygw/cmd/versitygw
-            # Tests store little, and every first `make test` waits for this build.
-            compiler_flags="all=-N -l -dwarf=false"
+            compiler_flags=$unoptimised
+            ;;
+        grpcurl)
+            [ -x "$bin/grpcurl" ] || GOBIN=$bin go install github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.3
+            return
             ;;
         provisioner)
             module=$here/provisioner
             package=.
+            compiler_flags=$unoptimised
             ;;
         *) fail "unknown tool: $name" ;;
     esac
@@ -33,9 +47,8 @@ build_tool() {
     [ "$package" != . ] || sources+=("$module"/*.go)
     stamp=$bin/.$name.$(cat "${sources[@]}" | sha256sum | cut -c1-16)
     [ -f "$stamp" ] && [ -x "$bin/$name" ] && return
-    need_go "$module"
+    "$scripts/prerequisites.sh" go-1.21
     say "building $name, once for this machine"
-    mkdir -p "$bin"
     # Build to a temporary name, so that an interrupted build leaves no incomplete program.
     (cd "$module" && CGO_ENABLED=0 go build -trimpath -gcflags "$compiler_flags" -ldflags "$flags" \
         -o "$bin/$name.new" "$package")
@@ -44,36 +57,10 @@ build_tool() {
     touch "$stamp"
 }
 
-# need_go MODULE: installs Go if it is missing and apt has a suitable version. Since 1.21, Go
-# downloads the release that a module needs itself.
-need_go() {
-    local root=(sudo -n) offered wanted
-    # The path that go.dev recommends. It may not be in PATH if the shell did not read the profile.
-    PATH=$PATH:/usr/local/go/bin
-    command -v go >/dev/null && return
-    [ "$(id -u)" -ne 0 ] || root=(env)
-    if command -v apt-get >/dev/null && "${root[@]}" true 2>/dev/null; then
-        "${root[@]}" apt-get update -qq
-        offered=$(LC_ALL=C apt-cache policy golang-go | sed -n 's/^ *Candidate: \([0-9]*:\)\{0,1\}\([0-9]*\.[0-9]*\).*/\2/p')
-        if [ -n "$offered" ] && printf '1.21\n%s\n' "$offered" | sort --version-sort --check=silent; then
-            say "installing Go $offered, to build programs for tests"
-            "${root[@]}" env DEBIAN_FRONTEND=noninteractive \
-                apt-get install -y -qq --no-install-recommends golang-go ca-certificates </dev/null >/dev/null
-            return
-        fi
-    fi
-    wanted=$(sed -n 's/^go //p' "$1/go.mod")
-    [[ $wanted = *.*.* ]] || wanted+=.0
-    fail "Go is missing, and apt has no version that is new enough. Install it with this command, and run this again:
-
-    curl -fsSL https://go.dev/dl/go$wanted.linux-$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/').tar.gz | sudo tar -C /usr/local -xz
-"
-}
-
 # where_is NAME: prints the path of a tool. Other major versions of Helm render charts differently.
 where_is() {
     case $1 in
-        kubectl) ;;
+        kubectl | grpcurl | versitygw) ;;
         helm)
             if ! [[ $(helm version --short 2>/dev/null) = v3.* ]]; then
                 one_at_a_time build_tool helm >&2
@@ -81,13 +68,7 @@ where_is() {
                 return
             fi
             ;;
-        # Tests look for it in the cache only.
-        versitygw)
-            one_at_a_time build_tool versitygw >&2
-            echo "$bin/versitygw"
-            return
-            ;;
-        *) fail "$1 is not a known tool; choose kubectl, helm or versitygw" ;;
+        *) fail "$1 is not a known tool; choose kubectl, helm, grpcurl or versitygw" ;;
     esac
     build_missing "$1" >&2
     PATH=$PATH:$bin command -v "$1"

@@ -1,19 +1,9 @@
 //! A headless browser.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 use tokio::process::Command;
 
 use crate::programs::run_to_end;
-
-/// A cold browser takes a while on a busy machine.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(90);
-
-/// Whether Chromium is installed.
-pub fn is_installed() -> bool {
-    std::process::Command::new("chromium").arg("--version").output().is_ok()
-}
 
 /// Opens a page, runs its scripts, and returns the resulting document as HTML.
 pub async fn document_of(address: &str) -> anyhow::Result<String> {
@@ -31,7 +21,7 @@ pub async fn document_of(address: &str) -> anyhow::Result<String> {
         .args(["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"])
         .arg(format!("--user-data-dir={}", profile.path().display()))
         .args(["--virtual-time-budget=20000", "--dump-dom", address]);
-    let output = run_to_end(&format!("chromium {address}"), &mut command, b"", PAGE_TIMEOUT).await?;
+    let output = run_to_end(&format!("chromium {address}"), &mut command, b"").await?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "chromium ended with {}: {stderr}", output.status);
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

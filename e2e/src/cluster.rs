@@ -5,7 +5,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use proto::v1::{CreateTableRequest, InitRequest, JoinRequest};
@@ -17,17 +16,13 @@ use self::tampering::FaultInjection;
 use crate::network::loss::Loss;
 use crate::network::{Network, NodeAddresses};
 use crate::process::{Process, log_tail};
-use crate::programs;
 use crate::until;
+use crate::{TIMEOUT, programs};
 
 pub mod ask;
 pub mod security;
 mod tampering;
 
-/// How long a node may take to start, to join, or to stop.
-const NODE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a cluster may take until every node and partition is available.
-pub const HEALTHY_TIMEOUT: Duration = Duration::from_secs(40);
 /// How often a node gets new ports when another process has taken one of them.
 const MAX_PORT_CONFLICTS: usize = 5;
 
@@ -176,7 +171,7 @@ impl Cluster {
 
     /// Creates a cluster whose first node is this one.
     pub async fn init(&mut self, node: usize) -> anyhow::Result<()> {
-        let admin = self.client()?.admin_at(&self.endpoint(node)?).with_deadline(NODE_TIMEOUT);
+        let admin = self.client()?.admin_at(&self.endpoint(node)?).with_deadline(TIMEOUT);
         let done = admin.init(InitRequest::default()).await;
         done.map(|_| ())
             .with_context(|| format!("cannot create a cluster with node {node}\n{}", self.tail(node)))
@@ -184,7 +179,7 @@ impl Cluster {
 
     /// Makes a node join the cluster of another node.
     pub async fn join(&mut self, node: usize, member: usize) -> anyhow::Result<()> {
-        let admin = self.client()?.admin_at(&self.endpoint(node)?).with_deadline(NODE_TIMEOUT);
+        let admin = self.client()?.admin_at(&self.endpoint(node)?).with_deadline(TIMEOUT);
         let done = admin.join(JoinRequest { address: self.endpoint(member)? }).await;
         done.map(|_| ()).with_context(|| {
             format!("node {node} cannot join the cluster of node {member}\n{}", self.tail(node))
@@ -200,7 +195,7 @@ impl Cluster {
 
     /// Creates a table with one replica per node, at most three. Returns when all running nodes know it.
     pub async fn create_table(&self, name: &str, partitions: u32) -> anyhow::Result<()> {
-        let admin = self.client()?.admin().with_deadline(NODE_TIMEOUT);
+        let admin = self.client()?.admin().with_deadline(TIMEOUT);
         let request =
             CreateTableRequest { name: name.to_owned(), partitions, wait: true, ..Default::default() };
         admin.create_table(request).await.with_context(|| format!("cannot create the table {name}"))?;
@@ -283,13 +278,13 @@ impl Cluster {
         let entry = self.node_mut(node)?;
         let mut process = entry.process.take().context("the node is not running")?;
         process.signal(Signal::TERM)?;
-        process.await_end(NODE_TIMEOUT).await
+        process.await_end().await
     }
 
     /// Waits until a node exits by itself.
-    pub async fn await_end(&mut self, node: usize, timeout: Duration) -> anyhow::Result<ExitStatus> {
+    pub async fn await_end(&mut self, node: usize) -> anyhow::Result<ExitStatus> {
         let mut process = self.node_mut(node)?.process.take().context("the node is not running")?;
-        process.await_end(timeout).await
+        process.await_end().await
     }
 
     /// Stops a node with SIGSTOP. Its connections stay open.
@@ -386,7 +381,7 @@ impl Cluster {
     }
 
     async fn await_response(&mut self, node: usize) -> anyhow::Result<()> {
-        let response = until("the node responds", NODE_TIMEOUT, async || {
+        let response = until("the node responds", async || {
             let process = self.node_mut(node)?.process.as_mut().context("the node is not running")?;
             if let Some(status) = process.exit_status()? {
                 // The node has exited: stop waiting and report that.

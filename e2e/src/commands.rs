@@ -1,14 +1,10 @@
 //! Runs the product's command-line programs.
 
 use std::process::Output;
-use std::time::Duration;
 
 use tokio::process::Command;
 
 use crate::programs;
-
-/// A command that takes longer is considered hung.
-pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The result of a command.
 #[derive(Debug)]
@@ -37,7 +33,7 @@ pub async fn run(
     let line = format!("{program} {}", arguments.join(" "));
     let mut command = Command::new(programs::find(program)?);
     command.args(arguments).envs(environment.iter().copied());
-    let output = programs::run_to_end(&line, &mut command, b"", COMMAND_TIMEOUT).await?;
+    let output = programs::run_to_end(&line, &mut command, b"").await?;
     Ok(CommandResult::from_output(line, &output))
 }
 

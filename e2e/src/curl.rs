@@ -1,15 +1,10 @@
 //! Sends HTTP requests with curl, and parses the responses.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use tokio::process::Command;
 
 use crate::programs::run_to_end;
-
-/// A request that takes longer is considered hung.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// An HTTP response.
 #[derive(Debug)]
@@ -39,7 +34,7 @@ pub async fn curl_with(arguments: &[&str], input: &[u8]) -> anyhow::Result<HttpR
         // Send the path as it is written.
         .arg("--path-as-is")
         .args(arguments);
-    let output = run_to_end(&line, &mut command, input, REQUEST_TIMEOUT).await?;
+    let output = run_to_end(&line, &mut command, input).await?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{line} exited with {}: {stderr}", output.status);
     parse(line, &output.stdout)

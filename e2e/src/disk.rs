@@ -8,7 +8,6 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 use tempfile::TempDir;
 
-use crate::Scenario;
 use crate::programs::run_blocking;
 
 /// The smallest size that can be allocated.
@@ -29,14 +28,6 @@ impl Disk {
         let size = format!("size={mebibytes}m");
         run_blocking("mount", &["-t", "tmpfs", "-o", &size, "tmpfs", &folder.path().display().to_string()])?;
         Ok(Self { folder })
-    }
-
-    /// Like [`Disk::mount`]. None: mounting is not permitted, and the scenario is skipped.
-    pub fn mount_or_skip(scenario: &Scenario, mebibytes: u64) -> Option<Self> {
-        let skip = |error: &anyhow::Error| {
-            scenario.log(format_args!("skipped: a small file system cannot be mounted here: {error:#}"));
-        };
-        Self::mount(mebibytes).inspect_err(skip).ok()
     }
 
     /// The mount point.

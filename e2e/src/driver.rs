@@ -8,7 +8,6 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
@@ -18,12 +17,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Mutex, mpsc};
 
+use crate::TIMEOUT;
 use crate::history::guarded::Unpoisoned;
-
-/// A call that takes longer is considered hung, whatever its deadline.
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a driver may take to exit after its standard input has ended.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running driver. Dropping it kills its process.
 #[derive(Debug)]
@@ -108,7 +103,7 @@ impl Driver {
     pub async fn finish(&self) -> anyhow::Result<()> {
         drop(self.input.lock().await.take());
         let mut process = self.process.lock().await;
-        let status = tokio::time::timeout(EXIT_TIMEOUT, process.wait()).await;
+        let status = tokio::time::timeout(TIMEOUT, process.wait()).await;
         let status = status.context("the driver does not exit after the end of its input")??;
         ensure!(status.success(), "the driver exited with {status}");
         Ok(())
@@ -118,7 +113,7 @@ impl Driver {
 impl Call {
     /// The next result. A watch first has the result `true`, when its position is certain.
     pub async fn result(&mut self) -> anyhow::Result<Result<Value, CallError>> {
-        let line = tokio::time::timeout(CALL_TIMEOUT, self.results.recv()).await;
+        let line = tokio::time::timeout(TIMEOUT, self.results.recv()).await;
         let mut line = line.context("the driver does not respond")?.context("the driver has exited")?;
         let text = |name: &str| line.get(name).and_then(Value::as_str).map(str::to_owned);
         if let Some(name) = text("error") {

@@ -4,7 +4,8 @@
 //!   tests/processes/    scenarios, one file each: read these first
 //!      │ use
 //!      ▼
-//!   scenario            runs a few scenarios at a time, with a seed and a log
+//!   scenario            the seed and the log of a scenario
+//!   limit               limits on real time, which only benchmarks enforce
 //!   cluster             form, kill9, pause, drain, await_healthy …
 //!      │                   process   a node's process and its log
 //!      │                   network   ports on this machine, or a network namespace per node
@@ -51,6 +52,7 @@ pub mod http_connection;
 pub mod index_model;
 pub mod key_count;
 pub mod kubernetes;
+pub mod limit;
 pub mod model_workload;
 pub mod network;
 pub mod open_loop;
@@ -70,4 +72,4 @@ pub mod workload_checker;
 
 pub use cluster::{Cluster, ClusterOptions};
 pub use scenario::Scenario;
-pub use until::until;
+pub use until::{TIMEOUT, until};

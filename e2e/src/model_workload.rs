@@ -14,13 +14,12 @@ use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 
 use crate::index_model::{self, Writer, WriterOptions};
-use crate::key_count;
-use crate::until;
 use crate::watchers::{self, Watcher, WatcherKind, WriteLog};
+use crate::{key_count, limit};
 
 const WRITERS: u64 = 4;
 /// The longest time that an operation, or the delivery of its event, may take during faults.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_OPERATION_TIME: Duration = Duration::from_secs(60);
 
 /// A running load with its writers and watchers.
 pub struct ModelWorkload {
@@ -54,9 +53,9 @@ impl ModelWorkload {
             indexes: index_model::indexes().into_iter().chain([index_model::number_index()]).collect(),
             ..CreateTableRequest::default()
         };
-        let admin = client.admin().with_deadline(OPERATION_TIMEOUT);
+        let admin = client.admin().with_deadline(limit::timeout(MAX_OPERATION_TIME));
         admin.create_table(request).await?;
-        let table = client.table(table).with_deadline(OPERATION_TIMEOUT);
+        let table = client.table(table).with_deadline(limit::timeout(MAX_OPERATION_TIME));
         let (log, stop) = (Arc::new(Mutex::new(WriteLog::default())), Arc::new(AtomicBool::new(false)));
         let mut followers = Vec::new();
         for (name, keys, kind) in [
@@ -103,7 +102,7 @@ impl ModelWorkload {
             model.extend(writer??);
         }
         let table = &self.table;
-        let items = until("all items with a TTL have expired", OPERATION_TIMEOUT, async || {
+        let items = limit::until("all items with a TTL have expired", MAX_OPERATION_TIME, async || {
             let items = index_model::contents(table).await?;
             let unexpired = items.keys().find(|key| index_model::has_ttl(key));
             ensure!(unexpired.is_none(), "{unexpired:?} still exists");
@@ -119,7 +118,7 @@ impl ModelWorkload {
         ensure!(items.len() == model.len(), "found {} items instead of {}", items.len(), model.len());
         key_count::check(&self.admin, table.name(), model.len()).await?;
         index_model::check_queries(table, &model).await?;
-        until("the copies of the watchers match the table", OPERATION_TIMEOUT, async || {
+        limit::until("the copies of the watchers match the table", MAX_OPERATION_TIME, async || {
             let items = watchers::contents(table).await?;
             self.watchers.iter().try_for_each(|follower| follower.check_contents(&items))
         })

@@ -1,9 +1,8 @@
 //! The network of a cluster: ports on this machine, or one network namespace per node. With
 //! namespaces, running nodes can be disconnected from each other.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::sync::Mutex;
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
 use self::loss::Loss;
 use crate::programs::run_blocking;
@@ -19,8 +18,6 @@ const PORT_RANGE: std::ops::Range<u16> = 15_000..32_000;
 /// The ports of a node without a port offset.
 const DEFAULT_PORTS: [u16; 6] = [6379, 6380, GRPC_PORT, 7401, 7402, 7403];
 const GRPC_PORT: u16 = 7400;
-/// The ports that this process has already assigned.
-static ASSIGNED_PORTS: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
 /// The listen addresses of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -194,7 +191,7 @@ fn ip(arguments: &[&str]) -> anyhow::Result<()> {
     run_blocking("ip", arguments).map(drop)
 }
 
-/// A free port of the loopback interface that this process has not assigned yet.
+/// A free port of the loopback interface that no scenario has assigned yet.
 pub fn free_port() -> anyhow::Result<u16> {
     assign_ports(|port| vec![port])
 }
@@ -209,17 +206,18 @@ pub fn free_port_offset(nodes: u16) -> anyhow::Result<u16> {
 }
 
 /// Assigns the ports that `ports` derives from a random port, and returns the random port.
+///
+/// A port must stay assigned while its node is stopped, also for other processes. The UDP port with the same
+/// number is the lock for that. It is released when this process exits.
 fn assign_ports(ports: impl Fn(u16) -> Vec<u16>) -> anyhow::Result<u16> {
     for _ in 0..1_000 {
         let first = rand::random_range(PORT_RANGE);
-        let ports = ports(first);
-        let mut assigned = ASSIGNED_PORTS
-            .lock()
-            .map_err(|_| anyhow::anyhow!("another scenario panicked while it allocated a port"))?;
-        let free =
-            |port: &u16| !assigned.contains(port) && TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
-        if ports.iter().all(free) {
-            assigned.extend(ports);
+        let lock = |port| {
+            let lock = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
+            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(|_| lock)
+        };
+        if let Ok(locks) = ports(first).into_iter().map(lock).collect::<Result<Vec<_>, _>>() {
+            std::mem::forget(locks);
             return Ok(first);
         }
     }

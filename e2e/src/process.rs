@@ -94,9 +94,9 @@ impl Process {
     }
 
     /// Waits until the process exits by itself.
-    pub async fn await_end(&mut self, timeout: Duration) -> anyhow::Result<ExitStatus> {
+    pub async fn await_end(&mut self) -> anyhow::Result<ExitStatus> {
         let what = format!("{} exits", self.name);
-        let found = until(&what, timeout, async || self.exit_status()?.context("it is still running")).await;
+        let found = until(&what, async || self.exit_status()?.context("it is still running")).await;
         found.with_context(|| self.log_tail())
     }
 

@@ -2,28 +2,23 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
-use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-/// The path of a program under test: in `TRILITH_BIN_DIR`, or in Cargo's output folder, the parent
-/// of the test's own folder.
+use crate::TIMEOUT;
+
+/// The path of a program under test: in `TRILITH_BIN_DIR`, or in Cargo's output folder.
 pub fn find(name: &str) -> anyhow::Result<PathBuf> {
-    let folder = match std::env::var_os("TRILITH_BIN_DIR") {
-        Some(folder) => PathBuf::from(folder),
-        None => {
-            let own = std::env::current_exe().context("cannot tell where this test is")?;
-            let above = own.parent().and_then(Path::parent);
-            above.with_context(|| format!("{} is not in a target folder", own.display()))?.to_owned()
-        }
-    };
+    let folder = |variable| std::env::var_os(variable).map(PathBuf::from);
+    let target = folder("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    let built = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("").join(target).join("debug");
+    let folder = folder("TRILITH_BIN_DIR").unwrap_or(built);
     let program = folder.join(name);
     anyhow::ensure!(
         program.is_file(),
-        "there is no {}: build it with `cargo build -p server -p cli`, or set TRILITH_BIN_DIR to its \
-         folder",
+        "there is no {}: build it with `make binaries`, or set TRILITH_BIN_DIR to its folder",
         program.display()
     );
     Ok(program)
@@ -41,21 +36,14 @@ pub fn run_blocking(program: &str, arguments: &[&str]) -> anyhow::Result<String>
 
 /// Runs a program with this standard input, and returns its output and exit status. `line` is its
 /// name in error messages. The program is killed at the timeout.
-pub async fn run_to_end(
-    line: &str,
-    command: &mut Command,
-    input: &[u8],
-    timeout: Duration,
-) -> anyhow::Result<Output> {
+pub async fn run_to_end(line: &str, command: &mut Command, input: &[u8]) -> anyhow::Result<Output> {
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .with_context(|| {
-            format!("cannot run `{line}`: `make test-prerequisites` installs what is missing")
-        })?;
+        .with_context(|| format!("cannot run `{line}`"))?;
     let mut stdin = child.stdin.take().context("it has no standard input")?;
     // Input and output are handled concurrently, because the program may block until its output is
     // read.
@@ -65,7 +53,7 @@ pub async fn run_to_end(
         drop(stdin);
     };
     let output = async { tokio::join!(write, child.wait_with_output()).1 };
-    let output = tokio::time::timeout(timeout, output)
+    let output = tokio::time::timeout(TIMEOUT, output)
         .await
         .with_context(|| format!("`{line}` did not finish in time"))?;
     Ok(output?)

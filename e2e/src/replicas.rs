@@ -1,15 +1,11 @@
 //! Checks that all replicas of a table have the same contents.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use proto::v1::{Item, ScanRequest};
 
 use crate::{Cluster, until};
-
-/// How long replicas may take to apply the last writes, and to delete expired items.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until all running nodes have applied the same log entries, and compares their items. All nodes
 /// with a replica must run. A stale scan reads a node's own replicas, and those of another node only where
@@ -17,7 +13,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// Replicas that differ after applying the same entries are an immediate error.
 pub async fn check_equal(cluster: &Cluster, table: &str) -> anyhow::Result<BTreeMap<Vec<u8>, Item>> {
-    let mut replicas = until("all replicas have applied the same", APPLY_TIMEOUT, async || {
+    let mut replicas = until("all replicas have applied the same", async || {
         let applied = applied_indexes(cluster, table).await?;
         let mut replicas = Vec::new();
         for node in cluster.running() {

@@ -1,7 +1,5 @@
 //! Changes the placement and the number of partitions.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use client::Admin;
 use placement::{Move, NodeId, PartitionId, ReplicaId};
@@ -10,9 +8,6 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::{Cluster, until};
-
-/// How long the splits or merges of a table may take under load.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Requests the move of a random replica or leader, and returns a description. A request that the
 /// cluster rejects because it is busy is described too.
@@ -60,7 +55,7 @@ pub async fn set_partition_count(admin: &Admin, table: &str, partitions: u32) ->
 
 /// Waits until a table has this number of partitions.
 pub async fn await_partition_count(cluster: &Cluster, table: &str, expected: u32) -> anyhow::Result<()> {
-    until(&format!("the table {table} has {expected} partitions"), TIMEOUT, async || {
+    until(&format!("the table {table} has {expected} partitions"), async || {
         let partitions = cluster.partitions(table).await?.len();
         ensure!(partitions == expected as usize, "it has {partitions}");
         Ok(())

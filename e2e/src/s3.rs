@@ -4,7 +4,6 @@
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use tempfile::TempDir;
@@ -13,7 +12,6 @@ use crate::curl::curl;
 use crate::process::Process;
 use crate::{network, until};
 
-const START_TIMEOUT: Duration = Duration::from_secs(20);
 const BUCKET: &str = "backups";
 const ACCESS_KEY: &str = "test";
 
@@ -28,11 +26,6 @@ pub struct S3Server {
 }
 
 impl S3Server {
-    /// Whether the server is installed.
-    pub fn is_installed() -> bool {
-        program().is_ok_and(|program| program.is_file())
-    }
-
     /// Starts a server on a free port of this address. Its objects are in a new folder below `parent`.
     pub async fn start(address: IpAddr, parent: &Path) -> anyhow::Result<Self> {
         let folder = tempfile::Builder::new().prefix("trilith-s3-").tempdir()?;
@@ -57,7 +50,7 @@ impl S3Server {
             "env".to_owned(),
             format!("ROOT_ACCESS_KEY={ACCESS_KEY}"),
             format!("ROOT_SECRET_KEY={secret_key}"),
-            program()?.display().to_string(),
+            "versitygw".to_owned(),
             "--port".to_owned(),
             address.to_string(),
             "--health".to_owned(),
@@ -67,7 +60,7 @@ impl S3Server {
             self.objects.path().display().to_string(),
         ];
         let process = Process::start("versitygw", &command, &self.folder.path().join("log"))?;
-        until("the S3 server responds", START_TIMEOUT, async || {
+        until("the S3 server responds", async || {
             let response = curl(&[&format!("http://{address}/health")]).await;
             let status = response.with_context(|| process.log_tail())?.status;
             ensure!(status == 200, "the status is {status}");
@@ -112,13 +105,4 @@ impl S3Server {
     pub fn kill(&mut self) {
         self.process = None;
     }
-}
-
-/// The program, as `e2e/cluster/cluster tool versitygw` builds it.
-fn program() -> anyhow::Result<PathBuf> {
-    let folder =
-        |variable: &str| std::env::var_os(variable).filter(|path| !path.is_empty()).map(PathBuf::from);
-    let cache = || folder("XDG_CACHE_HOME").or_else(|| Some(folder("HOME")?.join(".cache")));
-    let built = folder("TRILITH_CLUSTER_CACHE").or_else(|| Some(cache()?.join("trilith/kube")));
-    Ok(built.context("HOME is not set")?.join("bin/versitygw"))
 }

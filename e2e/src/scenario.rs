@@ -6,12 +6,6 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use tokio::sync::{Semaphore, SemaphorePermit};
-
-/// Most scenarios wait for timeouts and elections most of the time, so three of them can share two
-/// cores.
-const MAX_CONCURRENT: u32 = 3;
-static PERMITS: Semaphore = Semaphore::const_new(MAX_CONCURRENT as usize);
 
 /// A running scenario.
 #[derive(Debug)]
@@ -19,26 +13,13 @@ pub struct Scenario {
     name: &'static str,
     seed: u64,
     began: Instant,
-    _permit: SemaphorePermit<'static>,
 }
 
 impl Scenario {
-    /// Starts when at most two other scenarios of this process run. The seed is printed. It is
-    /// random unless `E2E_SEED` is set.
-    pub async fn start(name: &'static str) -> anyhow::Result<Self> {
-        Self::start_with(name, 1).await
-    }
-
-    /// Starts when no other scenario of this process runs. For scenarios that measure durations,
-    /// processor time or memory.
-    pub async fn start_alone(name: &'static str) -> anyhow::Result<Self> {
-        Self::start_with(name, MAX_CONCURRENT).await
-    }
-
-    async fn start_with(name: &'static str, permits: u32) -> anyhow::Result<Self> {
-        let permit = PERMITS.acquire_many(permits).await?;
+    /// Prints the seed. It is random unless `E2E_SEED` is set.
+    pub fn start(name: &'static str) -> anyhow::Result<Self> {
         let seed = seed()?;
-        let scenario = Self { name, seed, began: Instant::now(), _permit: permit };
+        let scenario = Self { name, seed, began: Instant::now() };
         scenario.log(format_args!("seed {seed} (repeat with E2E_SEED={seed})"));
         Ok(scenario)
     }

@@ -101,6 +101,15 @@ impl SerializabilityCheck {
         check
     }
 
+    /// The number of acknowledged transfers.
+    pub fn acknowledged(&self) -> usize {
+        let is_acknowledged = |transfer: &&Transfer| matches!(transfer.outcome, Outcome::Acknowledged(_));
+        self.histories
+            .iter()
+            .map(|history| history.lock().transfers.iter().filter(is_acknowledged).count())
+            .sum()
+    }
+
     /// Stops the writers, reads every ledger, and checks the histories. Returns the number of
     /// transfers. Faults must be healed before.
     pub async fn finish(mut self, table: &Table) -> anyhow::Result<usize> {

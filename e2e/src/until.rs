@@ -4,22 +4,32 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
+/// The timeout of everything that a test waits for. It only ends hangs: see [`crate::limit`].
+pub const TIMEOUT: Duration = Duration::from_secs(240);
 /// The pause between two attempts.
-const POLL_INTERVAL: Duration = Duration::from_millis(40);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(40);
 
-/// Calls `attempt` until it succeeds, and returns its result. At the timeout, the last error is
+/// Calls `attempt` until it succeeds, and returns its result. After [`TIMEOUT`], the last error is
 /// returned.
 pub fn until<T>(
     condition: &str,
-    timeout: Duration,
     attempt: impl AsyncFnMut() -> anyhow::Result<T>,
 ) -> impl Future<Output = anyhow::Result<T>> {
-    until_every(condition, timeout, POLL_INTERVAL, attempt)
+    until_every(condition, POLL_INTERVAL, attempt)
 }
 
-/// Like [`until`], with another interval, for expensive checks. It is compiled for each caller, so the rest
-/// is in `pause`.
-pub async fn until_every<T>(
+/// Like [`until`], with another interval, for expensive checks.
+pub fn until_every<T>(
+    condition: &str,
+    interval: Duration,
+    attempt: impl AsyncFnMut() -> anyhow::Result<T>,
+) -> impl Future<Output = anyhow::Result<T>> {
+    poll(condition, TIMEOUT, interval, attempt)
+}
+
+/// Like [`until_every`], for a caller that expects the timeout. This function is compiled for each caller, so
+/// the rest is in `pause`.
+pub async fn poll<T>(
     condition: &str,
     timeout: Duration,
     interval: Duration,
@@ -57,18 +67,16 @@ async fn pause(
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn the_last_error_is_returned() {
         let mut attempts = 0;
-        let found = until("three attempts", Duration::from_secs(10), async || {
+        let found = until("three attempts", async || {
             attempts += 1;
             anyhow::ensure!(attempts == 3, "only {attempts}");
             Ok(attempts)
         });
         assert_eq!(found.await.unwrap(), 3);
-        let never = until("rain", Duration::from_millis(90), async || -> anyhow::Result<()> {
-            anyhow::bail!("the sun shines")
-        });
+        let never = until("rain", async || -> anyhow::Result<()> { anyhow::bail!("the sun shines") });
         let why = format!("{:#}", never.await.unwrap_err());
         assert!(why.contains("rain") && why.contains("the sun shines"), "{why}");
     }

@@ -73,6 +73,7 @@ fn run_on_thread(
     seed: u64,
     run: impl FnOnce(&Path, &Rc<Trace>) -> anyhow::Result<()> + Send + 'static,
 ) -> anyhow::Result<Outcome> {
+    e2e::limit::enforce();
     // Use memory if possible, because nodes sync the few files that they write there. The name of
     // the folder is random only on this thread.
     let memory = Path::new("/dev/shm");

@@ -46,6 +46,7 @@ fn main() -> anyhow::Result<ExitCode> {
         println!("skipped: the counts were recorded with other tools, and are not comparable");
         println!("    recorded  {}\n    here      {made_with}", before.made_with);
         println!("To record counts for these tools, run `make counts ARGS=record` at a known good commit.");
+        println!("test result: 0 passed; 0 failed; 1 ignored");
         return Ok(ExitCode::SUCCESS);
     }
     let counts = paths::ALL.iter().map(|path| Ok((path.name.to_owned(), count(path)?)));
@@ -71,7 +72,7 @@ fn count(path: &paths::HotPath) -> anyhow::Result<u64> {
         .arg(env::current_exe()?)
         .arg(path.name)
         .output()
-        .context("cannot start valgrind: `scripts/prerequisites.sh counts` installs it")?;
+        .context("cannot start valgrind: `make counts` installs it")?;
     let output = String::from_utf8_lossy(&out.stderr);
     ensure!(out.status.success(), "{} failed under valgrind:\n{output}", path.name);
     let collected =
@@ -90,6 +91,9 @@ fn made_with() -> anyhow::Result<String> {
         Ok(String::from_utf8_lossy(&out.stdout).lines().next().unwrap_or_default().to_owned())
     };
     // The C library and some crates select code by processor features.
+    #[cfg(not(target_arch = "x86_64"))]
+    let features = env::consts::ARCH;
+    #[cfg(target_arch = "x86_64")]
     let features = if std::arch::is_x86_feature_detected!("avx2") { "avx2" } else { "no avx2" };
     let libc = first_line("getconf", "GNU_LIBC_VERSION")?;
     Ok(format!(

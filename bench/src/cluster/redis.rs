@@ -25,7 +25,7 @@ pub struct RedisServer {
 impl RedisServer {
     /// Starts it on a free loopback port, with its data and its log under `folder`.
     pub async fn start(folder: &Path) -> Result<Self, ClusterError> {
-        let advice = "`make test-prerequisites` installs it";
+        let advice = "`scripts/prerequisites.sh redis` installs it";
         let program = find_program("redis-server", None, None, advice)?;
         let port = free_ports(1)?.into_iter().next().unwrap_or_default();
         let (data, listen_port) = (folder.display().to_string(), port.to_string());

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "needs etcd (bench/etcd.sh) and eight seconds on an idle machine"]
+    #[ignore = "make bench-limits"]
     async fn etcd_recovers_after_its_leader_is_killed() {
         let work = tempfile::tempdir().unwrap();
         let launcher = Launcher {

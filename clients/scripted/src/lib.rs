@@ -17,6 +17,8 @@ use proto::v1::{Addresses, MapResponse, NodeEntry, PartitionEntry, TableEntry};
 pub use node::{Node, Step};
 pub use store::Store;
 
+const TICK: Duration = Duration::from_millis(1);
+
 /// Several nodes over one store.
 pub struct Cluster {
     pub store: Arc<Store>,
@@ -77,14 +79,26 @@ pub fn quick() -> Options {
     Options { attempt_timeout: Duration::from_millis(300), ..Options::default() }
 }
 
-/// Waits for a condition for at most ten seconds.
+/// Lets the clock of this test advance only while all its tasks wait, and never faster than real time. So a
+/// busy machine causes no timeouts. A paused clock alone would not wait for TCP.
+pub fn slow_clock() {
+    tokio::time::pause();
+    tokio::spawn(async {
+        loop {
+            tokio::time::sleep(TICK).await;
+            std::thread::sleep(TICK);
+        }
+    });
+}
+
+/// Waits for a condition.
 pub async fn eventually<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) {
     let fulfilled = async {
         while !condition().await {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(TICK).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), fulfilled)
+    tokio::time::timeout(Duration::from_mins(4), fulfilled)
         .await
         .unwrap_or_else(|_| panic!("timed out waiting until {what}"));
 }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
@@ -63,7 +64,7 @@ struct State {
     default_step: Mutex<Option<Step>>,
     received: Mutex<Vec<OperationKind>>,
     frames: Mutex<Vec<usize>>,
-    timeouts: Mutex<Vec<bool>>,
+    timeouts: Mutex<Vec<Option<Duration>>>,
     disconnector: Disconnector,
 }
 
@@ -117,8 +118,8 @@ impl Node {
         self.state.frames.lock().clone()
     }
 
-    /// Whether each unary call contained a timeout.
-    pub fn timeouts(&self) -> Vec<bool> {
+    /// The timeout of each unary call.
+    pub fn timeouts(&self) -> Vec<Option<Duration>> {
         self.state.timeouts.lock().clone()
     }
 
@@ -154,10 +155,10 @@ struct Service(Arc<State>);
 impl Service {
     async fn unary<O: TypedOperation>(
         &self,
-        timed: bool,
+        timeout: Option<Duration>,
         operation: O,
     ) -> Result<Response<O::Response>, Status> {
-        self.0.timeouts.lock().push(timed);
+        self.0.timeouts.lock().push(timeout);
         O::response(self.0.act(operation.into()).await).map(Response::new).map_err(Failure::into_status)
     }
 }
@@ -232,8 +233,7 @@ macro_rules! kv {
             }
 
             $(async fn $name(&self, request: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
-                let timed = request.metadata().contains_key("grpc-timeout");
-                self.unary(timed, request.into_inner()).await
+                self.unary(timeout_of(request.metadata()), request.into_inner()).await
             })*
 
             async fn scan(
@@ -282,7 +282,7 @@ macro_rules! not_scripted {
                 request: Request<v1::CreateTableRequest>,
             ) -> Result<Response<v1::CreateTableResponse>, Status> {
                 let table = v1::TableEntry { name: request.into_inner().name, ..v1::TableEntry::default() };
-                self.unary(true, v1::GetRequest::default()).await?;
+                self.unary(None, v1::GetRequest::default()).await?;
                 Ok(Response::new(v1::CreateTableResponse { table: Some(table) }))
             }
 
@@ -334,4 +334,19 @@ not_scripted! {
     restore, RestoreRequest, RestoreResponse;
     recover, RecoverRequest, RecoverResponse;
     recover_metadata, RecoverMetadataRequest, RecoverMetadataResponse;
+}
+
+fn timeout_of(metadata: &tonic::metadata::MetadataMap) -> Option<Duration> {
+    let text = metadata.get("grpc-timeout")?.to_str().ok()?;
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let in_unit = match unit {
+        "H" => Duration::from_hours,
+        "M" => Duration::from_mins,
+        "S" => Duration::from_secs,
+        "m" => Duration::from_millis,
+        "u" => Duration::from_micros,
+        "n" => Duration::from_nanos,
+        _ => return None,
+    };
+    number.parse().ok().map(in_unit)
 }

@@ -17,7 +17,15 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-const recoveryTimeout = 30 * time.Second
+var recoveryTimeout = limit(30 * time.Second)
+
+// Only `make bench-limits` enforces limits on time. Otherwise they only end hangs.
+func limit(duration time.Duration) time.Duration {
+	if os.Getenv("E2E_LIMITS") == "yes" {
+		return duration
+	}
+	return 4 * time.Minute
+}
 
 var background = context.Background()
 
@@ -52,7 +60,7 @@ func singleKeys(client redis.UniversalClient, name string) {
 	})
 	must(err)
 	check("multi", sum, int64(42))
-	for deadline := time.Now().Add(5 * time.Second); client.Get(background, key).Err() != redis.Nil; {
+	for deadline := time.Now().Add(limit(5 * time.Second)); client.Get(background, key).Err() != redis.Nil; {
 		if time.Now().After(deadline) {
 			fail("a key exists long after its TTL")
 		}

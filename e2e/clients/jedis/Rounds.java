@@ -26,7 +26,7 @@ import redis.clients.jedis.params.SetParams;
 import redis.clients.jedis.resps.ScanResult;
 
 public final class Rounds {
-    private static final long RECOVERY_TIMEOUT_MILLISECONDS = 30_000;
+    private static final long RECOVERY_TIMEOUT_MILLISECONDS = limit(30_000);
     // After each write. The nodes and the other clients need the processors too.
     private static final long PAUSE_MILLISECONDS = 10;
 
@@ -188,5 +188,10 @@ public final class Rounds {
     private static void fail(String message) {
         System.err.println(message);
         System.exit(1);
+    }
+
+    /** Only `make bench-limits` enforces limits on time. Otherwise they only end hangs. */
+    private static long limit(long milliseconds) {
+        return "yes".equals(System.getenv("E2E_LIMITS")) ? milliseconds : 240_000;
     }
 }

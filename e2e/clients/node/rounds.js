@@ -9,7 +9,12 @@ const assert = require("node:assert/strict");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Cluster, Redis } = require("ioredis");
 
-const RECOVERY_TIMEOUT_MS = 30_000;
+const RECOVERY_TIMEOUT_MS = limit(30_000);
+
+// Only `make bench-limits` enforces limits on time. Otherwise they only end hangs.
+function limit(milliseconds) {
+  return process.env.E2E_LIMITS === "yes" ? milliseconds : 240_000;
+}
 
 async function singleKeys(client, name) {
   const [key, counter] = [`{${name}}-greeting`, `{${name}}-counter`];
@@ -23,7 +28,7 @@ async function singleKeys(client, name) {
   assert.deepEqual(replies, [[null, 42], [null, "OK"]]);
   const written = Date.now();
   while ((await client.get(key)) !== null) {
-    assert.ok(Date.now() - written < 5_000, "a key exists long after its TTL");
+    assert.ok(Date.now() - written < limit(5_000), "a key exists long after its TTL");
     await sleep(20);
   }
 }

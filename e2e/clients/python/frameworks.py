@@ -8,6 +8,7 @@ be killed. At the end, every acknowledged key must exist. The program prints the
 caches have written after every ten, so that the caller can follow the progress.
 """
 
+import os
 import pathlib
 import re
 import sys
@@ -17,8 +18,11 @@ import time
 import django.core.cache
 from django.conf import settings
 
+# Only `make bench-limits` enforces limits on time. Otherwise they only end hangs.
+CHECKS_LIMITS = os.environ.get("E2E_LIMITS") == "yes"
+EXPIRY_TIMEOUT = 5 if CHECKS_LIMITS else 240
 # How long a cache may take to recover after a node is killed, in seconds.
-RECOVERY_TIMEOUT = 30.0
+RECOVERY_TIMEOUT = 30 if CHECKS_LIMITS else 240
 # The pause after each write. The nodes and the other clients need the processors too.
 PAUSE = 0.01
 PAIRS = {f"many-{number}": [number] for number in range(100)}
@@ -30,7 +34,7 @@ def check(description, actual, expected):
 
 
 def await_expiry(cache, key):
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + EXPIRY_TIMEOUT
     while cache.get(key) is not None:
         if time.monotonic() > deadline:
             sys.exit("a key exists long after its timeout")

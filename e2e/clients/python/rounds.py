@@ -6,6 +6,7 @@ writes after every ten, so that the caller can follow the progress.
 """
 
 import asyncio
+import os
 import sys
 import threading
 import time
@@ -16,8 +17,11 @@ from redis.backoff import ExponentialBackoff
 from redis.cluster import ClusterNode, RedisCluster
 from redis.retry import Retry
 
+# Only `make bench-limits` enforces limits on time. Otherwise they only end hangs.
+CHECKS_LIMITS = os.environ.get("E2E_LIMITS") == "yes"
+EXPIRY_TIMEOUT = 5 if CHECKS_LIMITS else 240
 # How long a client may take to recover after a node is killed, in seconds.
-RECOVERY_TIMEOUT = 30.0
+RECOVERY_TIMEOUT = 30 if CHECKS_LIMITS else 240
 PROGRESS_INTERVAL = 10
 # The pause after each write. The nodes and the other clients need the processors too.
 PAUSE = 0.01
@@ -71,7 +75,7 @@ def single_keys(client, name):
     except redis.ResponseError as error:
         check("error", str(error), "value is not an integer or out of range")
     check("set px", client.set(key, "x", px=200), True)
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + EXPIRY_TIMEOUT
     while client.get(key) is not None:
         if time.monotonic() > deadline:
             sys.exit("a key exists long after its TTL")

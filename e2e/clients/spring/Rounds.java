@@ -36,7 +36,7 @@ import org.springframework.cache.annotation.EnableCaching;
 @EnableAutoConfiguration
 @EnableCaching
 public class Rounds {
-    private static final long RECOVERY_TIMEOUT_MILLISECONDS = 30_000;
+    private static final long RECOVERY_TIMEOUT_MILLISECONDS = limit(30_000);
     // After each write. The nodes and the other clients need the processors too.
     private static final long PAUSE_MILLISECONDS = 10;
 
@@ -102,7 +102,7 @@ public class Rounds {
         client.set(key, "short", SetArgs.Builder.px(200));
         long written = System.currentTimeMillis();
         while (client.get(key) != null) {
-            check("a key exists long after its TTL", System.currentTimeMillis() - written > 5_000, false);
+            check("a key exists long after its TTL", System.currentTimeMillis() - written > limit(5_000), false);
             Thread.sleep(20);
         }
 
@@ -190,5 +190,10 @@ public class Rounds {
             System.err.println(description + ": " + actual + ", expected " + expected);
             System.exit(1);
         }
+    }
+
+    /** Only `make bench-limits` enforces limits on time. Otherwise they only end hangs. */
+    private static long limit(long milliseconds) {
+        return "yes".equals(System.getenv("E2E_LIMITS")) ? milliseconds : 240_000;
     }
 }

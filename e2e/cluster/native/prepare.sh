@@ -1,7 +1,7 @@
 # Installs the packages, programs and images that the native cluster needs.
 
 prepare() {
-    install_packages
+    "$scripts/prerequisites.sh" go-1.21 containerd runc cni iptables conntrack ip openssl buildah socat ethtool
     local name
     for name in kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy kubectl etcd helm coredns provisioner; do
         build_tool "$name"
@@ -9,33 +9,6 @@ prepare() {
     mkdir -p "$images"
     build_image pause
     build_image coredns
-}
-
-# The package names are Debian's. On other systems missing programs are only reported. Installed
-# programs are not replaced: Docker's containerd, for example, would conflict with Debian's.
-install_packages() {
-    local program package missing=()
-    while read -r program package; do
-        command -v "$program" >/dev/null || missing+=("$package")
-    done <<<'containerd containerd
-runc runc
-iptables iptables
-conntrack conntrack
-ip iproute2
-nsenter util-linux
-openssl openssl
-buildah buildah
-gcc gcc
-socat socat
-ethtool ethtool'
-    plugins_folder >/dev/null || missing+=(containernetworking-plugins)
-    [ -e /usr/include/signal.h ] || missing+=(libc6-dev)
-    [ ${#missing[@]} -eq 0 ] && return
-    command -v apt-get >/dev/null || fail "these packages are missing: $(printf '%s, ' "${missing[@]}" | sed 's/, $//'). Install them, and run this again"
-    say "installing missing packages: $(printf '%s, ' "${missing[@]}" | sed 's/, $//')"
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 install -y -qq --no-install-recommends --no-remove \
-        "${missing[@]}" </dev/null >/dev/null
 }
 
 plugins_folder() {

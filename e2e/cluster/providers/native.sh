@@ -1,5 +1,5 @@
-# A cluster of Kubernetes nodes on this Linux machine, without Docker. Upstream Kubernetes is built
-# from Go modules; containerd and runc are packages of the system. A machine of the cluster is a
+# A cluster of Kubernetes nodes on this Linux machine, without Docker. Upstream Kubernetes comes
+# from tools.sh; containerd and runc are packages of the system. A machine of the cluster is a
 # network namespace with its own kubelet, containerd and kube-proxy:
 #
 #   control plane (etcd, API server, controller manager, scheduler, provisioner)
@@ -47,10 +47,10 @@ cluster_up() {
         make_machine "$machine"
         start_machine "$machine"
     done
-    await 100 ready "$machines"
+    await 240 ready "$machines"
     cluster_load "$images"/{pause,coredns}.tar
     native_kubectl apply -f "$here/native/addons.yaml" >/dev/null
-    native_kubectl -n kube-system rollout status daemonset/coredns --timeout=100s >/dev/null
+    native_kubectl -n kube-system rollout status daemonset/coredns --timeout=240s >/dev/null
     touch "$run/whole"
     say "Kubernetes is running with $machines machines: eval \"\$($0 env)\""
 }

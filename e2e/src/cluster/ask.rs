@@ -18,15 +18,17 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-use super::{Cluster, HEALTHY_TIMEOUT};
+use super::Cluster;
 use crate::curl::curl;
-use crate::until;
+use crate::{limit, until};
 
 /// The largest response that a client accepts from a node.
 const MAX_MESSAGE_BYTES: usize = 20 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a single query of a node may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the scrub of a gibibyte may take.
+const MAX_SCRUB_TIME: Duration = Duration::from_secs(600);
 
 impl Cluster {
     /// The number of nodes, including stopped ones.
@@ -66,10 +68,10 @@ impl Cluster {
     }
 
     /// Drains a node, given by name or id, and returns once it holds no replica and no leader.
-    pub async fn drain(&self, node: &str, timeout: Duration) -> anyhow::Result<()> {
+    pub async fn drain(&self, node: &str) -> anyhow::Result<()> {
         let admin = self.client()?.admin();
         let request = NodeRequest { node: node.to_owned() };
-        until("the node is drained", timeout, async || {
+        until("the node is drained", async || {
             let response = admin.drain_node(request.clone()).await?;
             let state = response.node.as_ref().map_or(NodeState::Serving, NodeEntry::state);
             ensure!(
@@ -185,7 +187,7 @@ impl Cluster {
     /// copy of the map, which can be older than that of the node that created the table.
     pub(super) async fn await_table(&self, table: &str) -> anyhow::Result<()> {
         let client = self.client()?;
-        until("all nodes know the table", HEALTHY_TIMEOUT, async || {
+        until("all nodes know the table", async || {
             for node in self.running() {
                 let map = client.admin_at(&self.endpoint(node)?).map().await?;
                 ensure!(map.tables.iter().any(|entry| entry.name == table), "node {node} has no {table}");
@@ -220,7 +222,7 @@ impl Cluster {
     /// the one with the highest term is returned. Waits until there is one.
     pub async fn leader_of(&self, partition: u64) -> anyhow::Result<usize> {
         let what = format!("partition {partition} has a leader");
-        until(&what, HEALTHY_TIMEOUT, async || {
+        until(&what, async || {
             let mut leaders = Vec::new();
             for node in self.running() {
                 if let Ok(Some(group)) = self.group_at(node, partition).await
@@ -242,7 +244,7 @@ impl Cluster {
 
     /// The same while only `alive` nodes are reachable.
     pub async fn await_health(&self, alive: usize) -> anyhow::Result<()> {
-        let healthy = until("the cluster is healthy", HEALTHY_TIMEOUT, async || {
+        let healthy = until("the cluster is healthy", async || {
             for node in self.running() {
                 let status = self.status_of(node).await?;
                 let reachable = status.nodes.iter().filter(|node| node.alive).count();
@@ -264,9 +266,9 @@ impl Cluster {
     }
 
     /// Runs a scrub to its end.
-    pub async fn scrub(&self, timeout: Duration) -> anyhow::Result<ScrubStatus> {
+    pub async fn scrub(&self) -> anyhow::Result<ScrubStatus> {
         self.start_scrub().await?;
-        self.await_scrub(timeout).await
+        self.await_scrub().await
     }
 
     /// Starts a scrub.
@@ -276,9 +278,9 @@ impl Cluster {
     }
 
     /// Waits until the scrub has ended.
-    pub async fn await_scrub(&self, timeout: Duration) -> anyhow::Result<ScrubStatus> {
+    pub async fn await_scrub(&self) -> anyhow::Result<ScrubStatus> {
         let admin = self.client()?.admin();
-        until("the scrub ends", timeout, async || {
+        limit::until("the scrub ends", MAX_SCRUB_TIME, async || {
             let status = admin.scrub(ScrubRequest::default()).await?.status;
             status.filter(|status| status.ended_ms > 0).context("it is running")
         })

@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
@@ -19,8 +18,6 @@ use super::ask::channel;
 use crate::commands::{CommandResult, run, trilith};
 use crate::until;
 
-/// How long nodes may take to apply new users, certificates and modes.
-const TIMEOUT: Duration = Duration::from_secs(20);
 /// The length of a generated secret: 32 bytes in base64.
 const SECRET_LENGTH: usize = 43;
 
@@ -165,7 +162,7 @@ impl Cluster {
         let user = User { name: name.to_owned(), secret: secret_in(&created.success()?)? };
         for node in self.running() {
             let mut admin = AdminClient::new(channel(&format!("http://{}", self.endpoint(node)?))?);
-            until("the node knows the user", TIMEOUT, async || {
+            until("the node knows the user", async || {
                 let mut request = tonic::Request::new(CurrentUserRequest {});
                 request.metadata_mut().insert("authorization", user.authorization().parse()?);
                 let found = admin.current_user(request).await?.into_inner().user.unwrap_or_default();
@@ -181,14 +178,14 @@ impl Cluster {
     /// accordingly.
     pub async fn set_security(&mut self, mode: &str) -> anyhow::Result<()> {
         // Security can only be required once all nodes have reported their certificates.
-        until("the mode can be changed", TIMEOUT, async || {
+        until("the mode can be changed", async || {
             self.trilith_as_owner(&["config", "set", "security", mode]).await?.exited_with(0)
         })
         .await?;
         self.requires_security = mode == "required";
         for node in self.running() {
             let mut anonymous = AdminClient::new(channel(&format!("http://{}", self.endpoint(node)?))?);
-            until("the node applies the security mode", TIMEOUT, async || {
+            until("the node applies the security mode", async || {
                 let code = anonymous.map(MapRequest { watch: false }).await.err().map(|error| error.code());
                 let expected = self.requires_security.then_some(Code::Unauthenticated);
                 ensure!(code == expected, "an anonymous client gets {code:?}");

@@ -1,11 +1,10 @@
 //! Installs the Helm chart as a user would.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use tokio::process::Command;
 
 use super::{Kubernetes, repository};
+use crate::TIMEOUT;
 
 /// The name of the release and of the operator's Deployment.
 pub const RELEASE: &str = "trilith";
@@ -13,8 +12,6 @@ pub const RELEASE: &str = "trilith";
 pub const NAMESPACE: &str = "trilith-system";
 /// The tag of the images under test.
 pub const TAG: &str = "dev";
-/// The time limit of a Helm command, including the start of pods.
-const HELM_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Options of an installation.
 #[derive(Debug, Clone, Default)]
@@ -42,7 +39,7 @@ pub async fn install(kube: &Kubernetes, options: &InstallOptions) -> anyhow::Res
     *kube.installed_values.lock() = None;
     let mut helm = Command::new("helm");
     helm.args(["upgrade", RELEASE, "--install", "--create-namespace", "--namespace", NAMESPACE]);
-    helm.arg(chart).args(["--timeout", "100s"]);
+    helm.arg(chart).args(["--timeout", &helm_timeout()]);
     values.iter().for_each(|value| {
         helm.args(["--set", value]);
     });
@@ -66,7 +63,7 @@ pub async fn ensure_installed(kube: &Kubernetes) -> anyhow::Result<()> {
 /// Runs the chart's test, as `helm test` does.
 pub async fn test() -> anyhow::Result<()> {
     let mut helm = Command::new("helm");
-    helm.args(["test", RELEASE, "--namespace", NAMESPACE, "--timeout", "60s"]);
+    helm.args(["test", RELEASE, "--namespace", NAMESPACE, "--timeout", &helm_timeout()]);
     run(helm).await
 }
 
@@ -80,11 +77,16 @@ pub async fn uninstall(kube: &Kubernetes) -> anyhow::Result<()> {
 
 async fn run(mut helm: Command) -> anyhow::Result<()> {
     let running = helm.kill_on_drop(true).output();
-    let result = tokio::time::timeout(HELM_TIMEOUT, running)
+    let result = tokio::time::timeout(TIMEOUT, running)
         .await
         .context("helm did not finish in time")?
         .context("cannot run helm")?;
     let output = [&result.stdout, &result.stderr].map(|output| String::from_utf8_lossy(output));
     ensure!(result.status.success(), "helm failed: {}", output.join("\n"));
     Ok(())
+}
+
+/// Helm must give up before it is killed, so that it prints the reason.
+fn helm_timeout() -> String {
+    format!("{}s", TIMEOUT.as_secs() - 20)
 }

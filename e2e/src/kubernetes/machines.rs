@@ -10,10 +10,9 @@ use kube::Api;
 use tokio::process::Command;
 
 use super::{Kubernetes, repository};
+use crate::TIMEOUT;
 use crate::until::until_every;
 
-/// How long a command may take.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the state of a machine is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The exit status of a command that this kind of cluster does not allow.
@@ -77,10 +76,10 @@ impl Kubernetes {
     }
 
     /// Waits until Kubernetes reports a machine as ready or not ready.
-    pub async fn await_machine(&self, machine: &str, ready: bool, timeout: Duration) -> anyhow::Result<()> {
+    pub async fn await_machine(&self, machine: &str, ready: bool) -> anyhow::Result<()> {
         let api: Api<Node> = Api::all(self.client.clone());
         let state = if ready { "ready" } else { "not ready" };
-        until_every(&format!("{machine} is {state}"), timeout, POLL_INTERVAL, async || {
+        until_every(&format!("{machine} is {state}"), POLL_INTERVAL, async || {
             let node = api.get(machine).await?;
             let conditions = node.status.and_then(|status| status.conditions).unwrap_or_default();
             let status = conditions.iter().find(|condition| condition.type_ == "Ready");
@@ -96,7 +95,7 @@ async fn run_cluster_command(arguments: &[&str]) -> anyhow::Result<(MachineResul
     let program: PathBuf = repository().join("e2e/cluster/cluster");
     let line = format!("cluster {}", arguments.join(" "));
     let running = Command::new(&program).args(arguments).kill_on_drop(true).output();
-    let output = tokio::time::timeout(COMMAND_TIMEOUT, running).await;
+    let output = tokio::time::timeout(TIMEOUT, running).await;
     let output = output.with_context(|| format!("`{line}` did not finish in time"))?;
     let output = output.with_context(|| format!("cannot run {}", program.display()))?;
     match output.status.code() {

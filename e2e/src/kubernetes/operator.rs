@@ -18,10 +18,6 @@ use super::{Kubernetes, pods};
 use crate::until::until_every;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long an operator pod may take to start or to stop.
-const POD_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a kubelet may take to update the memory usage of its pods.
-const MEMORY_STATS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The exit status of the operator at a fault point.
 const FAULT_EXIT_STATUS: i32 = 86;
 /// The Lease for the leader election of the operators.
@@ -40,7 +36,7 @@ impl Kubernetes {
 
     /// The operator's only pod, once it is ready and its predecessors are gone.
     pub async fn operator_pod(&self) -> anyhow::Result<Pod> {
-        until_every("exactly one operator pod is ready", POD_TIMEOUT, POLL_INTERVAL, async || {
+        until_every("exactly one operator pod is ready", POLL_INTERVAL, async || {
             let mut all = self.operator_pods().await?;
             ensure!(all.len() == 1, "there are {} operator pods", all.len());
             all.pop().filter(pods::is_ready).context("the operator pod is not ready")
@@ -81,29 +77,23 @@ impl Kubernetes {
         let (name, machine) = (pod.name_any(), pods::machine(&pod)?);
         let path = format!("/api/v1/nodes/{machine}/proxy/stats/summary");
         let requested = Timestamp::now();
-        until_every(
-            "the kubelet reports the operator's memory",
-            MEMORY_STATS_TIMEOUT,
-            POLL_INTERVAL * 5,
-            async || {
-                let request = Request::get(path.as_str()).body(Vec::new())?;
-                let summary: Value = self.client.request(request).await?;
-                let all = summary.get("pods").and_then(Value::as_array).context("the summary has no pods")?;
-                let is_operator = |other: &&Value| {
-                    other.pointer("/podRef/name").and_then(Value::as_str) == Some(name.as_str())
-                };
-                let memory = all.iter().find(is_operator).and_then(|own| own.get("memory"));
-                let memory = memory.context("the summary has no memory usage of the operator")?;
-                let measured =
-                    memory.get("time").and_then(Value::as_str).context("the memory usage has no time")?;
-                let measured: Timestamp = measured.parse().context("the memory usage has an invalid time")?;
-                ensure!(measured >= requested, "the last measurement is from {measured}, before the request");
-                memory
-                    .get("workingSetBytes")
-                    .and_then(Value::as_u64)
-                    .context("the memory usage has no working set")
-            },
-        )
+        until_every("the kubelet reports the operator's memory", POLL_INTERVAL * 5, async || {
+            let request = Request::get(path.as_str()).body(Vec::new())?;
+            let summary: Value = self.client.request(request).await?;
+            let all = summary.get("pods").and_then(Value::as_array).context("the summary has no pods")?;
+            let is_operator =
+                |other: &&Value| other.pointer("/podRef/name").and_then(Value::as_str) == Some(name.as_str());
+            let memory = all.iter().find(is_operator).and_then(|own| own.get("memory"));
+            let memory = memory.context("the summary has no memory usage of the operator")?;
+            let measured =
+                memory.get("time").and_then(Value::as_str).context("the memory usage has no time")?;
+            let measured: Timestamp = measured.parse().context("the memory usage has an invalid time")?;
+            ensure!(measured >= requested, "the last measurement is from {measured}, before the request");
+            memory
+                .get("workingSetBytes")
+                .and_then(Value::as_u64)
+                .context("the memory usage has no working set")
+        })
         .await
     }
 
@@ -125,7 +115,7 @@ impl Kubernetes {
         let scale_down = json!({ "spec": { "replicas": 0 } });
         let stopped = deployments.patch(RELEASE, &PatchParams::default(), &Patch::Merge(&scale_down)).await;
         stopped.context("cannot scale down the operator's Deployment")?;
-        until_every("the operator is gone", POD_TIMEOUT, POLL_INTERVAL, async || {
+        until_every("the operator is gone", POLL_INTERVAL, async || {
             let left = self.operator_pods().await?.len();
             ensure!(left == 0, "{left} operator pods are left");
             Ok(())
@@ -145,8 +135,8 @@ impl Kubernetes {
     }
 
     /// Waits until the operator has exited at its fault point.
-    pub async fn await_fault(&self, fault: &str, timeout: Duration) -> anyhow::Result<()> {
-        until_every(&format!("the operator exits at {fault}"), timeout, POLL_INTERVAL, async || {
+    pub async fn await_fault(&self, fault: &str) -> anyhow::Result<()> {
+        until_every(&format!("the operator exits at {fault}"), POLL_INTERVAL, async || {
             let pods = self.operator_pods().await?;
             let with_fault = pods.iter().filter(|pod| has_fault(pod, fault));
             let exited = with_fault.clone().any(exited_at_fault);

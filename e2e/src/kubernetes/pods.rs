@@ -85,10 +85,9 @@ pub async fn await_replacement(
     namespace: &str,
     name: &str,
     before: Option<&str>,
-    timeout: Duration,
 ) -> anyhow::Result<Pod> {
     let api: Api<Pod> = Api::namespaced(client.clone(), namespace);
-    until_every(&format!("the replacement of pod {name} is ready"), timeout, POLL_INTERVAL, async || {
+    until_every(&format!("the replacement of pod {name} is ready"), POLL_INTERVAL, async || {
         let pod = api.get(name).await?;
         anyhow::ensure!(pod.metadata.uid.as_deref() != before, "the pod has not been replaced");
         let phase = pod.status.as_ref().and_then(|status| status.phase.clone()).unwrap_or_default();

@@ -23,13 +23,11 @@ use super::objects::MANAGER;
 use super::pods::{self, Uids};
 use super::workload_checker::WorkloadChecker;
 use super::{Kubernetes, chart, events, objects};
-use crate::commands::{COMMAND_TIMEOUT, CommandResult};
+use crate::commands::CommandResult;
 use crate::programs;
 use crate::until::until_every;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long the workload checker may take to start.
-const CHECKER_START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running scenario with its own namespace.
 pub struct Stage {
@@ -67,10 +65,10 @@ impl Stage {
     }
 
     /// Deletes the namespace with everything in it, and creates an empty one with the same name.
-    pub async fn recreate_namespace(&self, timeout: Duration) -> anyhow::Result<()> {
+    pub async fn recreate_namespace(&self) -> anyhow::Result<()> {
         self.delete_namespace().await?;
         let api: Api<Namespace> = Api::all(self.kube.client.clone());
-        until_every("the namespace is deleted", timeout, POLL_INTERVAL, async || {
+        until_every("the namespace is deleted", POLL_INTERVAL, async || {
             ensure!(api.get_opt(&self.namespace).await?.is_none(), "it still exists");
             Ok(())
         })
@@ -141,13 +139,13 @@ impl Stage {
     }
 
     /// Waits until a resource is deleted.
-    pub async fn await_gone<K>(&self, name: &str, timeout: Duration) -> anyhow::Result<()>
+    pub async fn await_gone<K>(&self, name: &str) -> anyhow::Result<()>
     where
         K: Resource<Scope = NamespaceResourceScope> + DeserializeOwned + Clone + Debug,
         K::DynamicType: Default,
     {
         let api = self.api::<K>();
-        until_every(&format!("{name} is deleted"), timeout, POLL_INTERVAL, async || {
+        until_every(&format!("{name} is deleted"), POLL_INTERVAL, async || {
             let finalizers = api.get_opt(name).await?.map(|object| object.finalizers().to_vec());
             ensure!(finalizers.is_none(), "it still exists with the finalizers {finalizers:?}");
             Ok(())
@@ -160,7 +158,6 @@ impl Stage {
         &self,
         description: &str,
         name: &str,
-        timeout: Duration,
         check: impl Fn(&K) -> anyhow::Result<T>,
     ) -> anyhow::Result<T>
     where
@@ -168,27 +165,18 @@ impl Stage {
         K::DynamicType: Default,
     {
         let api = self.api::<K>();
-        until_every(&format!("{name}: {description}"), timeout, POLL_INTERVAL, async || {
-            check(&api.get(name).await?)
-        })
-        .await
+        until_every(&format!("{name}: {description}"), POLL_INTERVAL, async || check(&api.get(name).await?))
+            .await
     }
 
     /// Waits until a condition has a status.
-    pub async fn await_condition<K>(
-        &self,
-        name: &str,
-        type_: &str,
-        status: &str,
-        timeout: Duration,
-    ) -> anyhow::Result<()>
+    pub async fn await_condition<K>(&self, name: &str, type_: &str, status: &str) -> anyhow::Result<()>
     where
         K: HasConditions + Resource<Scope = NamespaceResourceScope> + DeserializeOwned + Clone + Debug,
         K::DynamicType: Default,
     {
         let description = format!("{} with {type_} {status}", K::KIND);
-        self.await_check(&description, name, timeout, |resource: &K| resource.check_condition(type_, status))
-            .await
+        self.await_check(&description, name, |resource: &K| resource.check_condition(type_, status)).await
     }
 
     /// Like [`Stage::await_condition`], with a reason and a part of the message.
@@ -196,7 +184,6 @@ impl Stage {
         &self,
         name: &str,
         (type_, status, reason, phrase): (&str, &str, &str, &str),
-        timeout: Duration,
     ) -> anyhow::Result<()>
     where
         K: HasConditions + Resource<Scope = NamespaceResourceScope> + DeserializeOwned + Clone + Debug,
@@ -204,19 +191,18 @@ impl Stage {
     {
         let description = format!("{} with {type_} {status} and reason {reason}", K::KIND);
         let check = |resource: &K| resource.check_reason(type_, status, reason, phrase);
-        self.await_check(&description, name, timeout, check).await
+        self.await_check(&description, name, check).await
     }
 
     /// Waits until a cluster matches its spec and no operation is in progress.
-    pub async fn await_settled(&self, name: &str, timeout: Duration) -> anyhow::Result<()> {
-        self.await_check("it matches its spec, and no operation is in progress", name, timeout, is_settled)
-            .await
+    pub async fn await_settled(&self, name: &str) -> anyhow::Result<()> {
+        self.await_check("it matches its spec, and no operation is in progress", name, is_settled).await
     }
 
     /// Waits until the disruption budget of a cluster allows this many evictions.
-    pub async fn await_budget(&self, name: &str, allowed: i32, timeout: Duration) -> anyhow::Result<()> {
+    pub async fn await_budget(&self, name: &str, allowed: i32) -> anyhow::Result<()> {
         let what = format!("{allowed} evictions are allowed");
-        self.await_check(&what, name, timeout, |budget: &PodDisruptionBudget| {
+        self.await_check(&what, name, |budget: &PodDisruptionBudget| {
             let allows = budget.spec.as_ref().and_then(|spec| spec.max_unavailable.clone());
             ensure!(allows == Some(IntOrString::Int(allowed)), "the budget has {allows:?}");
             Ok(())
@@ -230,28 +216,27 @@ impl Stage {
         &self,
         cluster: &KVCluster,
         table: &KVTable,
-        timeout: Duration,
     ) -> anyhow::Result<WorkloadChecker> {
         self.ensure_operator().await?;
         self.declare(cluster).await?;
         self.declare(table).await?;
         let (cluster, table) = (cluster.name_any(), table.name_any());
         let checker = self.start_checker(&cluster, &table).await?;
-        self.await_ready(&cluster, &table, timeout).await?;
-        self.await_settled(&cluster, timeout).await?;
-        checker.await_first_write(timeout).await?;
+        self.await_ready(&cluster, &table).await?;
+        self.await_settled(&cluster).await?;
+        checker.await_first_write().await?;
         Ok(checker)
     }
 
     /// Waits until a cluster and a table are ready.
-    pub async fn await_ready(&self, cluster: &str, table: &str, timeout: Duration) -> anyhow::Result<()> {
-        self.await_condition::<KVCluster>(cluster, "Ready", "True", timeout).await?;
-        self.await_condition::<KVTable>(table, "Ready", "True", timeout).await
+    pub async fn await_ready(&self, cluster: &str, table: &str) -> anyhow::Result<()> {
+        self.await_condition::<KVCluster>(cluster, "Ready", "True").await?;
+        self.await_condition::<KVTable>(table, "Ready", "True").await
     }
 
     /// Waits until all tables are ready. The list is long, so it is read less often.
-    pub async fn await_tables(&self, timeout: Duration) -> anyhow::Result<()> {
-        until_every("all tables are ready", timeout, POLL_INTERVAL * 5, async || {
+    pub async fn await_tables(&self) -> anyhow::Result<()> {
+        until_every("all tables are ready", POLL_INTERVAL * 5, async || {
             let tables = self.api::<KVTable>().list(&ListParams::default()).await?.items;
             let ready = tables.iter().filter(|table| table.check_condition("Ready", "True").is_ok()).count();
             ensure!(ready == tables.len(), "{ready} of {} tables are ready", tables.len());
@@ -261,17 +246,12 @@ impl Stage {
     }
 
     /// Waits until an Event about this resource contains the phrase, and returns it.
-    pub async fn await_event(&self, name: &str, phrase: &str, timeout: Duration) -> anyhow::Result<String> {
-        until_every(
-            &format!("an Event about {name} contains {phrase:?}"),
-            timeout,
-            POLL_INTERVAL,
-            async || {
-                let lines = events::about(&self.kube.client, &self.namespace, name).await?;
-                let found = lines.iter().find(|line| line.contains(phrase)).cloned();
-                found.with_context(|| format!("the Events are: {}", lines.join("; ")))
-            },
-        )
+    pub async fn await_event(&self, name: &str, phrase: &str) -> anyhow::Result<String> {
+        until_every(&format!("an Event about {name} contains {phrase:?}"), POLL_INTERVAL, async || {
+            let lines = events::about(&self.kube.client, &self.namespace, name).await?;
+            let found = lines.iter().find(|line| line.contains(phrase)).cloned();
+            found.with_context(|| format!("the Events are: {}", lines.join("; ")))
+        })
         .await
     }
 
@@ -293,13 +273,8 @@ impl Stage {
     }
 
     /// Waits until every storage pod of a cluster has been replaced.
-    pub async fn await_restarted(
-        &self,
-        cluster: &str,
-        before: &Uids,
-        timeout: Duration,
-    ) -> anyhow::Result<()> {
-        until_every("every pod has been replaced", timeout, POLL_INTERVAL, async || {
+    pub async fn await_restarted(&self, cluster: &str, before: &Uids) -> anyhow::Result<()> {
+        until_every("every pod has been replaced", POLL_INTERVAL, async || {
             let now = self.pod_uids(cluster).await?;
             let same = now.iter().filter(|(name, uid)| before.get(*name) == Some(*uid)).count();
             ensure!(
@@ -330,7 +305,7 @@ impl Stage {
         let line = format!("kubectl trilith {}", arguments.join(" "));
         let mut command = Command::new(programs::find("trilith")?);
         command.arg0("kubectl-trilith").args(["--namespace", &self.namespace]).args(arguments);
-        let output = programs::run_to_end(&line, &mut command, b"", COMMAND_TIMEOUT).await?;
+        let output = programs::run_to_end(&line, &mut command, b"").await?;
         Ok(CommandResult::from_output(line, &output))
     }
 
@@ -411,7 +386,7 @@ impl Stage {
             .await
             .with_context(|| format!("cannot create pod {name}"))?;
         let checker = WorkloadChecker::new(self.kube.client.clone(), &self.namespace, name);
-        checker.await_pod(CHECKER_START_TIMEOUT).await?;
+        checker.await_pod().await?;
         Ok(checker)
     }
 
@@ -432,9 +407,9 @@ impl Stage {
 
     /// Waits until all clusters, tables and pods of the scenario are deleted. Kubernetes deletes
     /// the empty namespace half a minute later, which disturbs no other scenario.
-    pub async fn await_empty(&self, timeout: Duration) -> anyhow::Result<()> {
+    pub async fn await_empty(&self) -> anyhow::Result<()> {
         let all = ListParams::default();
-        until_every(&format!("{} is empty", self.namespace), timeout, POLL_INTERVAL, async || {
+        until_every(&format!("{} is empty", self.namespace), POLL_INTERVAL, async || {
             let (clusters, tables) = (
                 self.api::<KVCluster>().list(&all).await?.items,
                 self.api::<KVTable>().list(&all).await?.items,

@@ -35,6 +35,12 @@ pub struct ResultTable {
 }
 
 impl ResultTable {
+    /// The number of scenarios with each outcome, in the format of `cargo test`.
+    pub fn counts(&self) -> String {
+        let count = |word| self.rows.iter().filter(|row| row.outcome.word() == word).count();
+        format!("{} passed; {} failed; {} ignored", count("passed"), count("FAILED"), count("skipped"))
+    }
+
     /// Whether at least one scenario ran and none failed.
     pub fn all_passed(&self) -> bool {
         let failed = self.rows.iter().any(|row| matches!(row.outcome, Outcome::Failed(_)));

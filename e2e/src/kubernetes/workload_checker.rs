@@ -9,14 +9,13 @@ use kube::{Api, Client};
 use serde::de::DeserializeOwned;
 
 use super::pods;
+use crate::TIMEOUT;
 use crate::until::until_every;
 use crate::workload_checker::bulk::{IndexCount, IndexQuery, Load};
 use crate::workload_checker::report::{ClusterReport, CounterValue, IsolatedReaderReport, Report, Verdict};
 
 /// How long a request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long the final check may take. It waits for pending calls, and scans the whole table.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A workload checker in the cluster.
@@ -65,8 +64,8 @@ impl WorkloadChecker {
     }
 
     /// Writes many items into a table.
-    pub async fn load(&self, load: &Load, timeout: Duration) -> anyhow::Result<()> {
-        self.request(Method::POST, "load", serde_json::to_vec(load)?, timeout).await
+    pub async fn load(&self, load: &Load) -> anyhow::Result<()> {
+        self.request(Method::POST, "load", serde_json::to_vec(load)?, 3 * TIMEOUT).await
     }
 
     /// Counts the items that an index finds, and those that it should find.
@@ -75,8 +74,8 @@ impl WorkloadChecker {
     }
 
     /// Waits for the first acknowledged write.
-    pub async fn await_first_write(&self, timeout: Duration) -> anyhow::Result<Report> {
-        until_every("the workload checker has written", timeout, POLL_INTERVAL, async || {
+    pub async fn await_first_write(&self) -> anyhow::Result<Report> {
+        until_every("the workload checker has written", POLL_INTERVAL, async || {
             let report = self.report().await?;
             ensure!(
                 report.first_write_at.is_some(),
@@ -89,9 +88,9 @@ impl WorkloadChecker {
     }
 
     /// Waits until this many more writes are acknowledged.
-    pub async fn await_more_writes(&self, more: u64, timeout: Duration) -> anyhow::Result<Report> {
+    pub async fn await_more_writes(&self, more: u64) -> anyhow::Result<Report> {
         let before = self.report().await?.acknowledged;
-        until_every(&format!("{more} more writes"), timeout, POLL_INTERVAL, async || {
+        until_every(&format!("{more} more writes"), POLL_INTERVAL, async || {
             let report = self.report().await?;
             ensure!(
                 report.acknowledged >= before + more,
@@ -106,7 +105,7 @@ impl WorkloadChecker {
     /// Stops the workload and checks its history: no acknowledged write may be lost, and no read
     /// may have been stale.
     pub async fn finish(&self) -> anyhow::Result<Verdict> {
-        let verdict: Verdict = self.request(Method::POST, "finish", Vec::new(), CHECK_TIMEOUT).await?;
+        let verdict: Verdict = self.request(Method::POST, "finish", Vec::new(), TIMEOUT).await?;
         ensure!(
             verdict.is_clean(),
             "the workload checker found: {} {}",
@@ -130,9 +129,9 @@ impl WorkloadChecker {
     }
 
     /// Waits until the pod is ready.
-    pub async fn await_pod(&self, timeout: Duration) -> anyhow::Result<Pod> {
+    pub async fn await_pod(&self) -> anyhow::Result<Pod> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.namespace);
-        until_every("the workload checker is ready", timeout, POLL_INTERVAL, async || {
+        until_every("the workload checker is ready", POLL_INTERVAL, async || {
             let pod = api.get(&self.pod).await?;
             ensure!(pods::is_ready(&pod), "its pod is not ready");
             Ok(pod)

@@ -1,7 +1,6 @@
 //! A raw connection. It sends bytes, and returns complete replies with their bytes.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -9,9 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::reply::{Reply, format_bytes};
-
-/// How long a reply may take. The longest wait is for a new leader.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+use crate::TIMEOUT;
 
 /// A connection to a server that speaks RESP2.
 #[derive(Debug)]
@@ -38,7 +35,7 @@ impl Connection {
     /// The next reply, parsed and as raw bytes.
     pub async fn reply(&mut self) -> anyhow::Result<(Reply, Vec<u8>)> {
         let Self { stream, received } = self;
-        timeout(REPLY_TIMEOUT, next(stream, received)).await.context("no reply came")?
+        timeout(TIMEOUT, next(stream, received)).await.context("no reply came")?
     }
 
     /// Sends a pipeline and reads its replies concurrently, because a server may stop reading while
@@ -50,7 +47,7 @@ impl Connection {
         let take = async {
             let mut taken = Vec::with_capacity(replies);
             for number in 0..replies {
-                let reply = timeout(REPLY_TIMEOUT, next(&mut from, received)).await;
+                let reply = timeout(TIMEOUT, next(&mut from, received)).await;
                 let reply = reply.context("no reply came").and_then(|reply| reply);
                 let (_, raw) = reply.with_context(|| format!("reply {} of {replies}", number + 1))?;
                 taken.push(raw);

@@ -9,12 +9,12 @@ use anyhow::{Context as _, ensure};
 
 use super::connection::{Connection, encode};
 use super::reply::{Reply, format_bytes};
-use crate::until;
+use crate::limit;
 
 /// How long expired keys may still be counted.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_COUNT_DELAY: Duration = Duration::from_secs(5);
 /// How long a key may exist after its TTL.
-const EXPIRY_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_EXPIRY_DELAY: Duration = Duration::from_secs(3);
 const TOLERANCE_MILLISECONDS: u64 = 5_000;
 /// The maximum number of SCAN calls. More calls for so few keys mean an endless loop.
 const MAX_SCAN_CALLS: usize = 20_000;
@@ -59,7 +59,7 @@ pub async fn check_same_contents(redis: SocketAddr, trilith: SocketAddr) -> anyh
     }
     let actual = scan(&mut ours, &[]).await?;
     ensure!(all == actual, "SCAN 0: {}", difference(&all, &actual));
-    until("DBSIZE is the number of keys", COUNT_TIMEOUT, async || {
+    limit::until("DBSIZE is the number of keys", MAX_COUNT_DELAY, async || {
         let size = ours.command(&["DBSIZE"]).await?.integer()?;
         ensure!(usize::try_from(size)? == all.len(), "DBSIZE is {size}, and there are {} keys", all.len());
         Ok(())
@@ -177,7 +177,7 @@ pub async fn check_expiry(server: SocketAddr) -> anyhow::Result<()> {
     if before.elapsed() < Duration::from_millis(350) {
         ensure!(count == 5, "{count} of five keys exist before their TTL is over");
     }
-    until("keys are gone after their TTL", EXPIRY_TIMEOUT, async || {
+    limit::until("keys are gone after their TTL", MAX_EXPIRY_DELAY, async || {
         let count = connection.command(&exists).await?.integer()?;
         ensure!(count == 0, "{count} of five keys exist");
         Ok(())

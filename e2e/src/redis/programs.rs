@@ -1,15 +1,11 @@
 //! Runs third-party clients.
 
 use std::ffi::OsStr;
-use std::time::Duration;
 
 use tokio::process::Command;
 
 use crate::commands::CommandResult;
 use crate::programs::run_to_end;
-
-/// A program that takes longer is considered hung.
-const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a program from the PATH with this standard input.
 pub async fn run<Word: AsRef<OsStr>>(
@@ -20,6 +16,6 @@ pub async fn run<Word: AsRef<OsStr>>(
     let program = program.as_ref();
     let words = std::iter::once(program).chain(arguments.iter().map(AsRef::as_ref));
     let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
-    let output = run_to_end(&line, Command::new(program).args(arguments), input, PROGRAM_TIMEOUT).await?;
+    let output = run_to_end(&line, Command::new(program).args(arguments), input).await?;
     Ok(CommandResult::from_output(line, &output))
 }

@@ -2,7 +2,6 @@
 
 use std::iter;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use rustix::process::Pid;
@@ -12,7 +11,6 @@ use super::{Connection, Reply};
 use crate::process::Process;
 use crate::{network, until};
 
-const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum size of a Redis Cluster.
 const CLUSTER_NODES: usize = 3;
 
@@ -47,10 +45,10 @@ impl RedisServer {
         let words = listening.iter().chain(&settings).chain(extra_arguments).copied();
         let command: Vec<_> = iter::once("redis-server").chain(words).map(str::to_owned).collect();
         let log = folder.path().join("log");
-        let process = Process::start("redis-server", &command, &log)
-            .context("this test needs redis-server: `make test-prerequisites` installs it")?;
+        let process =
+            Process::start("redis-server", &command, &log).context("this test needs redis-server")?;
         let mut server = Self { process, address, cluster_port, _folder: folder };
-        until("redis-server responds", START_TIMEOUT, async || {
+        until("redis-server responds", async || {
             // If the server has exited, its log explains why.
             let log_tail = || server.process.log_tail();
             let mut connection = Connection::open(address).await.with_context(log_tail)?;
@@ -87,7 +85,7 @@ impl RedisCluster {
         let line: Vec<_> = line.iter().map(String::as_str).collect();
         super::programs::run("redis-cli", &line, b"").await?.success()?;
         for server in &servers {
-            until("all nodes know the cluster", START_TIMEOUT, async || {
+            until("all nodes know the cluster", async || {
                 let mut connection = Connection::open(server.address()).await?;
                 let info = connection.command(&["CLUSTER", "INFO"]).await?;
                 let info = String::from_utf8_lossy(info.bytes()?).into_owned();

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::Duration;
 
 use anyhow::ensure;
 use crds::cluster::{Backup, Restore, Retention};
@@ -23,12 +22,8 @@ const ITEMS: u64 = 20_000;
 const PEOPLE: &str = "people";
 const CREDENTIALS: &str = "backup-credentials";
 const FAULT: &str = "after:restore";
-const TIMEOUT: Duration = Duration::from_secs(120);
-/// The kubelet updates the files of a Secret within about a minute and a half.
-const SECRET_TIMEOUT: Duration = Duration::from_secs(240);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
-    ensure!(S3Server::is_installed(), "the S3 server is missing: run `e2e/cluster/cluster tool versitygw`");
     let mut store = S3Server::start(stage.kube.test_address().await?, &std::env::temp_dir()).await?;
     let mut orders = samples::cluster("orders", 3);
     let secret = Some(CREDENTIALS.to_owned());
@@ -41,10 +36,10 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     });
 
     stage.declare(&credentials(&store)?).await?;
-    let checker = stage.start_cluster(&orders, &samples::table("before", "orders"), TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("before", "orders")).await?;
     stage.declare(&people(&Value::Null)?).await?;
-    stage.await_condition::<KVTable>(PEOPLE, "Ready", "True", TIMEOUT).await?;
-    checker.load(&Load { table: PEOPLE.to_owned(), items: ITEMS }, TIMEOUT).await?;
+    stage.await_condition::<KVTable>(PEOPLE, "Ready", "True").await?;
+    checker.load(&Load { table: PEOPLE.to_owned(), items: ITEMS }).await?;
     let processes = async || {
         let statuses =
             stage.pods("orders").await?.into_iter().filter_map(|pod| pod.status?.container_statuses);
@@ -56,19 +51,19 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.declare(&credentials(&store)?).await?;
     let spec = KVBackupSpec { cluster: "orders".to_owned(), deletion_policy: Retention::Retain };
     stage.declare(&KVBackup::new("on-request", spec)).await?;
-    stage.await_condition::<KVBackup>("on-request", "Complete", "True", SECRET_TIMEOUT).await?;
+    stage.await_condition::<KVBackup>("on-request", "Complete", "True").await?;
     ensure!(processes().await? == before, "nodes were restarted for the changed Secret");
     stage.log("the backup has used the changed Secret");
 
     stage.delete::<KVTable>(PEOPLE).await?;
-    stage.await_gone::<KVTable>(PEOPLE, TIMEOUT).await?;
+    stage.await_gone::<KVTable>(PEOPLE).await?;
     stage.declare(&people(&json!({}))?).await?;
-    stage.await_condition::<KVTable>(PEOPLE, "Ready", "True", TIMEOUT).await?;
+    stage.await_condition::<KVTable>(PEOPLE, "Ready", "True").await?;
     check_items(&checker).await?;
     checker.finish().await?;
     stage.log("a dropped table was created from the backup");
 
-    stage.recreate_namespace(TIMEOUT).await?;
+    stage.recreate_namespace().await?;
     stage.log("the namespace is lost");
     stage.kube.set_fault(FAULT).await?;
     orders.spec.restore = Some(Restore { store: store.url(), credentials: None, backup: None });
@@ -76,11 +71,11 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.declare(&orders).await?;
     stage.declare(&people(&Value::Null)?).await?;
     stage.declare(&samples::table("after", "orders")).await?;
-    stage.kube.await_fault(FAULT, TIMEOUT).await?;
+    stage.kube.await_fault(FAULT).await?;
     stage.log("the operator crashed during the restore");
-    stage.await_ready("orders", PEOPLE, TIMEOUT).await?;
-    stage.await_condition::<KVCluster>("orders", "Restored", "True", TIMEOUT).await?;
-    stage.await_condition::<KVTable>("after", "Ready", "True", TIMEOUT).await?;
+    stage.await_ready("orders", PEOPLE).await?;
+    stage.await_condition::<KVCluster>("orders", "Restored", "True").await?;
+    stage.await_condition::<KVTable>("after", "Ready", "True").await?;
     check_items(&stage.start_checker("orders", "after").await?).await?;
     stage.ensure_operator().await
 }

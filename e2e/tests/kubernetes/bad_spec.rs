@@ -1,18 +1,18 @@
 //! Scenario 8. Invalid specs are reported in the status and as Events, and a corrected spec is
 //! applied.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use crds::{KVCluster, KVTable};
 use e2e::kubernetes::conditions::HasConditions as _;
 use e2e::kubernetes::{Stage, chart, pods, samples};
+use e2e::limit;
 use e2e::until::until_every;
 use k8s_openapi::api::core::v1::ResourceQuota;
 use kube::ResourceExt as _;
 use serde_json::json;
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
@@ -20,8 +20,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     table_without_cluster(stage).await?;
     full_quota(stage).await?;
     let checker = stage.start_checker("orders", "default").await?;
-    checker.await_first_write(TIMEOUT).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    checker.await_first_write().await?;
+    stage.await_settled("orders").await?;
     two_tables_with_one_name(stage).await?;
     impossible_pool(stage).await?;
     pod_template(stage).await?;
@@ -37,8 +37,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 async fn table_without_cluster(stage: &Stage) -> anyhow::Result<()> {
     stage.declare(&samples::table("default", "orders")).await?;
     let why = ("Ready", "False", "ClusterNotFound", "orders");
-    stage.await_reason::<KVTable>("default", why, TIMEOUT).await?;
-    stage.await_event("default", "ClusterNotFound", TIMEOUT).await?;
+    stage.await_reason::<KVTable>("default", why).await?;
+    stage.await_event("default", "ClusterNotFound").await?;
     stage.log("a table without a cluster reports that");
     Ok(())
 }
@@ -50,17 +50,19 @@ async fn full_quota(stage: &Stage) -> anyhow::Result<()> {
     stage.apply(quota).await?;
     // The API server enforces a quota only after it has counted the existing objects.
     stage
-        .await_check("the quota is active", "full", TIMEOUT, |quota: &ResourceQuota| {
+        .await_check("the quota is active", "full", |quota: &ResourceQuota| {
             let status = quota.status.as_ref().and_then(|status| status.used.as_ref());
             status.map(|_| ()).context("the quota has no usage yet")
         })
         .await?;
     stage.declare(&samples::cluster("orders", 3)).await?;
     let why = ("Progressing", "False", "ObjectRejected", "quota");
-    stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
-    stage.await_event("orders", "quota", TIMEOUT).await?;
+    stage.await_reason::<KVCluster>("orders", why).await?;
+    stage.await_event("orders", "quota").await?;
     stage.delete::<ResourceQuota>("full").await?;
-    stage.await_ready("orders", "default", TIMEOUT).await?;
+    let began = Instant::now();
+    stage.await_ready("orders", "default").await?;
+    limit::check("the creation after the quota was removed", began.elapsed(), Duration::from_secs(90))?;
     stage.log("an exhausted quota is reported, and the cluster is created once there is room");
     Ok(())
 }
@@ -70,16 +72,16 @@ async fn two_tables_with_one_name(stage: &Stage) -> anyhow::Result<()> {
     second.spec.name = Some("default".to_owned());
     stage.declare(&second).await?;
     let why = ("Ready", "False", "NameTaken", "default");
-    stage.await_reason::<KVTable>("second", why, TIMEOUT).await?;
-    stage.await_event("second", "NameTaken", TIMEOUT).await?;
-    stage.await_condition::<KVTable>("default", "Ready", "True", TIMEOUT).await?;
+    stage.await_reason::<KVTable>("second", why).await?;
+    stage.await_event("second", "NameTaken").await?;
+    stage.await_condition::<KVTable>("default", "Ready", "True").await?;
     stage.delete::<KVTable>("second").await?;
-    stage.await_gone::<KVTable>("second", TIMEOUT).await?;
+    stage.await_gone::<KVTable>("second").await?;
     // A table's name is immutable. With another name the same YAML is valid.
     second.spec.name = Some("others".to_owned());
     second.spec.partitions = 1;
     stage.declare(&second).await?;
-    stage.await_condition::<KVTable>("second", "Ready", "True", TIMEOUT).await?;
+    stage.await_condition::<KVTable>("second", "Ready", "True").await?;
     stage.log("the second table with the same name reports that the name is taken");
     Ok(())
 }
@@ -95,8 +97,8 @@ async fn impossible_pool(stage: &Stage) -> anyhow::Result<()> {
     orders.spec.pools.first_mut().context("no pool")?.replicas = 2;
     stage.declare(&orders).await?;
     let why = ("Progressing", "False", "Blocked", "replicas");
-    stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
-    stage.await_event("orders", "a table has 3 replicas", TIMEOUT).await?;
+    stage.await_reason::<KVCluster>("orders", why).await?;
+    stage.await_event("orders", "a table has 3 replicas").await?;
     ensure!(stage.pods("orders").await?.len() == 3, "a node was removed although its replicas have no place");
 
     // A pool that does not fit on any machine.
@@ -106,11 +108,11 @@ async fn impossible_pool(stage: &Stage) -> anyhow::Result<()> {
     orders.spec.pools.push(huge);
     stage.declare(&orders).await?;
     let check = |cluster: &KVCluster| cluster.check_reason("Ready", "False", "PodFailing", "orders-huge-0");
-    stage.await_check("the unschedulable pool is reported", "orders", TIMEOUT, check).await?;
-    stage.await_event("orders-huge-0", "Insufficient cpu", TIMEOUT).await?;
+    stage.await_check("the unschedulable pool is reported", "orders", check).await?;
+    stage.await_event("orders-huge-0", "Insufficient cpu").await?;
     orders.spec.pools.pop();
     stage.declare(&orders).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     stage.log("impossible pools are rejected or reported, and can be reverted");
     Ok(())
 }
@@ -156,10 +158,10 @@ async fn pod_template(stage: &Stage) -> anyhow::Result<()> {
         stage.declare(&orders).await?;
         if !is_valid {
             let why = ("Ready", "False", "Invalid", "/var/lib is at, above or below /var/lib/trilith");
-            stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
+            stage.await_reason::<KVCluster>("orders", why).await?;
         }
     }
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     let pod = stage.pod("orders-custom-0").await?;
     let statuses = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
     let running = statuses.into_iter().flatten().filter(|container| container.ready).count();
@@ -168,7 +170,7 @@ async fn pod_template(stage: &Stage) -> anyhow::Result<()> {
     ensure!(context.and_then(|context| context.run_as_user) == Some(20_000), "its context is {context:?}");
     orders.spec.pools.pop();
     stage.declare(&orders).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     stage.log("a pool had a sidecar, a volume and a user of its own");
     Ok(())
 }
@@ -181,9 +183,9 @@ async fn bad_image(stage: &Stage) -> anyhow::Result<()> {
     orders.spec.image = Some(stage.kube.image("trilith-node", "there-is-none"));
     stage.declare(&orders).await?;
     let why = ("Degraded", "True", "RolledBack", "there-is-none");
-    stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
-    stage.await_event("orders", "RollBackTemplate", TIMEOUT).await?;
-    let all_are_ready = until_every("all pods are ready again", TIMEOUT, POLL_INTERVAL, async || {
+    stage.await_reason::<KVCluster>("orders", why).await?;
+    stage.await_event("orders", "RollBackTemplate").await?;
+    let all_are_ready = until_every("all pods are ready again", POLL_INTERVAL, async || {
         let now = stage.pods("orders").await?;
         let ready = now.iter().filter(|pod| pods::is_ready(pod)).count();
         ensure!(ready == 3, "{ready} pods are ready");
@@ -198,8 +200,7 @@ async fn bad_image(stage: &Stage) -> anyhow::Result<()> {
     let (client, name) = (&stage.kube.client, healthy.name_any());
     pods::delete(client, &stage.namespace, &name).await?;
     let returned =
-        pods::await_replacement(client, &stage.namespace, &name, healthy.metadata.uid.as_deref(), TIMEOUT)
-            .await?;
+        pods::await_replacement(client, &stage.namespace, &name, healthy.metadata.uid.as_deref()).await?;
     ensure!(
         pods::image(&returned) == pods::image(healthy),
         "{name} returned with {:?}",
@@ -210,7 +211,7 @@ async fn bad_image(stage: &Stage) -> anyhow::Result<()> {
     orders = samples::cluster("orders", 3);
     orders.spec.image = Some(stage.kube.image("trilith-node", "next"));
     stage.declare(&orders).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     stage.log("a corrected image was rolled out");
     Ok(())
 }

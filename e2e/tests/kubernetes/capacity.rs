@@ -12,8 +12,8 @@ use e2e::kubernetes::machines;
 use e2e::kubernetes::pods::Uids;
 use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, pods, samples};
-use e2e::scenario;
 use e2e::until::until_every;
+use e2e::{limit, scenario};
 use kube::ResourceExt as _;
 use kube::api::ListParams;
 
@@ -21,14 +21,13 @@ use crate::lost_machine::choose_node;
 
 const TABLES: usize = 300;
 const PARTITIONS: i32 = 8;
-const TIMEOUT: Duration = Duration::from_secs(90);
 /// Nodes and clients share two cores.
-const TABLES_TIMEOUT: Duration = Duration::from_secs(240);
+const MAX_TABLES_TIME: Duration = Duration::from_secs(240);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let orders = samples::with_memory(samples::cluster("orders", 3), "768Mi");
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
     let pods = stage.pod_uids("orders").await?;
 
     // Each table has one replica on each node, so all of them fit.
@@ -48,13 +47,13 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let room = (limit - TABLES) / PARTITIONS as usize - 1;
     ensure!(ready.len() == room, "{} large tables are ready, and {room} fit: {message}", ready.len());
     stage.record("tables with 8 partitions", format!("{} ready, {} blocked", ready.len(), blocked.len()));
-    stage.await_event(name, "Blocked", TIMEOUT).await?;
+    stage.await_event(name, "Blocked").await?;
 
     // A dropped table leaves room for another one.
     let dropped = ready.first().context("no large table was created")?;
     stage.delete::<KVTable>(dropped).await?;
-    stage.await_gone::<KVTable>(dropped, TIMEOUT).await?;
-    until_every("another table is created", TIMEOUT, POLL_INTERVAL, async || {
+    stage.await_gone::<KVTable>(dropped).await?;
+    until_every("another table is created", POLL_INTERVAL, async || {
         let (ready, _) = states(stage, "large").await?;
         ensure!(ready.len() == room, "{} tables are ready", ready.len());
         Ok(())
@@ -77,7 +76,7 @@ async fn lose_machine(stage: &mut Stage, checker: &WorkloadChecker, mut pods: Ui
     let lost_uid = pods.remove(&lost.name);
     let (killed, outage) = (Instant::now(), scenario::duration_or(20));
     while killed.elapsed() < outage {
-        checker.await_more_writes(300, TIMEOUT).await?;
+        checker.await_more_writes(300).await?;
         ensure_never_restarted(stage, &pods).await?;
     }
     let gap = checker.reset_gaps().await?.longest_gap_ms;
@@ -85,20 +84,20 @@ async fn lose_machine(stage: &mut Stage, checker: &WorkloadChecker, mut pods: Ui
 
     machines::start(&machine).await?;
     let started = Instant::now();
-    stage.kube.await_machine(&machine, true, TIMEOUT).await?;
+    stage.kube.await_machine(&machine, true).await?;
     let machine_ready = Instant::now();
     // After a short outage, the pod and the cluster may still have their status from before it.
-    until_every("the node has restarted and caught up", TABLES_TIMEOUT, POLL_INTERVAL, async || {
+    limit::until_every("the node has restarted and caught up", MAX_TABLES_TIME, POLL_INTERVAL, async || {
         let pod = stage.pod(&lost.name).await?;
         ensure!(pod.uid() != lost_uid || pods::restarts(&pod) > 0, "it has not restarted");
         ensure!(pods::is_ready(&pod), "it is not ready");
         Ok(())
     })
     .await?;
-    let remaining = TABLES_TIMEOUT.saturating_sub(machine_ready.elapsed());
-    stage.await_condition::<KVCluster>("orders", "Ready", "True", remaining).await?;
+    stage.await_condition::<KVCluster>("orders", "Ready", "True").await?;
+    limit::check("the return of the node", machine_ready.elapsed(), MAX_TABLES_TIME)?;
     stage.record_since("ready after its return", started);
-    checker.await_more_writes(300, TIMEOUT).await?;
+    checker.await_more_writes(300).await?;
     stage.record(
         "longest gap during its return",
         format!("{} ms", checker.reset_gaps().await?.longest_gap_ms),
@@ -127,9 +126,9 @@ async fn apply(stage: &Stage, size: &str, partitions: i32) -> anyhow::Result<()>
 
 /// Waits until each table is created or blocked.
 async fn await_all(stage: &Stage, size: &str) -> anyhow::Result<(Vec<String>, Vec<(String, String)>)> {
-    until_every(
+    limit::until_every(
         &format!("all {size} tables are ready or blocked"),
-        TABLES_TIMEOUT,
+        MAX_TABLES_TIME,
         POLL_INTERVAL,
         async || {
             let (ready, blocked) = states(stage, size).await?;

@@ -15,7 +15,6 @@ const IDLE: Duration = Duration::from_secs(60);
 /// minute.
 const MAX_IDLE_WRITES: u64 = 2;
 const TABLES: usize = 200;
-const TIMEOUT: Duration = Duration::from_secs(180);
 /// Half of the chart's limit of 256 MiB.
 const MAX_MEMORY_BYTES: u64 = 128 << 20;
 
@@ -24,18 +23,18 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.declare(&samples::cluster("orders", 3)).await?;
     let table = samples::table("default", "orders");
     stage.declare(&table).await?;
-    stage.await_ready("orders", "default", TIMEOUT).await?;
+    stage.await_ready("orders", "default").await?;
     // The last writes after a new table and a new cluster.
-    stage.await_budget("orders", 1, TIMEOUT).await?;
+    stage.await_budget("orders", 1).await?;
     stage
-        .await_check("the template is recorded as good", "orders-main", TIMEOUT, |set: &StatefulSet| {
+        .await_check("the template is recorded as good", "orders-main", |set: &StatefulSet| {
             ensure!(set.annotations().contains_key("kv.trilith.dev/good-template"), "it is not recorded yet");
             Ok(())
         })
         .await?;
     // A status from before the first elections does not show whether leaders still have to move.
     stage
-        .await_check("the leaders of the table are balanced", "orders", TIMEOUT, |cluster: &KVCluster| {
+        .await_check("the leaders of the table are balanced", "orders", |cluster: &KVCluster| {
             let nodes = cluster.status.iter().flat_map(|status| &status.nodes);
             let leaders: i64 = nodes.filter_map(|node| node.leaders).sum();
             ensure!(leaders == i64::from(table.spec.partitions), "the status has {leaders} leaders");
@@ -77,7 +76,7 @@ async fn two_hundred_tables(stage: &mut Stage) -> anyhow::Result<()> {
         (table.spec.partitions, table.spec.buckets, table.spec.replicas) = (1, 1, 1);
         stage.declare(&table).await?;
     }
-    stage.await_tables(TIMEOUT).await?;
+    stage.await_tables().await?;
     stage.record(
         "until 200 tables are ready",
         format!("{:.0} s", stage.elapsed().saturating_sub(began).as_secs_f64()),

@@ -1,7 +1,5 @@
 //! Scenario 1. From `helm install` and two resources to the first write, with default values.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use crds::{KVCluster, KVTable};
 use e2e::kubernetes::conditions::HasConditions as _;
@@ -11,7 +9,6 @@ use e2e::workload_checker::checker::unix_millis;
 use serde_json::json;
 
 const SAMPLE: &str = include_str!("../../../examples/smallest.yaml");
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     chart::uninstall(&stage.kube).await?;
@@ -23,12 +20,12 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     // The workload checker has no user.
     stage.apply(&SAMPLE.replace("  pools:\n", "  security: { mode: Open }\n  pools:\n")).await?;
     let checker = stage.start_checker("orders", "default").await?;
-    let report = checker.await_first_write(READY_TIMEOUT).await?;
+    let report = checker.await_first_write().await?;
     let first = report.first_write_at.context("there is no first write")?;
     stage.record("apply to first write", format!("{} (goal 15 s)", seconds(first.saturating_sub(applied))));
-    stage.await_ready("orders", "default", READY_TIMEOUT).await?;
-    stage.await_settled("orders", READY_TIMEOUT).await?;
-    checker.await_more_writes(500, READY_TIMEOUT).await?;
+    stage.await_ready("orders", "default").await?;
+    stage.await_settled("orders").await?;
+    checker.await_more_writes(500).await?;
 
     let check = |cluster: &KVCluster| {
         let status = cluster.status.clone().context("the cluster has no status")?;
@@ -37,7 +34,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         ensure!(status.cluster_version == Some(5), "cluster version {:?}", status.cluster_version);
         cluster.check_condition("Available", "True")
     };
-    stage.await_check("three nodes are in the status", "orders", READY_TIMEOUT, check).await?;
+    stage.await_check("three nodes are in the status", "orders", check).await?;
     history(stage).await?;
     settings(stage).await?;
     let verdict = checker.finish_without_failures().await?;
@@ -61,7 +58,7 @@ async fn history(stage: &Stage) -> anyhow::Result<()> {
         ensure!(history.as_deref() == Some("60 min, 8.0 MiB"), "its history is {history:?}");
         Ok(())
     };
-    stage.await_check("the history has the new limits", "default", READY_TIMEOUT, has_history).await?;
+    stage.await_check("the history has the new limits", "default", has_history).await?;
     stage.log("the history of a table was extended");
     Ok(())
 }
@@ -73,7 +70,7 @@ async fn settings(stage: &Stage) -> anyhow::Result<()> {
     stage
         .patch::<KVCluster>("orders", &json!({ "spec": { "config": { "slow_operation": "200ms" } } }))
         .await?;
-    until("the nodes have the new setting", READY_TIMEOUT, async || {
+    until("the nodes have the new setting", async || {
         let value = stage.kubectl_trilith(&["config", "get", "slow_operation"]).await?.success()?;
         ensure!(value.trim() == "200ms", "the value is {value:?}");
         Ok(())

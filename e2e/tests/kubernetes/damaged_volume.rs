@@ -20,17 +20,16 @@ use serde_json::{Value, json};
 use crate::fence::fence;
 use crate::lost_claim::{await_claim_of, await_successor};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const FAILING_POD: &str = "orders-main-1";
 const OTHER_POD: &str = "orders-main-2";
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let orders = samples::with_repair_delay(samples::cluster("orders", 3), "10s");
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
     stage.declare(&samples::table("people", "orders")).await?;
-    stage.await_ready("orders", "people", TIMEOUT).await?;
-    checker.load(&Load { table: "people".to_owned(), items: 50_000 }, TIMEOUT).await?;
+    stage.await_ready("orders", "people").await?;
+    checker.load(&Load { table: "people".to_owned(), items: 50_000 }).await?;
 
     repair_state(stage, &checker).await?;
     repair_log(stage, &checker).await?;
@@ -46,13 +45,13 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 async fn repair_state(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::Result<()> {
     let (pods, id) = (stage.pod_uids("orders").await?, id_of(checker, FAILING_POD).await?);
     let file = damage_state(stage).await?;
-    until_every("the file is repaired", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("the file is repaired", POLL_INTERVAL, async || {
         let status = stage.kubectl_trilith(&["cluster", "status"]).await?.stdout;
         ensure!(status.contains("has recovered") && status.contains(&file), "{status}");
         Ok(())
     })
     .await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     ensure!(id_of(checker, FAILING_POD).await? == id, "the node has a new id");
     ensure!(stage.pod_uids("orders").await? == pods, "a pod was replaced");
     ensure!(pods::restarts(&stage.pod(FAILING_POD).await?) == 0, "the container was restarted");
@@ -64,7 +63,7 @@ async fn repair_log(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::Res
     let (old, volume) = (id_of(checker, OTHER_POD).await?, stage.volume_of(OTHER_POD).await?);
     fence(stage, &json!(OTHER_POD)).await?;
     let is_fenced = |pod: &Pod| pod.annotations().get(FENCED).map(drop).context("it is the old pod");
-    stage.await_check("the node is stopped", OTHER_POD, TIMEOUT, is_fenced).await?;
+    stage.await_check("the node is stopped", OTHER_POD, is_fenced).await?;
     files::flip_text_in_log(&volume, "key-")?;
     fence(stage, &Value::Null).await?;
     let began = Instant::now();
@@ -78,7 +77,7 @@ async fn replace_volume(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow:
     let (old, volume) = (id_of(checker, FAILING_POD).await?, stage.volume_of(FAILING_POD).await?);
     damage_state(stage).await?;
     let began = Instant::now();
-    stage.await_event("orders", "whose disk is failing", TIMEOUT).await?;
+    stage.await_event("orders", "whose disk is failing").await?;
     await_replaced(stage, checker, FAILING_POD, &old).await?;
     stage.record_since("volume replaced after", began);
     ensure!(stage.volume_of(FAILING_POD).await? != volume, "the volume was not replaced");
@@ -103,9 +102,9 @@ async fn await_replaced(
     pod: &str,
     old: &str,
 ) -> anyhow::Result<()> {
-    let (new, _) = await_successor(checker, pod, old, TIMEOUT).await?;
-    await_claim_of(stage, pod, &new, TIMEOUT).await?;
-    stage.await_settled("orders", TIMEOUT).await
+    let (new, _) = await_successor(checker, pod, old).await?;
+    await_claim_of(stage, pod, &new).await?;
+    stage.await_settled("orders").await
 }
 
 async fn id_of(checker: &WorkloadChecker, pod: &str) -> anyhow::Result<String> {

@@ -13,18 +13,16 @@ use kube::api::ListParams;
 use kube::{Api, Resource, ResourceExt as _};
 use serde_json::json;
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
-    let checker = stage
-        .start_cluster(&samples::cluster("orders", 3), &samples::table("default", "orders"), TIMEOUT)
-        .await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    let checker =
+        stage.start_cluster(&samples::cluster("orders", 3), &samples::table("default", "orders")).await?;
+    checker.await_more_writes(300).await?;
     let (before, claims) = (checker.cluster().await?, stage.claims("orders").await?.len());
 
     delete_both(stage).await?;
-    until_every("the storage pods are deleted", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("the storage pods are deleted", POLL_INTERVAL, async || {
         let left = stage.pods("orders").await?.len();
         ensure!(left == 0, "{left} pods are left");
         Ok(())
@@ -39,8 +37,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     // The workload checker keeps running: earlier acknowledged writes must exist afterwards.
     stage.declare(&samples::cluster("orders", 3)).await?;
     stage.declare(&samples::table("default", "orders")).await?;
-    stage.await_ready("orders", "default", TIMEOUT).await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    stage.await_ready("orders", "default").await?;
+    checker.await_more_writes(300).await?;
     let after = checker.cluster().await?;
     ensure!(
         after.cluster == before.cluster,
@@ -55,8 +53,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let delete = json!({ "spec": { "claimRetention": { "whenDeleted": Retention::Delete } } });
     stage.patch::<KVCluster>("orders", &delete).await?;
     stage.patch::<KVTable>("default", &json!({ "spec": { "deletionPolicy": Retention::Delete } })).await?;
-    stage.await_check("it has a finalizer", "orders", TIMEOUT, has_finalizer::<KVCluster>).await?;
-    stage.await_check("it has a finalizer", "default", TIMEOUT, has_finalizer::<KVTable>).await?;
+    stage.await_check("it has a finalizer", "orders", has_finalizer::<KVCluster>).await?;
+    stage.await_check("it has a finalizer", "default", has_finalizer::<KVTable>).await?;
     // The table has no finalizer of its own while its cluster is deleted: its data is deleted with
     // the claims.
     delete_both(stage).await?;
@@ -66,8 +64,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 async fn delete_both(stage: &Stage) -> anyhow::Result<()> {
     stage.delete::<KVCluster>("orders").await?;
     stage.delete::<KVTable>("default").await?;
-    stage.await_gone::<KVCluster>("orders", TIMEOUT).await?;
-    stage.await_gone::<KVTable>("default", TIMEOUT).await
+    stage.await_gone::<KVCluster>("orders").await?;
+    stage.await_gone::<KVTable>("default").await
 }
 
 fn has_finalizer<K: Resource>(resource: &K) -> anyhow::Result<()> {
@@ -78,7 +76,7 @@ fn has_finalizer<K: Resource>(resource: &K) -> anyhow::Result<()> {
 /// Waits until no object has the cluster's label, and no volume belongs to its claims.
 async fn await_nothing_left(stage: &Stage) -> anyhow::Result<()> {
     let volumes: Api<PersistentVolume> = Api::all(stage.kube.client.clone());
-    until_every("nothing of the cluster is left", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("nothing of the cluster is left", POLL_INTERVAL, async || {
         let label = "app.kubernetes.io/instance=orders";
         let mut left = objects::list_labelled(&stage.kube.client, &stage.namespace, label).await?;
         let all = volumes.list(&ListParams::default()).await?;

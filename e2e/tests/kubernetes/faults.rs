@@ -12,7 +12,6 @@ use crds::KVCluster;
 use e2e::kubernetes::{Stage, samples};
 use e2e::until::until_every;
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// In the order of the steps of a scale-down.
 const SCALE_DOWN: [&str; 5] = [
@@ -28,19 +27,19 @@ const ROLL: [&str; 4] =
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let mut orders = samples::deleting_claims(samples::cluster("orders", 5));
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
     let auditor = stage.start_auditor("orders", &checker);
 
     // The operator crashes while the node is drained. Kubernetes restarts it without help from the
     // test.
     set_replicas(&mut orders, 4)?;
     crash_at_each(stage, &["after:drain"], &orders).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     await_claims(stage, 4).await?;
 
     set_replicas(&mut orders, 3)?;
     crash_at_each(stage, &SCALE_DOWN, &orders).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     await_claims(stage, 3).await?;
     stage.log("the scale-down is done");
 
@@ -50,7 +49,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     crash_at_each(stage, &ROLL, &orders).await?;
     // An operator without fault points takes over, once the Lease of the crashed one has expired.
     stage.ensure_operator().await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     let now = stage.pod_uids("orders").await?;
     ensure!(
         now.iter().all(|(name, uid)| before.get(name) != Some(uid)),
@@ -73,7 +72,7 @@ async fn crash_at_each(stage: &Stage, faults: &[&str], orders: &KVCluster) -> an
         if number == 0 {
             stage.declare(orders).await?;
         }
-        stage.kube.await_fault(fault, TIMEOUT).await?;
+        stage.kube.await_fault(fault).await?;
         stage.log(format_args!("the operator crashed {}", fault.replace(':', " ")));
     }
     Ok(())
@@ -85,7 +84,7 @@ fn set_replicas(orders: &mut KVCluster, replicas: i32) -> anyhow::Result<()> {
 }
 
 async fn await_claims(stage: &Stage, expected: usize) -> anyhow::Result<()> {
-    until_every("the claims of removed nodes are gone", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("the claims of removed nodes are gone", POLL_INTERVAL, async || {
         let count = stage.claims("orders").await?.len();
         ensure!(count == expected, "there are {count} claims");
         Ok(())

@@ -1,8 +1,6 @@
 //! Scenario 20. A node is fenced: its process stops, its pod and its volume stay, and it is not
 //! replaced. A second node cannot be fenced. When the fence is removed, the same node is back.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use crds::KVCluster;
 use crds::annotations::FENCED;
@@ -11,40 +9,39 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const FENCED_POD: &str = "orders-main-1";
 const CLAIM: &str = "data-orders-main-1";
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     // Without the fence, the node would be replaced soon.
     let orders = samples::with_repair_delay(samples::cluster("orders", 3), "5s");
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
+    checker.await_more_writes(300).await?;
     let node = checker.cluster().await?.node(FENCED_POD).context("there is no such node")?.id.clone();
     let claim = stage.api::<PersistentVolumeClaim>().get(CLAIM).await?.uid();
 
     fence(stage, &json!(FENCED_POD)).await?;
     let why = ("Degraded", "True", "Fenced", "orders-main-1 is fenced");
-    stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
+    stage.await_reason::<KVCluster>("orders", why).await?;
     let check = |pod: &Pod| {
         ensure!(pod.annotations().get(FENCED).is_some_and(|names| names == FENCED_POD), "it is the old pod");
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
         ensure!(phase == Some("Running") && !pods::is_ready(pod), "its phase is {phase:?}");
         Ok(())
     };
-    stage.await_check("its pod runs without its node", FENCED_POD, TIMEOUT, check).await?;
+    stage.await_check("its pod runs without its node", FENCED_POD, check).await?;
     let before = stage.pod_uids("orders").await?;
     stage.log("one node is fenced");
 
     fence(stage, &json!("all")).await?;
     let why = ("Degraded", "True", "Fenced", "orders-main-0 cannot be fenced");
-    stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
-    checker.await_more_writes(1_000, TIMEOUT).await?;
+    stage.await_reason::<KVCluster>("orders", why).await?;
+    checker.await_more_writes(1_000).await?;
     ensure!(stage.pod_uids("orders").await? == before, "pods were added, removed or replaced");
     stage.log("no other node is fenced, and the fenced one is not replaced");
 
     fence(stage, &Value::Null).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     let cluster = checker.cluster().await?;
     let now = cluster.node(FENCED_POD).context("there is no such node")?;
     ensure!(now.id == node && now.alive, "it was {node} before, and is now {now:?}");

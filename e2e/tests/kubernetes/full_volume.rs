@@ -11,7 +11,6 @@ use e2e::kubernetes::{Stage, samples};
 use e2e::until::until_every;
 use rustix::fs::statvfs;
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const POD: &str = "orders-main-1";
 const BYTES: u64 = 1024 << 20;
@@ -24,7 +23,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let storage = &mut orders.spec.pools[0].storage;
     (storage.size, storage.max_size) = (ByteQuantity::from(BYTES), Some(ByteQuantity::from(MAX_BYTES)));
     storage.storage_class_name = Some("limited".to_owned());
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
     await_replicas(&checker, REPLICAS).await?;
     let (volume, pods) = (stage.volume_of(POD).await?, stage.pod_uids("orders").await?);
     let moves = async || {
@@ -35,7 +34,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     // A node reserves a fifth of such a volume. Its replicas leave when 28 % are free.
     disk::fill(&volume, BYTES * 36 / 100)?;
     let began = Instant::now();
-    until_every("the volume has grown", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("the volume has grown", POLL_INTERVAL, async || {
         let bytes = statvfs(&volume).map(|disk| disk.f_blocks * disk.f_frsize)?;
         ensure!(bytes == MAX_BYTES, "it has {bytes} bytes");
         Ok(())
@@ -49,13 +48,13 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     await_replicas(&checker, 0).await?;
     stage.record_since("replicas moved after", began);
     disk::fill(&volume, MAX_BYTES / 10)?;
-    stage.await_reason::<KVCluster>("orders", ("Degraded", "True", "DiskNearlyFull", POD), TIMEOUT).await?;
-    checker.await_more_writes(1_000, TIMEOUT).await?;
+    stage.await_reason::<KVCluster>("orders", ("Degraded", "True", "DiskNearlyFull", POD)).await?;
+    checker.await_more_writes(1_000).await?;
     stage.log("the volume is nearly full, and writes continue");
 
     disk::clear(&volume)?;
     await_replicas(&checker, REPLICAS).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     ensure!(stage.pod_uids("orders").await? == pods, "a pod was replaced");
     let verdict = checker.finish_without_failures().await?;
     stage.record("longest gap", format!("{} ms", verdict.report.longest_gap_ms));
@@ -64,7 +63,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 
 /// Waits until the node has this many replicas of the table.
 async fn await_replicas(checker: &WorkloadChecker, expected: usize) -> anyhow::Result<()> {
-    until_every(&format!("{POD} has {expected} replicas"), TIMEOUT, POLL_INTERVAL, async || {
+    until_every(&format!("{POD} has {expected} replicas"), POLL_INTERVAL, async || {
         let cluster = checker.cluster().await?;
         let id = &cluster.node(POD).context("the pod has no node")?.id;
         let of_table = cluster.partitions.iter().filter(|partition| partition.id != 0);

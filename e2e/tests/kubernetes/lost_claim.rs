@@ -11,16 +11,14 @@ use e2e::until::until_every;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const POD: &str = "orders-main-1";
 const CLAIM: &str = "data-orders-main-1";
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
-    let checker = stage
-        .start_cluster(&samples::cluster("orders", 3), &samples::table("default", "orders"), TIMEOUT)
-        .await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    let checker =
+        stage.start_cluster(&samples::cluster("orders", 3), &samples::table("default", "orders")).await?;
+    checker.await_more_writes(300).await?;
 
     let lost = checker.cluster().await?.node(POD).context("there is no such node")?.id.clone();
     let claim = stage.api::<PersistentVolumeClaim>().get(CLAIM).await?.uid();
@@ -28,10 +26,10 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.delete::<Pod>(POD).await?;
     stage.log(format_args!("{CLAIM} and {POD} are deleted"));
     let began = Instant::now();
-    let (fresh, held) = await_successor(&checker, POD, &lost, TIMEOUT).await?;
+    let (fresh, held) = await_successor(&checker, POD, &lost).await?;
     stage.record_since("replaced after", began);
-    stage.await_settled("orders", TIMEOUT).await?;
-    let labelled = await_claim_of(stage, POD, &fresh, TIMEOUT).await?;
+    stage.await_settled("orders").await?;
+    let labelled = await_claim_of(stage, POD, &fresh).await?;
     ensure!(labelled != claim, "the claim has not been replaced");
     stage.record("replicas on the new node", held);
     let verdict = checker.finish().await?;
@@ -46,9 +44,8 @@ pub async fn await_successor(
     checker: &WorkloadChecker,
     pod: &str,
     old: &str,
-    timeout: Duration,
 ) -> anyhow::Result<(String, usize)> {
-    until_every("a new node holds all replicas", timeout, POLL_INTERVAL, async || {
+    until_every("a new node holds all replicas", POLL_INTERVAL, async || {
         let cluster = checker.cluster().await?;
         let nodes: Vec<_> = cluster.nodes.iter().filter(|node| node.state != "REMOVED").collect();
         ensure!(nodes.len() == 3 && nodes.iter().all(|node| node.id != old), "the nodes are {nodes:?}");
@@ -64,16 +61,11 @@ pub async fn await_successor(
 }
 
 /// Waits until the label of a pod's claim names this node. Returns the UID of the claim.
-pub async fn await_claim_of(
-    stage: &Stage,
-    pod: &str,
-    node: &str,
-    timeout: Duration,
-) -> anyhow::Result<Option<String>> {
+pub async fn await_claim_of(stage: &Stage, pod: &str, node: &str) -> anyhow::Result<Option<String>> {
     let check = |claim: &PersistentVolumeClaim| {
         let holds = claim.labels().get(NODE_ID).map(String::as_str);
         ensure!(holds == Some(node), "its label names the node {holds:?}, expected {node}");
         Ok(claim.uid())
     };
-    stage.await_check("the claim names the new node", &format!("data-{pod}"), timeout, check).await
+    stage.await_check("the claim names the new node", &format!("data-{pod}"), check).await
 }

@@ -7,19 +7,19 @@ use anyhow::{Context as _, ensure};
 use e2e::kubernetes::machines::{self, MachineResult};
 use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, pods, samples};
+use e2e::limit;
 use e2e::until::until_every;
 use e2e::workload_checker::report::NodeReport;
 use kube::ResourceExt as _;
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The time for detection, election and retries.
-const ELECTION_TIMEOUT_MS: u64 = 5_000;
+const MAX_WRITE_TIME: Duration = Duration::from_secs(5);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let orders = samples::with_repair_delay(samples::cluster("orders", 4), "10s");
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
+    checker.await_more_writes(300).await?;
 
     let (lost, machine) = choose_node(stage, &checker).await?;
     checker.reset_gaps().await?;
@@ -38,8 +38,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.log("its replicas were rebuilt on other nodes, and its node was removed");
 
     ensure!(machines::start(&machine).await? == MachineResult::Done, "{machine} cannot be started");
-    stage.kube.await_machine(&machine, true, TIMEOUT).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.kube.await_machine(&machine, true).await?;
+    stage.await_settled("orders").await?;
     let cluster = checker.cluster().await?;
     let back = cluster.node(&lost.name).context("the node did not return")?;
     let held = cluster.partitions.iter().filter(|partition| partition.nodes.contains(&back.id)).count();
@@ -49,9 +49,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let verdict = checker.finish().await?;
     stage.record("failed requests", verdict.report.failed_requests);
     // The slowest write was to a partition whose leader was on the killed machine.
-    let slowest = report.slowest_write_ms;
-    ensure!(slowest <= ELECTION_TIMEOUT_MS, "a write took {slowest} ms when a machine was killed");
-    Ok(())
+    limit::check("the slowest write", Duration::from_millis(report.slowest_write_ms), MAX_WRITE_TIME)
 }
 
 /// A node to kill, and its machine. It is the only node on that machine, and leads some partitions.
@@ -77,7 +75,7 @@ pub async fn choose_node(stage: &Stage, checker: &WorkloadChecker) -> anyhow::Re
 }
 
 async fn await_rebuilt(checker: &WorkloadChecker, lost: &NodeReport) -> anyhow::Result<()> {
-    until_every("no replica is left on the killed machine", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("no replica is left on the killed machine", POLL_INTERVAL, async || {
         let cluster = checker.cluster().await?;
         let left = cluster.partitions.iter().filter(|partition| partition.nodes.contains(&lost.id)).count();
         ensure!(

@@ -13,7 +13,6 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use serde_json::json;
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
@@ -21,8 +20,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let orders = samples::cluster("orders", 3);
     stage.declare(&orders).await?;
     stage.declare(&samples::table("default", "orders")).await?;
-    stage.await_ready("orders", "default", TIMEOUT).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_ready("orders", "default").await?;
+    stage.await_settled("orders").await?;
 
     // Otherwise the first new node could join before the last old one is gone.
     pause(stage, true).await?;
@@ -31,7 +30,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     for pod in stage.pods("orders").await? {
         stage.delete::<Pod>(&pod.name_any()).await?;
     }
-    until_every("new, empty nodes run", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("new, empty nodes run", POLL_INTERVAL, async || {
         let now = stage.pods("orders").await?;
         let is_new = |pod: &&Pod| before.get(&pod.name_any()) != pod.metadata.uid.as_ref();
         let started = now.iter().filter(is_new).filter(|pod| has_started(pod)).count();
@@ -42,34 +41,34 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     pause(stage, false).await?;
     let began = Instant::now();
     let why = ("Degraded", "True", "VolumesMissing", "0 of 3 nodes");
-    stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
+    stage.await_reason::<KVCluster>("orders", why).await?;
     stage.record_since("reported after", began);
     let check = |cluster: &KVCluster| cluster.check_reason("Available", "False", "VolumesMissing", "delete");
-    stage.await_check("it is reported as unavailable", "orders", TIMEOUT, check).await?;
-    stage.await_event("orders", "VolumesMissing", TIMEOUT).await?;
+    stage.await_check("it is reported as unavailable", "orders", check).await?;
+    stage.await_event("orders", "VolumesMissing").await?;
     let claims = stage.claims("orders").await?;
     let used = claims.iter().filter(|claim| claim.labels().contains_key(NODE_ID)).count();
     ensure!(used == 0, "{used} empty nodes have joined a new cluster");
     stage.log("the loss of all volumes is reported, and no new cluster was created");
 
     stage.delete::<KVCluster>("orders").await?;
-    stage.await_gone::<KVCluster>("orders", TIMEOUT).await?;
+    stage.await_gone::<KVCluster>("orders").await?;
     // A StatefulSet that still exists would create the claims again.
-    until_every("the pods are gone", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("the pods are gone", POLL_INTERVAL, async || {
         let left = stage.pods("orders").await?.len();
         ensure!(left == 0, "{left} pods are left");
         Ok(())
     })
     .await?;
     delete_claims(stage).await?;
-    until_every("the claims are gone", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("the claims are gone", POLL_INTERVAL, async || {
         let left = stage.claims("orders").await?.len();
         ensure!(left == 0, "{left} claims are left");
         Ok(())
     })
     .await?;
     stage.declare(&orders).await?;
-    stage.await_ready("orders", "default", TIMEOUT).await?;
+    stage.await_ready("orders", "default").await?;
     stage.log("a new KVCluster starts again without the data");
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Runs the scenarios on a real Kubernetes cluster, in order, and prints a table of results.
 //!
-//! They run only if `TRILITH_E2E` is set. `scripts/e2e.sh` sets it after it has started a cluster;
-//! `cargo test` skips them. Arguments select scenarios by number, those of `smoke`, or `torture`.
+//! `scripts/e2e.sh` runs them after it has started a cluster. Arguments select scenarios by number, or
+//! `torture`.
 
 mod backup;
 mod bad_spec;
@@ -43,12 +43,8 @@ use futures::FutureExt as _;
 
 use self::Access::{Api, Machines, Volumes};
 
-/// How long machines may take to become ready again.
-const MACHINE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the resources of a scenario may take to be deleted.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
-/// The most important scenarios. They take eight minutes.
-const SMOKE: [u32; 5] = [1, 2, 3, 4, 8];
+/// The timeout of a whole scenario. It only ends hangs.
+const SCENARIO_TIMEOUT: Duration = Duration::from_mins(30);
 
 type Run = for<'a> fn(&'a mut Stage) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + 'a>>;
 
@@ -66,52 +62,45 @@ struct Scenario {
     number: u32,
     name: &'static str,
     needs: Access,
-    /// The timeout in seconds, about twice the usual duration.
-    seconds: u64,
     run: Run,
 }
 
-const fn scenario(number: u32, name: &'static str, needs: Access, seconds: u64, run: Run) -> Scenario {
-    Scenario { number, name, needs, seconds, run }
+const fn scenario(number: u32, name: &'static str, needs: Access, run: Run) -> Scenario {
+    Scenario { number, name, needs, run }
 }
 
 static SCENARIOS: [Scenario; 24] = [
-    scenario(1, "create", Api, 120, |stage| Box::pin(create::run(stage))),
-    scenario(2, "scale", Api, 240, |stage| Box::pin(scale::run(stage))),
-    scenario(3, "roll", Api, 180, |stage| Box::pin(roll::run(stage))),
-    scenario(4, "lost-machine", Machines, 240, |stage| Box::pin(lost_machine::run(stage))),
-    scenario(5, "lost-claim", Api, 120, |stage| Box::pin(lost_claim::run(stage))),
-    scenario(6, "network-cut", Machines, 180, |stage| Box::pin(network_cut::run(stage))),
-    scenario(7, "faults", Api, 420, |stage| Box::pin(faults::run(stage))),
-    scenario(8, "bad-spec", Api, 300, |stage| Box::pin(bad_spec::run(stage))),
-    scenario(9, "operator-upgrade", Api, 180, |stage| Box::pin(operator_upgrade::run(stage))),
-    scenario(10, "delete", Api, 180, |stage| Box::pin(delete::run(stage))),
-    scenario(11, "cost", Api, 360, |stage| Box::pin(cost::run(stage))),
-    scenario(12, "tables", Api, 420, |stage| Box::pin(tables::run(stage))),
-    scenario(13, "shop", Api, 240, |stage| Box::pin(shop::run(stage))),
-    scenario(14, "capacity", Machines, 720, |stage| Box::pin(capacity::run(stage))),
-    scenario(15, "out-of-memory", Api, 360, |stage| Box::pin(out_of_memory::run(stage))),
-    scenario(16, "lost-volumes", Api, 240, |stage| Box::pin(lost_volumes::run(stage))),
-    scenario(17, "shared-machine", Machines, 240, |stage| Box::pin(shared_machine::run(stage))),
-    scenario(18, "replaced-machine", Machines, 240, |stage| Box::pin(replaced_machine::run(stage))),
-    scenario(19, "restart", Api, 240, |stage| Box::pin(restart::run(stage))),
-    scenario(20, "fence", Api, 240, |stage| Box::pin(fence::run(stage))),
-    scenario(21, "security", Api, 600, |stage| Box::pin(security::run(stage))),
-    scenario(22, "backup", Api, 600, |stage| Box::pin(backup::run(stage))),
-    scenario(23, "damaged-volume", Volumes, 420, |stage| Box::pin(damaged_volume::run(stage))),
-    scenario(24, "full-volume", Volumes, 300, |stage| Box::pin(full_volume::run(stage))),
+    scenario(1, "create", Api, |stage| Box::pin(create::run(stage))),
+    scenario(2, "scale", Api, |stage| Box::pin(scale::run(stage))),
+    scenario(3, "roll", Api, |stage| Box::pin(roll::run(stage))),
+    scenario(4, "lost-machine", Machines, |stage| Box::pin(lost_machine::run(stage))),
+    scenario(5, "lost-claim", Api, |stage| Box::pin(lost_claim::run(stage))),
+    scenario(6, "network-cut", Machines, |stage| Box::pin(network_cut::run(stage))),
+    scenario(7, "faults", Api, |stage| Box::pin(faults::run(stage))),
+    scenario(8, "bad-spec", Api, |stage| Box::pin(bad_spec::run(stage))),
+    scenario(9, "operator-upgrade", Api, |stage| Box::pin(operator_upgrade::run(stage))),
+    scenario(10, "delete", Api, |stage| Box::pin(delete::run(stage))),
+    scenario(11, "cost", Api, |stage| Box::pin(cost::run(stage))),
+    scenario(12, "tables", Api, |stage| Box::pin(tables::run(stage))),
+    scenario(13, "shop", Api, |stage| Box::pin(shop::run(stage))),
+    scenario(14, "capacity", Machines, |stage| Box::pin(capacity::run(stage))),
+    scenario(15, "out-of-memory", Api, |stage| Box::pin(out_of_memory::run(stage))),
+    scenario(16, "lost-volumes", Api, |stage| Box::pin(lost_volumes::run(stage))),
+    scenario(17, "shared-machine", Machines, |stage| Box::pin(shared_machine::run(stage))),
+    scenario(18, "replaced-machine", Machines, |stage| Box::pin(replaced_machine::run(stage))),
+    scenario(19, "restart", Api, |stage| Box::pin(restart::run(stage))),
+    scenario(20, "fence", Api, |stage| Box::pin(fence::run(stage))),
+    scenario(21, "security", Api, |stage| Box::pin(security::run(stage))),
+    scenario(22, "backup", Api, |stage| Box::pin(backup::run(stage))),
+    scenario(23, "damaged-volume", Volumes, |stage| Box::pin(damaged_volume::run(stage))),
+    scenario(24, "full-volume", Volumes, |stage| Box::pin(full_volume::run(stage))),
 ];
 
-/// Runs only on request, for as long as requested. Each of its steps has a timeout of its own.
-static TORTURE: Scenario =
-    scenario(0, "torture", Machines, 24 * 60 * 60, |stage| Box::pin(torture::run(stage)));
+/// Runs only on request, for as long as requested.
+static TORTURE: Scenario = scenario(0, "torture", Machines, |stage| Box::pin(torture::run(stage)));
 
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
-    if std::env::var_os("TRILITH_E2E").is_none() {
-        eprintln!("skipped: the scenarios on Kubernetes run with `make e2e`");
-        return Ok(ExitCode::SUCCESS);
-    }
     let selected = selected(std::env::args().skip(1))?;
     let kube = Kubernetes::connect().await?;
     let access = match std::env::var("TRILITH_CLUSTER").as_deref() {
@@ -129,7 +118,7 @@ async fn main() -> anyhow::Result<ExitCode> {
         table.rows.push(row);
     }
     let total: Duration = table.rows.iter().map(|row| row.duration).sum();
-    eprintln!("\n{table}\nTotal: {:.0} s", total.as_secs_f64());
+    eprintln!("\n{table}\nTotal: {:.0} s\ntest result: {}", total.as_secs_f64(), table.counts());
     evidence::write(&evidence::results_folder(), "table.md", &table.to_string());
     Ok(if table.all_passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -141,14 +130,10 @@ fn selected(arguments: impl Iterator<Item = String>) -> anyhow::Result<Vec<&'sta
         if argument == "torture" {
             return Ok(vec![&TORTURE]);
         }
-        if argument == "smoke" {
-            numbers.extend(SMOKE);
-            continue;
-        }
         let known = SCENARIOS.iter().find(|scenario| argument == scenario.number.to_string());
         let all = SCENARIOS.len();
         numbers.insert(
-            known.with_context(|| format!("{argument:?} is not smoke, torture or one of 1 to {all}"))?.number,
+            known.with_context(|| format!("{argument:?} is not torture or one of 1 to {all}"))?.number,
         );
     }
     Ok(SCENARIOS.iter().filter(|scenario| numbers.is_empty() || numbers.contains(&scenario.number)).collect())
@@ -188,7 +173,7 @@ async fn run_in_stage(kube: &Kubernetes, scenario: &Scenario, stage: &mut Stage)
         &[stage.namespace.as_str(), chart::NAMESPACE],
         &folder.join("logs"),
     )?;
-    let timeout = Duration::from_secs(scenario.seconds) + e2e::scenario::duration_or(0);
+    let timeout = SCENARIO_TIMEOUT + e2e::scenario::duration_or(0);
     let playing = tokio::time::timeout(timeout, (scenario.run)(stage));
     let outcome = match AssertUnwindSafe(playing).catch_unwind().await {
         Ok(Ok(outcome)) => outcome,
@@ -217,12 +202,12 @@ async fn clean_up(kube: &Kubernetes, scenario: &Scenario, stage: &Stage, failed:
     }
     if scenario.needs == Machines {
         for machine in &kube.machines {
-            kube.await_machine(machine, true, MACHINE_TIMEOUT).await?;
+            kube.await_machine(machine, true).await?;
         }
     }
     if std::env::var_os("TRILITH_E2E_KEEP_NAMESPACES").is_some() {
         return Ok(());
     }
     stage.delete_namespace().await?;
-    if failed { Ok(()) } else { stage.await_empty(CLEANUP_TIMEOUT).await }
+    if failed { Ok(()) } else { stage.await_empty().await }
 }

@@ -11,7 +11,6 @@ use e2e::until::until_every;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
@@ -20,15 +19,15 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let mut table = samples::table("default", "orders");
     // With one partition the disconnected node is the leader of the whole table.
     table.spec.partitions = 1;
-    let checker = stage.start_cluster(&orders, &table, TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &table).await?;
 
     leader_on_other_machine(stage, &checker).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     // The leader after all moves have finished.
     let leader = leader_on_other_machine(stage, &checker).await?;
     let (name, machine) = (leader.name_any(), pods::machine(&leader)?);
     let reader = stage.start_isolated_reader(&machine, &pods::address(&leader)?, "default").await?;
-    until_every("the isolated reader reads", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("the isolated reader reads", POLL_INTERVAL, async || {
         ensure!(reader.observations().await?.observations.len() > 50, "too few reads");
         Ok(())
     })
@@ -42,13 +41,13 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     );
     stage.log(format_args!("{machine} is disconnected, with the leader {name}"));
     // These writes need a new leader, because there is only one partition.
-    checker.await_more_writes(500, TIMEOUT).await?;
+    checker.await_more_writes(500).await?;
     let report = checker.reset_gaps().await?;
     stage.record("longest gap of a disconnected leader", format!("{} ms", report.longest_gap_ms));
     ensure!(machines::reconnect(&machine).await? == MachineResult::Done, "{machine} cannot be reconnected");
-    stage.kube.await_machine(&machine, true, TIMEOUT).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
-    until_every("the reconnected node follows the leader", TIMEOUT, POLL_INTERVAL, async || {
+    stage.kube.await_machine(&machine, true).await?;
+    stage.await_settled("orders").await?;
+    until_every("the reconnected node follows the leader", POLL_INTERVAL, async || {
         let cluster = checker.cluster().await?;
         let back = cluster.node(&name).context("the node is missing")?;
         ensure!(
@@ -75,7 +74,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 /// move the leader.
 async fn leader_on_other_machine(stage: &Stage, checker: &WorkloadChecker) -> anyhow::Result<Pod> {
     let quiet = stage.kube.stable_machine()?;
-    until_every("the leader is on another machine", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("the leader is on another machine", POLL_INTERVAL, async || {
         let cluster = checker.cluster().await?;
         let id = cluster.partitions.first().and_then(|partition| partition.leader.as_ref());
         let leader = cluster.nodes.iter().find(|node| Some(&node.id) == id).context("there is no leader")?;

@@ -1,8 +1,6 @@
 //! Scenario 9. A new operator has another pod template and another default image. No storage pod
 //! may restart.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 use crds::KVCluster;
 use e2e::kubernetes::chart::{self, InstallOptions};
@@ -12,15 +10,13 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
 use kube::ResourceExt as _;
 use serde_json::json;
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 /// The termination grace period of an imaginary older operator. Users cannot set it, so it shows
 /// which operator created a template.
 const OLDER_GRACE_SECONDS: i64 = 45;
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
-    let checker = stage
-        .start_cluster(&samples::cluster("orders", 3), &samples::table("default", "orders"), TIMEOUT)
-        .await?;
+    let checker =
+        stage.start_cluster(&samples::cluster("orders", 3), &samples::table("default", "orders")).await?;
     recreate_with_older_template(stage).await?;
     let before = pod_generations(stage).await?;
     let failed = checker.reset_gaps().await?.failed_requests;
@@ -31,7 +27,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.ensure_operator().await?;
     upgraded?;
     ensure!(before == after, "storage pods restarted with the operator: {before:?} became {after:?}");
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     let back = pod_generations(stage).await?;
     ensure!(before == back, "storage pods restarted when the operator was changed back: {back:?}");
     let verdict = checker.finish().await?;
@@ -53,7 +49,7 @@ async fn recreate_with_older_template(stage: &Stage) -> anyhow::Result<()> {
         let (client, name) = (&stage.kube.client, pod.name_any());
         pods::delete(client, &stage.namespace, &name).await?;
         let before = pod.metadata.uid.as_deref();
-        let made = pods::await_replacement(client, &stage.namespace, &name, before, TIMEOUT).await?;
+        let made = pods::await_replacement(client, &stage.namespace, &name, before).await?;
         ensure!(
             grace_period(made.spec.as_ref()) == Some(OLDER_GRACE_SECONDS),
             "{name} does not have the older template"
@@ -76,7 +72,7 @@ async fn upgrade(stage: &Stage) -> anyhow::Result<()> {
         ensure!(grace_period(template) != Some(OLDER_GRACE_SECONDS), "the template is still the older one");
         Ok(())
     };
-    stage.await_check("the template is that of the new operator", "orders-main", TIMEOUT, check).await?;
+    stage.await_check("the template is that of the new operator", "orders-main", check).await?;
     // The new operator applies this change without a restart. After that it has also checked the
     // pods.
     let patch = json!({ "spec": { "listeners": { "service": { "annotations": { "by": "next" } } } } });
@@ -85,8 +81,8 @@ async fn upgrade(stage: &Stage) -> anyhow::Result<()> {
         ensure!(service.annotations().contains_key("by"), "the annotation is missing");
         Ok(())
     };
-    stage.await_check("the new operator has applied a change", "orders", TIMEOUT, check).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_check("the new operator has applied a change", "orders", check).await?;
+    stage.await_settled("orders").await?;
     chart::test().await
 }
 

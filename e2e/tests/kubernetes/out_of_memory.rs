@@ -8,20 +8,19 @@ use crds::{KVCluster, Switch};
 use e2e::kubernetes::{Stage, samples};
 use e2e::until::until_every;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Less than a node needs without any data.
 const TOO_LITTLE: &str = "32Mi";
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let mut orders = samples::cluster("orders", 3);
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
+    checker.await_more_writes(300).await?;
 
     // After hibernation all nodes start with the new limit at once.
     orders.spec.hibernate = Switch::Enabled;
     stage.declare(&orders).await?;
-    until_every("all pods are stopped", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("all pods are stopped", POLL_INTERVAL, async || {
         let left = stage.pods("orders").await?.len();
         ensure!(left == 0, "{left} pods are left");
         Ok(())
@@ -32,13 +31,13 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let began = Instant::now();
     stage.declare(&orders).await?;
     let why = ("Degraded", "True", "PodFailing", "OOMKilled");
-    stage.await_reason::<KVCluster>("orders", why, TIMEOUT).await?;
+    stage.await_reason::<KVCluster>("orders", why).await?;
     stage.record_since("reported after", began);
 
     let began = Instant::now();
     orders = samples::with_memory(orders, "512Mi");
     stage.declare(&orders).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     stage.record_since("ready with more memory after", began);
     let verdict = checker.finish().await?;
     stage.record("longest gap", format!("{} ms", verdict.report.longest_gap_ms));

@@ -7,21 +7,21 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use e2e::kubernetes::machines::{self, MachineResult};
 use e2e::kubernetes::{Stage, samples};
+use e2e::limit;
 use e2e::until::until_every;
 
 use crate::lost_machine::choose_node;
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Kubernetes itself needs at least 20 seconds to notice a dead machine.
-const BUDGET_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_BUDGET_DELAY: Duration = Duration::from_secs(10);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let mut orders = samples::with_repair_delay(samples::cluster("orders", 3), "10s");
     let pool = orders.spec.pools.first_mut().context("the cluster has no pool")?;
     pool.storage.storage_class_name = stage.kube.local_storage_class().await?;
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
+    checker.await_more_writes(300).await?;
 
     let (lost, machine) = choose_node(stage, &checker).await?;
     ensure!(
@@ -30,10 +30,12 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     );
     let killed = Instant::now();
     stage.log(format_args!("{machine} was killed, with {}", lost.name));
-    stage.await_budget("orders", 0, BUDGET_TIMEOUT).await?;
+    stage.await_budget("orders", 0).await?;
+    limit::check("the update of the budget", killed.elapsed(), MAX_BUDGET_DELAY)?;
+    stage.kube.await_machine(&machine, true).await.context("Kubernetes noticed the dead machine first")?;
     stage.record("budget follows a dead machine after", format!("{} ms", killed.elapsed().as_millis()));
 
-    until_every("a temporary node has replaced the lost one", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("a temporary node has replaced the lost one", POLL_INTERVAL, async || {
         let cluster = checker.cluster().await?;
         let listed = cluster.nodes.iter().any(|node| node.id == lost.id && node.state != "REMOVED");
         let added = cluster.node("orders-main-3").is_some_and(|node| node.alive && node.replicas > 0);
@@ -49,8 +51,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.record_since("lost node replaced after", killed);
 
     ensure!(machines::start(&machine).await? == MachineResult::Done, "{machine} cannot be started");
-    stage.kube.await_machine(&machine, true, TIMEOUT).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.kube.await_machine(&machine, true).await?;
+    stage.await_settled("orders").await?;
     let claims = stage.claims("orders").await?.len();
     ensure!(claims == 3, "the cluster has {claims} claims: that of the temporary node was not deleted");
     let cluster = checker.cluster().await?;

@@ -1,8 +1,6 @@
 //! Scenario 19. All nodes restart once on request: of `kubectl rollout restart`, and of the
 //! annotation of the `KVCluster`. No request of an application may fail.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 use crds::KVCluster;
 use crds::annotations::{KUBECTL_RESTARTED_AT, RESTARTED_AT};
@@ -10,12 +8,10 @@ use e2e::kubernetes::{Stage, samples};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::json;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
-
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let orders = samples::cluster("orders", 3);
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
+    checker.await_more_writes(300).await?;
     let auditor = stage.start_auditor("orders", &checker);
 
     let before = stage.pod_uids("orders").await?;
@@ -23,19 +19,19 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let annotations = json!({ KUBECTL_RESTARTED_AT: "2026-01-01T00:00:00Z" });
     let template = json!({ "metadata": { "annotations": annotations } });
     stage.patch::<StatefulSet>("orders-main", &json!({ "spec": { "template": template } })).await?;
-    stage.await_restarted("orders", &before, TIMEOUT).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_restarted("orders", &before).await?;
+    stage.await_settled("orders").await?;
     stage.log("all nodes restarted for `kubectl rollout restart`");
 
     let before = stage.pod_uids("orders").await?;
     let annotations = json!({ RESTARTED_AT: "the first time" });
     stage.patch::<KVCluster>("orders", &json!({ "metadata": { "annotations": annotations } })).await?;
-    stage.await_restarted("orders", &before, TIMEOUT).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_restarted("orders", &before).await?;
+    stage.await_settled("orders").await?;
     stage.log("all nodes restarted for the annotation");
 
     let after = stage.pod_uids("orders").await?;
-    checker.await_more_writes(500, TIMEOUT).await?;
+    checker.await_more_writes(500).await?;
     ensure!(stage.pod_uids("orders").await? == after, "nodes are restarted again without a request");
     auditor.check()?;
     let verdict = checker.finish_without_failures().await?;

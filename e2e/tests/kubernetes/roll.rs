@@ -7,16 +7,16 @@ use anyhow::{Context as _, ensure};
 use crds::KVCluster;
 use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, pods, samples};
+use e2e::limit;
 use kube::ResourceExt as _;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
 /// Writes start every 10 ms.
-const MAX_GAP_MS: u64 = 500;
+const MAX_GAP: Duration = Duration::from_millis(500);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let mut orders = samples::cluster("orders", 3);
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
+    checker.await_more_writes(300).await?;
     let auditor = stage.start_auditor("orders", &checker);
 
     let pool = orders.spec.pools.first_mut().context("the cluster has no pool")?;
@@ -33,9 +33,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     auditor.check()?;
     let verdict = checker.finish_without_failures().await?;
     stage.record("writes", verdict.report.acknowledged);
-    let longest = resources.max(image);
-    ensure!(longest <= MAX_GAP_MS, "no write succeeded for {longest} ms; {MAX_GAP_MS} is the goal");
-    Ok(())
+    limit::check("the longest gap between writes", Duration::from_millis(resources.max(image)), MAX_GAP)
 }
 
 /// Applies a change, waits until every pod has been replaced, and returns the longest gap.
@@ -48,8 +46,8 @@ async fn roll(
     let before = stage.pod_uids("orders").await?;
     checker.reset_gaps().await?;
     stage.declare(orders).await?;
-    stage.await_restarted("orders", &before, TIMEOUT).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_restarted("orders", &before).await?;
+    stage.await_settled("orders").await?;
     let report = checker.reset_gaps().await?;
     stage.record(&format!("longest gap of {change}"), format!("{} ms", report.longest_gap_ms));
     // The slowest write also shows a single unavailable partition.

@@ -11,8 +11,9 @@ use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, samples};
 use e2e::until::until_every;
 use e2e::workload_checker::report::{ClusterReport, NodeReport};
+use k8s_openapi::api::core::v1::Node;
+use kube::{Api, ResourceExt as _};
 
-const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The replication factor of the table.
 const REPLICAS: usize = 3;
@@ -21,10 +22,14 @@ const ADDED_NODES: [&str; 2] = ["orders-main-3", "orders-main-4"];
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let mut orders = samples::deleting_claims(samples::cluster("orders", 3));
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
     let auditor = stage.start_auditor("orders", &checker);
 
     let wide = scale_up(stage, &mut orders, &checker).await?;
+    // An existing cluster may have no zones.
+    if std::env::var("TRILITH_CLUSTER").as_deref() != Ok("existing") {
+        check_zones(stage, &wide).await?;
+    }
     cancel_scale_down(stage, &mut orders, &checker, &wide).await?;
     scale_down(stage, &mut orders, &checker).await?;
     await_claims_deleted(stage).await?;
@@ -32,6 +37,24 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let verdict = checker.finish_without_failures().await?;
     stage.record("writes", verdict.report.acknowledged);
     stage.record("longest gap", format!("{} ms", verdict.report.longest_gap_ms));
+    Ok(())
+}
+
+/// Each node must know the zone of its machine. Otherwise `check_balance` would not check zones.
+async fn check_zones(stage: &Stage, cluster: &ClusterReport) -> anyhow::Result<()> {
+    let zones: BTreeSet<&str> = cluster.nodes.iter().map(|node| node.zone.as_str()).collect();
+    ensure!(zones.len() == REPLICAS, "the nodes are only in the zones {zones:?}");
+    let machines: Api<Node> = Api::all(stage.kube.client.clone());
+    for node in &cluster.nodes {
+        let machine = machines.get(&node.host).await?;
+        let zone = machine.labels().get("topology.kubernetes.io/zone").map_or("", String::as_str);
+        ensure!(
+            node.zone == zone,
+            "{} has the zone {:?}, but its machine has {zone:?}",
+            node.name,
+            node.zone
+        );
+    }
     Ok(())
 }
 
@@ -45,7 +68,7 @@ async fn scale_up(
     let before = checker.cluster().await?;
     *orders = samples::with_rebalance_mode(orders.clone(), RebalanceMode::Disabled);
     scale(stage, orders, 5).await?;
-    until_every("five nodes serve", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("five nodes serve", POLL_INTERVAL, async || {
         let serving = serving(&checker.cluster().await?).len();
         ensure!(serving == 5, "{serving} nodes serve");
         Ok(())
@@ -57,7 +80,7 @@ async fn scale_up(
 
     *orders = samples::with_rebalance_mode(orders.clone(), RebalanceMode::Auto);
     stage.declare(orders).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     let after = checker.cluster().await?;
     let moved = replica_moves(&before, &after);
     ensure!(moved == planned, "{moved} replicas were moved from 3 to 5 nodes, the plan had {planned}");
@@ -77,8 +100,10 @@ async fn cancel_scale_down(
     wide: &ClusterReport,
 ) -> anyhow::Result<()> {
     let held = replicas_on(wide, &ADDED_NODES);
+    // One move at a time, so that the scale-down lasts until it is cancelled.
+    let concurrent_moves = std::mem::replace(&mut orders.spec.rebalance.concurrent_moves, 1);
     scale(stage, orders, 3).await?;
-    let left = until_every("some replicas have moved away", TIMEOUT, POLL_INTERVAL, async || {
+    let left = until_every("some replicas have moved away", POLL_INTERVAL, async || {
         let cluster = checker.cluster().await?;
         let draining = cluster.nodes.iter().filter(|node| node.state == "DRAINING").count();
         let left = replicas_on(&cluster, &ADDED_NODES);
@@ -90,8 +115,9 @@ async fn cancel_scale_down(
     })
     .await?;
     ensure!(left > 0, "all replicas had moved before the scale-down could be cancelled");
+    orders.spec.rebalance.concurrent_moves = concurrent_moves;
     scale(stage, orders, 5).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     let back = checker.cluster().await?;
     ensure!(names(&back) == names(wide), "after the cancelled scale-down there are {:?}", back.nodes);
     ensure!(ids(&back) == ids(wide), "a node has another id: {:?}", back.nodes);
@@ -111,7 +137,7 @@ async fn scale_down(
     let before = checker.cluster().await?;
     let held = replicas_on(&before, &ADDED_NODES);
     scale(stage, orders, 3).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     let after = checker.cluster().await?;
     let moved = replica_moves(&before, &after);
     ensure!(moved == held, "{moved} replicas were moved from 5 to 3 nodes; {held} were on the removed nodes");
@@ -128,7 +154,7 @@ async fn scale(stage: &Stage, orders: &mut KVCluster, replicas: i32) -> anyhow::
 }
 
 async fn await_claims_deleted(stage: &Stage) -> anyhow::Result<()> {
-    until_every("the claims of removed nodes are gone", TIMEOUT, POLL_INTERVAL, async || {
+    until_every("the claims of removed nodes are gone", POLL_INTERVAL, async || {
         let left = stage.claims("orders").await?.len();
         ensure!(left == 3, "there are {left} claims");
         Ok(())

@@ -4,7 +4,7 @@
 //! A pod reads with the token of its ServiceAccount, and cannot write. No acknowledged write is lost.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use crds::user::{Authentication, Grant, KVUserSpec, Right};
@@ -17,24 +17,22 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::PostParams;
 use serde_json::json;
 
-const TIMEOUT: Duration = Duration::from_secs(180);
-
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let orders = samples::cluster("orders", 3);
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
+    checker.await_more_writes(300).await?;
     let before = stage.pod_uids("orders").await?;
 
     set_mode(stage, "Offered").await?;
     // The reason is `Altering` until the nodes have the declared mode.
-    stage.await_reason::<KVCluster>("orders", ("Secure", "False", "Open", ""), TIMEOUT).await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    stage.await_reason::<KVCluster>("orders", ("Secure", "False", "Open", "")).await?;
+    checker.await_more_writes(300).await?;
     stage.declare(&samples::table("private", "orders")).await?;
     declare_user(stage, "writer", vec![Right::Read, Right::Write], Vec::new()).await?;
     let writer = stage.start_checker_as(Some("writer"), "orders", "private").await?;
-    writer.await_first_write(TIMEOUT).await?;
+    writer.await_first_write().await?;
     set_mode(stage, "Required").await?;
-    stage.await_condition::<KVCluster>("orders", "Secure", "True", TIMEOUT).await?;
+    stage.await_condition::<KVCluster>("orders", "Secure", "True").await?;
     ensure!(stage.pod_uids("orders").await? == before, "the mode restarted nodes");
     declare_user(stage, "reader", vec![Right::Read], vec!["default".to_owned()]).await?;
     pods_use_their_tokens(stage).await?;
@@ -47,19 +45,19 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.delete::<Pod>("orders-main-1").await?;
     let pools = json!({ "pools": samples::cluster("orders", 4).spec.pools });
     stage.patch::<KVCluster>("orders", &json!({ "spec": pools })).await?;
-    stage.await_settled("orders", TIMEOUT).await?;
+    stage.await_settled("orders").await?;
     stage.log("a node restarted and another one joined over TLS");
     let now = checker.report().await?.acknowledged;
     ensure!(now == acknowledged, "{} writes were accepted without a user", now - acknowledged);
-    writer.await_more_writes(300, TIMEOUT).await?;
+    writer.await_more_writes(300).await?;
     stage.record("writes with a user", writer.finish_without_failures().await?.report.acknowledged);
 
     set_mode(stage, "Open").await?;
-    stage.await_condition::<KVCluster>("orders", "Secure", "False", TIMEOUT).await?;
-    checker.await_more_writes(300, TIMEOUT).await?;
+    stage.await_condition::<KVCluster>("orders", "Secure", "False").await?;
+    checker.await_more_writes(300).await?;
     stage.delete::<KVUser>("reader").await?;
-    stage.await_gone::<KVUser>("reader", TIMEOUT).await?;
-    stage.await_gone::<Secret>("reader-trilith", TIMEOUT).await?;
+    stage.await_gone::<KVUser>("reader").await?;
+    stage.await_gone::<Secret>("reader-trilith").await?;
     let verdict = checker.finish().await?;
     stage.record("writes", verdict.report.acknowledged);
     Ok(())
@@ -75,7 +73,7 @@ async fn declare_user(
     let authentication = Authentication { service_accounts, ..Authentication::default() };
     let spec = KVUserSpec { cluster: "orders".to_owned(), grants, max_rate: None, authentication };
     stage.declare(&KVUser::new(name, spec)).await?;
-    stage.await_condition::<KVUser>(name, "Ready", "True", TIMEOUT).await
+    stage.await_condition::<KVUser>(name, "Ready", "True").await
 }
 
 /// Runs a pod with the ServiceAccount of the user `reader`. One container reads, the other one writes.
@@ -115,7 +113,7 @@ async fn pods_use_their_tokens(stage: &Stage) -> anyhow::Result<()> {
         },
     }))?;
     stage.api::<Pod>().create(&PostParams::default(), &pod).await?;
-    let ended = stage.await_check("both containers have ended", "reader", TIMEOUT, |pod: &Pod| {
+    let ended = stage.await_check("both containers have ended", "reader", |pod: &Pod| {
         let ended: Vec<_> = pods::terminations(pod).cloned().collect();
         ensure!(ended.len() == 2, "{} containers have ended", ended.len());
         Ok(ended)
@@ -143,7 +141,7 @@ async fn replace_peer_certificates(stage: &Stage) -> anyhow::Result<()> {
         ensure!(secret.data.as_ref() == Some(&files), "the previous CA is still trusted");
         Ok(())
     };
-    stage.await_check("only the new CA is trusted", "orders-peers-tls", TIMEOUT, check).await?;
+    stage.await_check("only the new CA is trusted", "orders-peers-tls", check).await?;
     stage.log("the nodes have certificates of another CA");
     Ok(())
 }

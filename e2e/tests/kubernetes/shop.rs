@@ -2,13 +2,13 @@
 //! buys something.
 
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use crds::{KVCluster, KVUser};
 use e2e::curl::curl;
 use e2e::kubernetes::{Stage, chart, pods};
-use e2e::until;
+use e2e::{TIMEOUT, until};
 use kube::Api;
 use kube::api::DeleteParams;
 use serde_json::{Value, json};
@@ -19,7 +19,6 @@ use tokio::process::{Child, Command};
 const CLUSTER: &str = "trilith";
 const SHOP: &str = "service/trilith-shop";
 const USER: &str = "trilith-shop";
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     chart::uninstall(&stage.kube).await?;
@@ -89,7 +88,7 @@ async fn drop_cluster(stage: &Stage) -> anyhow::Result<()> {
     let users: Api<KVUser> = Api::namespaced(stage.kube.client.clone(), chart::NAMESPACE);
     users.delete(USER, &DeleteParams::default()).await?;
     clusters.delete(CLUSTER, &DeleteParams::default()).await?;
-    until("the cluster is deleted", TIMEOUT, async || {
+    until("the cluster is deleted", async || {
         let pods = pods::of_cluster(&stage.kube.client, chart::NAMESPACE, CLUSTER).await?.len();
         ensure!(clusters.get_opt(CLUSTER).await?.is_none() && pods == 0, "{pods} pods are left");
         Ok(())

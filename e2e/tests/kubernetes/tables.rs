@@ -14,15 +14,10 @@ use serde_json::json;
 
 const ITEMS: u64 = 1_000_000;
 const PEOPLE: &str = "people";
-const TIMEOUT: Duration = Duration::from_secs(90);
-/// A million items are written while an application uses the same two cores.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(180);
-const RESHAPE_TIMEOUT: Duration = Duration::from_secs(120);
-const BUILD_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let orders = samples::deleting_claims(samples::cluster("orders", 3));
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
 
     let people: KVTable = serde_json::from_value(json!({
         "apiVersion": "kv.trilith.dev/v1alpha1",
@@ -37,11 +32,11 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         },
     }))?;
     stage.declare(&people).await?;
-    stage.await_condition::<KVTable>(PEOPLE, "Ready", "True", TIMEOUT).await?;
+    stage.await_condition::<KVTable>(PEOPLE, "Ready", "True").await?;
     check_invalid_changes(stage).await?;
 
     let began = Instant::now();
-    checker.load(&Load { table: PEOPLE.to_owned(), items: ITEMS }, LOAD_TIMEOUT).await?;
+    checker.load(&Load { table: PEOPLE.to_owned(), items: ITEMS }).await?;
     let seconds = began.elapsed().as_secs_f64();
     stage.record("load", format!("{ITEMS} items in {seconds:.0} s, {:.0}/s", ITEMS as f64 / seconds));
     check_index(&checker, "city", 7).await?;
@@ -68,7 +63,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         ensure!(age.state == IndexState::Ready, "{:?}, {} %", age.state, age.percent);
         Ok(())
     };
-    stage.await_check("the index is built", PEOPLE, BUILD_TIMEOUT, built).await?;
+    stage.await_check("the index is built", PEOPLE, built).await?;
     stage.record("index on existing items", format!("{:.1} s", began.elapsed().as_secs_f64()));
     check_index(&checker, "age", 42).await?;
 
@@ -77,7 +72,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.record("8 to 3 and 16 to 5 partitions", format!("{:.1} s", took.as_secs_f64()));
     check_index(&checker, "city", 7).await?;
     check_index(&checker, "age", 42).await?;
-    stage.await_condition::<KVTable>(PEOPLE, "Ready", "True", TIMEOUT).await?;
+    stage.await_condition::<KVTable>(PEOPLE, "Ready", "True").await?;
 
     let verdict = checker.finish_without_failures().await?;
     stage.record("writes", verdict.report.acknowledged);
@@ -98,7 +93,7 @@ async fn set_partitions(stage: &Stage, tables: [(&str, i64); 2]) -> anyhow::Resu
             ensure!(partitions == Some(expected), "the table has {partitions:?} partitions");
             Ok(())
         };
-        stage.await_check("the table has the declared partitions", name, RESHAPE_TIMEOUT, divided).await?;
+        stage.await_check("the table has the declared partitions", name, divided).await?;
     }
     Ok(began.elapsed())
 }

@@ -14,18 +14,17 @@ use e2e::kubernetes::conditions::{HasConditions as _, is_settled};
 use e2e::kubernetes::fault_plan::{Fault, FaultPlan, Round};
 use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, events, machines, pods, samples};
-use e2e::scenario;
-use e2e::until::until_every;
+use e2e::until::poll;
+use e2e::{limit, scenario};
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Toleration};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt as _};
 use tokio::time::{Instant, sleep_until};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longer than the 15 minutes for which frequent restarts of a node are reported as a problem.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(1_000);
+const MAX_RECOVERY_TIME: Duration = Duration::from_secs(1_000);
 /// A drain ends after this time, even if pods are left, as with `kubectl drain --timeout`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -46,7 +45,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     if seed % 2 == 1 {
         pool.storage.storage_class_name = stage.kube.local_storage_class().await?;
     }
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders"), TIMEOUT).await?;
+    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
 
     let mut injector = FaultInjector { stage, orders, tables: 0, events: BTreeMap::new() };
     let (began, mut count) = (Instant::now(), 0);
@@ -54,7 +53,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         injector.inject_all(&round).await?;
         injector.await_recovery(&checker).await?;
         injector.check_nodes(&round).await?;
-        let report = checker.await_more_writes(100, TIMEOUT).await?;
+        let report = checker.await_more_writes(100).await?;
         stage.log(format_args!("the cluster has recovered; {} writes are acknowledged", report.acknowledged));
         count += round.len();
     }
@@ -103,7 +102,7 @@ impl FaultInjector<'_> {
             Fault::MachineRestored(machine) => {
                 let machine = self.machine(*machine)?;
                 kube.restore_machine(machine).await?;
-                kube.await_machine(machine, true, TIMEOUT).await?;
+                kube.await_machine(machine, true).await?;
             }
             Fault::OperatorKilled => kube.kill_operator().await?,
             Fault::Scaled(nodes) => {
@@ -140,7 +139,7 @@ impl FaultInjector<'_> {
     async fn drain(&self, machine: &str) -> anyhow::Result<()> {
         let machines: Api<Node> = Api::all(self.stage.kube.client.clone());
         machines.cordon(machine).await?;
-        let drained = until_every("all pods are evicted", DRAIN_TIMEOUT, POLL_INTERVAL, async || {
+        let drained = poll("all pods are evicted", DRAIN_TIMEOUT, POLL_INTERVAL, async || {
             let mut left = self.stage.pods("orders").await?;
             left.retain(|pod| pods::machine(pod).is_ok_and(|other| other == machine));
             for pod in &left {
@@ -175,7 +174,7 @@ impl FaultInjector<'_> {
     /// fault, so the nodes are asked too.
     async fn await_recovery(&self, checker: &WorkloadChecker) -> anyhow::Result<()> {
         let clusters = self.stage.api::<KVCluster>();
-        until_every("the cluster recovers", RECOVERY_TIMEOUT, POLL_INTERVAL, async || {
+        limit::until_every("the cluster recovers", MAX_RECOVERY_TIME, POLL_INTERVAL, async || {
             let cluster = clusters.get("orders").await?;
             if let Some(pod) = immovable_pod(&cluster) {
                 self.stage.log(format_args!("the volume of {pod} is replaced, as the status says"));
@@ -184,7 +183,7 @@ impl FaultInjector<'_> {
                     ensure!(immovable_pod(cluster) != Some(pod), "the status has not changed");
                     Ok(())
                 };
-                self.stage.await_check("another pod gets its place", "orders", TIMEOUT, is_moved).await?;
+                self.stage.await_check("another pod gets its place", "orders", is_moved).await?;
             }
             is_settled(&cluster)?;
             let pods = self.stage.pods("orders").await?;
@@ -199,7 +198,7 @@ impl FaultInjector<'_> {
             Ok(())
         })
         .await?;
-        self.stage.await_tables(RECOVERY_TIMEOUT).await
+        limit::until("the tables recover", MAX_RECOVERY_TIME, async || self.stage.await_tables().await).await
     }
 
     /// Checks that no node ran out of memory, and that the operator did nothing twice: a change

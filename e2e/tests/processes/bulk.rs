@@ -26,11 +26,10 @@ const LINE_COUNT: u64 = 5_000;
 const INVALID_LINE: u64 = 3_001;
 /// Enough lines to kill a node during the import.
 const LARGE_LINE_COUNT: u64 = 200_000;
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exported_tables_can_be_imported() -> anyhow::Result<()> {
-    let scenario = Scenario::start("bulk").await?;
+    let scenario = Scenario::start("bulk")?;
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
     let folder = tempfile::tempdir()?;
 
@@ -105,7 +104,7 @@ async fn all_formats_preserve_items(
     let out = trilith(&endpoints, &["export", "-", "--format", "csv", "-t", "source"]).await?.success()?;
     let mut import = Command::new(programs::find("trilith")?);
     import.args(["-e", &endpoints, "import", "-", "--format", "csv", "-t", "piped"]);
-    let output = programs::run_to_end("trilith import -", &mut import, out.as_bytes(), TIMEOUT).await?;
+    let output = programs::run_to_end("trilith import -", &mut import, out.as_bytes()).await?;
     CommandResult::from_output("trilith import -".to_owned(), &output).exited_with(0)?;
     ensure_same(&source, &items_of(&client, "piped").await?).context("through a pipe")?;
     // A part of the table.
@@ -188,7 +187,7 @@ async fn an_import_survives_a_killed_leader(
     let mut import = start(cluster, folder, &["import", &file])?;
     await_record(&file).await?;
     cluster.kill9(leader)?;
-    let status = import.await_end(TIMEOUT).await?;
+    let status = import.await_end().await?;
     ensure!(status.success(), "the import exited with {status}\n{}", import.log_tail());
     let found = items_of(&cluster.client()?, "default").await?;
     ensure!(found.len() as u64 == LARGE_LINE_COUNT, "found {} items", found.len());
@@ -201,7 +200,7 @@ async fn an_import_survives_a_killed_leader(
     let mut import = start(cluster, folder, &["import", &file, "-t", "again"])?;
     await_record(&file).await?;
     import.signal(Signal::INT)?;
-    let status = import.await_end(TIMEOUT).await?;
+    let status = import.await_end().await?;
     let output = fs::read_to_string(path(folder, "said"))?;
     ensure!(status.code() == Some(1) && output.contains("interrupted"), "{status}: {output}");
     let before = output.split_once("every item before line ").context("the message names no line")?.1;
@@ -239,13 +238,13 @@ async fn an_export_is_resumed(cluster: &Cluster, folder: &Path) -> anyhow::Resul
     let file = path(folder, "large.csv");
     let partial = format!("{file}.partial");
     let mut export = start(cluster, folder, &["export", &file, "-t", "large"])?;
-    until_every("the first page is written", TIMEOUT, Duration::from_millis(2), async || {
+    until_every("the first page is written", Duration::from_millis(2), async || {
         ensure!(fs::metadata(&partial)?.len() > 1 << 20, "the partial file is too small");
         Ok(())
     })
     .await?;
     export.signal(Signal::INT)?;
-    let status = export.await_end(TIMEOUT).await?;
+    let status = export.await_end().await?;
     ensure!(status.code() == Some(1) && !Path::new(&file).exists(), "{status}\n{}", export.log_tail());
     trilith(&endpoints, &["export", &file, "-t", "orders", "--resume"])
         .await?
@@ -261,7 +260,7 @@ async fn an_export_is_resumed(cluster: &Cluster, folder: &Path) -> anyhow::Resul
 /// Waits until an import has written a checkpoint.
 async fn await_record(file: &str) -> anyhow::Result<()> {
     let record = format!("{file}.import");
-    until("the import has written a checkpoint", TIMEOUT, async || {
+    until("the import has written a checkpoint", async || {
         let text = fs::read_to_string(&record)?;
         ensure!(!text.contains("\"offset\":0,"), "the checkpoint is empty: {text}");
         Ok(())
@@ -277,7 +276,7 @@ fn start(cluster: &Cluster, folder: &Path, arguments: &[&str]) -> anyhow::Result
     if output.exists() {
         fs::remove_file(&output)?;
     }
-    let command = [&[program.as_str(), "-e", &endpoints, "--timeout", "30s"], arguments].concat();
+    let command = [&[program.as_str(), "-e", &endpoints, "--timeout", "4m"], arguments].concat();
     let command: Vec<_> = command.into_iter().map(str::to_owned).collect();
     Process::start("trilith", &command, &output)
 }

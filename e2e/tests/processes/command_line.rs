@@ -1,7 +1,6 @@
 //! Tests `trilith` with pipes, files and a terminal.
 
 use std::process::Output;
-use std::time::Duration;
 
 use anyhow::ensure;
 use e2e::commands::trilith;
@@ -10,13 +9,12 @@ use e2e::{Cluster, ClusterOptions, Scenario, programs};
 use serde_json::Value;
 use tokio::process::Command;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes that are neither valid text nor safe to print in a terminal.
 const BINARY: &[u8] = b"\0\xff\x1b[31m\r\n\n";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_work_with_pipes_files_and_a_terminal() -> anyhow::Result<()> {
-    let scenario = Scenario::start("command line").await?;
+    let scenario = Scenario::start("command line")?;
     let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     let endpoints = cluster.endpoints();
 
@@ -160,7 +158,7 @@ async fn run_in_terminal(endpoints: &str, line: &str, typed: &str) -> anyhow::Re
     let mut command = Command::new("script");
     command.args(["--quiet", "--command", &line, "/dev/null"]).env("SHELL", "/bin/bash");
     command.env("TRILITH_ENDPOINT", endpoints).env("TERM", "xterm").env_remove("NO_COLOR");
-    let shown = programs::run_to_end(&line, &mut command, typed.as_bytes(), TIMEOUT).await?.stdout;
+    let shown = programs::run_to_end(&line, &mut command, typed.as_bytes()).await?.stdout;
     Ok(String::from_utf8_lossy(&shown).into_owned())
 }
 
@@ -168,5 +166,5 @@ async fn run_in_terminal(endpoints: &str, line: &str, typed: &str) -> anyhow::Re
 async fn run_with_input(endpoints: &str, arguments: &[&str], input: &[u8]) -> anyhow::Result<Output> {
     let mut command = Command::new(programs::find("trilith")?);
     command.args(arguments).env("TRILITH_ENDPOINT", endpoints);
-    programs::run_to_end(&format!("trilith {}", arguments.join(" ")), &mut command, input, TIMEOUT).await
+    programs::run_to_end(&format!("trilith {}", arguments.join(" ")), &mut command, input).await
 }

@@ -1,20 +1,17 @@
 //! Compacts a node on request: old files get the new compression, and the space of deleted items is
 //! freed.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 use client::PutOptions;
 use e2e::commands::trilith;
-use e2e::{Cluster, ClusterOptions, Scenario, key_count, until};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, key_count, until};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 const ITEMS: usize = 400;
 const ITEM_BYTES: usize = 50 << 10;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_compacted_on_request() -> anyhow::Result<()> {
-    let scenario = Scenario::start("compaction").await?;
+    let scenario = Scenario::start("compaction")?;
     let mut cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     let client = cluster.client()?;
     let table = client.table("default").with_deadline(TIMEOUT);
@@ -24,7 +21,7 @@ async fn a_node_is_compacted_on_request() -> anyhow::Result<()> {
     // The state is flushed when a node stops.
     cluster.stop(0).await?;
     cluster.start_with(0, &["--compression", "zstd"]).await?;
-    until("the node is ready", TIMEOUT, async || cluster.check_ready(0).await).await?;
+    until("the node is ready", async || cluster.check_ready(0).await).await?;
     let before = cluster.metric(0, "trilith_state_file_bytes").await?;
     ensure!(before > (ITEMS * ITEM_BYTES / 2) as u64, "only {before} bytes, without a compaction");
 

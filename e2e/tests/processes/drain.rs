@@ -5,7 +5,7 @@ use e2e::{Cluster, ClusterOptions, Scenario};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_impossible_drain_is_rejected_and_a_forced_one_times_out() -> anyhow::Result<()> {
-    let scenario = Scenario::start("drain without room").await?;
+    let scenario = Scenario::start("drain without room")?;
     let cluster = Cluster::form(ClusterOptions { partitions: 1, ..ClusterOptions::default() }).await?;
     let endpoints = cluster.endpoints();
     // A command that does not finish fails the test.

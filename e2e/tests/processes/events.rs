@@ -3,20 +3,21 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use e2e::cluster::{DiskFault, HEALTHY_TIMEOUT};
+use e2e::cluster::DiskFault;
 use e2e::commands::trilith;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, ClusterOptions, Scenario, limit, until};
 use proto::v1::PutRequest;
 use serde_json::Value;
 use tokio::time::timeout;
 
 /// The status must name a problem within this time.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_DETECTION_TIME: Duration = Duration::from_secs(10);
 const PUT_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn problems_are_named_while_they_last_and_are_events_afterwards() -> anyhow::Result<()> {
-    let scenario = Scenario::start("events").await?;
+    let scenario = Scenario::start("events")?;
     let options = ClusterOptions { fault_injection: true, ..ClusterOptions::default() };
     let mut cluster = Cluster::form(options).await?;
 
@@ -54,7 +55,7 @@ async fn problems_are_named_while_they_last_and_are_events_afterwards() -> anyho
 
 /// Waits until the status has a problem, under a small load.
 async fn await_status(cluster: &Cluster, problem: &str) -> anyhow::Result<()> {
-    until(problem, STATUS_TIMEOUT, async || {
+    limit::until(problem, MAX_DETECTION_TIME, async || {
         for node in cluster.running() {
             let put = PutRequest { key: "a".into(), value: "1".into(), ..PutRequest::default() };
             // Without a majority, or with a disk that does not respond, it can fail.
@@ -71,8 +72,8 @@ async fn await_status(cluster: &Cluster, problem: &str) -> anyhow::Result<()> {
 /// such a check, and only if the problem still exists.
 async fn await_recorded(cluster: &Cluster, kind: &str) -> anyhow::Result<()> {
     const MIN_AGE_MS: u64 = 8_000;
-    let timeout = Duration::from_millis(MIN_AGE_MS) + STATUS_TIMEOUT;
-    until(&format!("{kind} lasts for {MIN_AGE_MS} ms"), timeout, async || {
+    let timeout = Duration::from_millis(MIN_AGE_MS) + MAX_DETECTION_TIME;
+    limit::until(&format!("{kind} lasts for {MIN_AGE_MS} ms"), timeout, async || {
         let status = trilith(&cluster.endpoints(), &["cluster", "status", "-o", "json"]).await?.stdout;
         let status: Value = serde_json::from_str(&status)?;
         let problems = status.get("problems").and_then(Value::as_array).context("no problems")?;
@@ -93,7 +94,7 @@ async fn await_event(
     problem: &str,
     has_ended: bool,
 ) -> anyhow::Result<Value> {
-    until(&format!("there is an event about {problem}"), HEALTHY_TIMEOUT, async || {
+    until(&format!("there is an event about {problem}"), async || {
         let arguments = ["cluster", "events", "--kind", kind, "-o", "json"];
         let listed = trilith(&cluster.endpoints(), &arguments).await?.success()?;
         let listed: Value = serde_json::from_str(&listed)?;

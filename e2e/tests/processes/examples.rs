@@ -7,14 +7,13 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use e2e::commands::{CommandResult, trilith};
 use e2e::process::Process;
-use e2e::{Scenario, network, programs, until};
+use e2e::{Scenario, TIMEOUT, network, programs, until};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
 const NODES: u16 = 3;
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// The ports that nginx balances, without the offset.
 const BALANCED_PORTS: [u16; 4] = [7400, 7402, 7403, 6379];
 
@@ -25,8 +24,9 @@ struct Processes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-programs"]
 async fn three_processes_serve_behind_nginx() -> anyhow::Result<()> {
-    let scenario = Scenario::start("examples").await?;
+    let scenario = Scenario::start("examples")?;
     let nodes = Processes { folder: tempfile::tempdir()?, offset: network::free_port_offset(NODES)? };
     let printed = nodes.script("up").await?.success()?;
     let endpoints = printed.trim_end().rsplit_once("TRILITH_ENDPOINT=").context("no endpoints")?.1.to_owned();
@@ -45,7 +45,7 @@ async fn three_processes_serve_behind_nginx() -> anyhow::Result<()> {
     nodes.kill9(2)?;
     // Wait until the process has exited. Before that it may still accept a connection, which nginx
     // cannot retry.
-    until("the node has exited", TIMEOUT, async || {
+    until("the node has exited", async || {
         let status = nodes.script("status").await?.success()?;
         ensure!(status.contains("not running"), "{status}");
         Ok(())
@@ -86,7 +86,7 @@ impl Processes {
             .env("TRILITH_FOLDER", self.folder.path())
             .env("TRILITH_PORT_OFFSET", self.offset.to_string());
         let line = format!("cluster.sh {command}");
-        let output = programs::run_to_end(&line, &mut process, b"", 2 * TIMEOUT).await?;
+        let output = programs::run_to_end(&line, &mut process, b"").await?;
         Ok(CommandResult::from_output(line, &output))
     }
 
@@ -145,12 +145,12 @@ impl Balancer {
         let check = [command.clone(), vec!["-t".to_owned()]].concat();
         let (checker, rest) = check.split_first().context("no program")?;
         let checked = Command::new(checker).args(rest).output().await;
-        let checked = checked.context("nginx is missing: scripts/prerequisites.sh tests installs it")?;
+        let checked = checked.context("nginx is missing")?;
         let stderr = String::from_utf8_lossy(&checked.stderr).into_owned();
         ensure!(checked.status.success(), "nginx rejects the example:\n{stderr}");
         let nginx = Process::start("nginx", &command, &folder.path().join("log"))?;
         let balancer = Self { offset, nginx, _folder: folder };
-        until("nginx accepts connections", TIMEOUT, async || balancer.connect(7403).await).await?;
+        until("nginx accepts connections", async || balancer.connect(7403).await).await?;
         Ok(balancer)
     }
 

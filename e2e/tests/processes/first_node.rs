@@ -2,7 +2,6 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::commands::{run, trilith};
@@ -11,11 +10,9 @@ use proto::v1::DescribeTableRequest;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 
-const TIMEOUT: Duration = Duration::from_secs(40);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_grows_from_one_node() -> anyhow::Result<()> {
-    let scenario = Scenario::start("first node").await?;
+    let scenario = Scenario::start("first node")?;
     let mut cluster = Cluster::start_nodes(ClusterOptions { nodes: 0, ..ClusterOptions::default() }).await?;
     cluster.start_node(None, &["--create"]).await?;
     let endpoint = cluster.endpoint(0)?;
@@ -35,7 +32,7 @@ async fn a_cluster_grows_from_one_node() -> anyhow::Result<()> {
     for _ in 0..2 {
         cluster.start_node(None, &["--join", &endpoint]).await?;
     }
-    until("the table has three replicas", TIMEOUT, async || {
+    until("the table has three replicas", async || {
         let request = DescribeTableRequest { name: "default".to_owned(), ..DescribeTableRequest::default() };
         let described = cluster.client()?.admin().describe_table(request).await?;
         let replicas = described.table.context("no table")?.replicas;
@@ -80,7 +77,7 @@ async fn use_sockets(data: &Path) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_created_only_on_purpose() -> anyhow::Result<()> {
-    let scenario = Scenario::start("refused creation").await?;
+    let scenario = Scenario::start("refused creation")?;
     let folder = tempfile::tempdir()?;
     let data = folder.path().display().to_string();
     let create = async |more: &[&str]| {

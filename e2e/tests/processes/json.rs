@@ -12,14 +12,13 @@ use anyhow::{Context as _, ensure};
 use client::{Condition, Error, GetOptions, Operation, Patch, PutOptions, ScanOptions, Table};
 use e2e::commands::trilith;
 use e2e::curl::{HttpResponse, curl};
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
 use proto::v1::value_settings::Constraint;
 use proto::v1::{AlterTableRequest, CreateTableRequest, ValueSettings};
 use rand::RngExt as _;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
 const CLIENTS: u64 = 4;
 const INCREMENTS_PER_CLIENT: u64 = 80;
 const ITEMS: u64 = 3_000;
@@ -28,7 +27,7 @@ const ITEMS_TO_SCAN: u64 = 100_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn json_is_read_and_changed_by_path() -> anyhow::Result<()> {
-    let scenario = Scenario::start("json").await?;
+    let scenario = Scenario::start("json")?;
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
 
     a_patch_preserves_other_bytes(&cluster).await?;
@@ -193,7 +192,7 @@ async fn concurrent_patches_lose_no_update(scenario: &Scenario, cluster: &mut Cl
         clients.spawn(count(table, key, client, Arc::clone(&counted)));
     }
     let half = CLIENTS * INCREMENTS_PER_CLIENT / 2;
-    until("half of the increments are done", TIMEOUT, async || {
+    until("half of the increments are done", async || {
         ensure!(counted.load(Ordering::Acquire) >= half, "{} counted", counted.load(Ordering::Acquire));
         Ok(())
     })
@@ -413,7 +412,7 @@ async fn a_table_enforces_its_constraint(cluster: &Cluster) -> anyhow::Result<()
         .exited_with(0)?;
     let table = cluster.client()?.table("persons").with_deadline(TIMEOUT);
     // The partitions receive the constraint through their logs, with a short delay.
-    until("the table rejects values that are not JSON", TIMEOUT, async || {
+    until("the table rejects values that are not JSON", async || {
         match table.put("probe", "text", PutOptions::default()).await {
             Err(Error::Unsuitable(why)) if why.contains("the value is not JSON") => Ok(()),
             other => anyhow::bail!("{other:?}"),
@@ -450,7 +449,7 @@ async fn a_table_enforces_its_constraint(cluster: &Cluster) -> anyhow::Result<()
     let alter =
         AlterTableRequest { name: "older".to_owned(), values: Some(values), ..AlterTableRequest::default() };
     admin.alter_table(alter).await?;
-    until("the altered table rejects text", TIMEOUT, async || {
+    until("the altered table rejects text", async || {
         ensure!(old.put("new", "text", PutOptions::default()).await.is_err(), "text is still accepted");
         Ok(())
     })
@@ -474,7 +473,7 @@ async fn reads_extend_the_ttl(cluster: &Cluster) -> anyhow::Result<()> {
     let table = cluster.client()?.table("sessions").with_deadline(TIMEOUT);
     let options = PutOptions { ttl: Some(Duration::from_secs(60)), ..PutOptions::default() };
     let put = table.put("session", "abc", options).await?;
-    until("a read extends the TTL", TIMEOUT, async || {
+    until("a read extends the TTL", async || {
         let item = table.get("session").await?.context("the item is missing")?;
         ensure!(item.ttl_ms > Some(500_000), "{:?} ms are left", item.ttl_ms);
         ensure!(item.version == put.version, "the version has changed");

@@ -3,7 +3,6 @@
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use client::{Error, PutOptions, Table, WatchOptions};
@@ -16,18 +15,15 @@ use tokio::net::TcpStream;
 use crate::clients::languages;
 use crate::redis_clients::scripts::prepare_clients;
 
-/// Java programs start slowly on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
 const TOPIC: &str = "orders";
 /// The id of a Kafka cluster is a UUID in base64url.
 const CLUSTER_ID: &str = "dHJpbGl0aC1rYWZrYS0wMQ";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-programs"]
 async fn each_change_is_in_the_topic_once() -> anyhow::Result<()> {
-    let scenario = Scenario::start("kafka").await?;
-    let Some(java) = languages::built(&scenario)?.into_iter().find(|language| language.name == "java") else {
-        return Ok(());
-    };
+    let scenario = Scenario::start("kafka")?;
+    let java = languages::find("java")?;
     let client = java.tour.with_file_name("lib").display().to_string();
     let kafka = prepare_clients().await?.remove("kafka").context("Kafka was not downloaded")?;
     let mut broker = Broker::start(&kafka).await?;
@@ -80,7 +76,7 @@ async fn each_change_is_in_the_topic_once() -> anyhow::Result<()> {
     example.kill9()?;
     expire_history(&cluster, &table).await?;
     example = start_example()?;
-    let (status, log) = (example.await_end(TIMEOUT).await?, example.log_tail());
+    let (status, log) = (example.await_end().await?, example.log_tail());
     ensure!(status.code() == Some(1) && log.contains("keep a longer history"), "{status}: {log}");
     ensure!(records.read()?.len() == expected.len(), "the program has skipped changes");
     scenario.log("the program stops if the table no longer has the next change");
@@ -91,7 +87,7 @@ async fn each_change_is_in_the_topic_once() -> anyhow::Result<()> {
 async fn expire_history(cluster: &Cluster, table: &Table) -> anyhow::Result<()> {
     let token = table.watch(WatchOptions::default()).next().await?.token;
     trilith(&cluster.endpoints(), &["table", "alter", "default", "--history", "1s"]).await?.success()?;
-    until("the history has expired", TIMEOUT, async || {
+    until("the history has expired", async || {
         table.put("late", "1", PutOptions::default()).await?;
         let mut resumed = table.watch(WatchOptions { token: token.clone(), ..WatchOptions::default() });
         loop {
@@ -148,11 +144,11 @@ impl Broker {
         let format = ["kafka.tools.StorageTool", "format", "--cluster-id", CLUSTER_ID, "--config", &file];
         let log = folder.path().join("format");
         let mut format = Process::start("StorageTool", &java_command(&libraries, &format), &log)?;
-        ensure!(format.await_end(TIMEOUT).await?.success(), "{}", format.log_tail());
+        ensure!(format.await_end().await?.success(), "{}", format.log_tail());
 
         let process = run_broker(&libraries, folder.path())?;
         let broker = Self { process, address, libraries, folder };
-        until("Kafka accepts connections", TIMEOUT, async || {
+        until("Kafka accepts connections", async || {
             let connection = TcpStream::connect(&broker.address).await;
             connection.with_context(|| broker.process.log_tail())
         })
@@ -192,7 +188,7 @@ impl Records {
     }
 
     async fn wait_for(&self, count: usize) -> anyhow::Result<()> {
-        until("the topic has all changes", TIMEOUT, async || {
+        until("the topic has all changes", async || {
             let found = self.read()?.len();
             ensure!(found >= count, "{found} of {count} records\n{}", self.process.log_tail());
             Ok(())

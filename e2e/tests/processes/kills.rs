@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use e2e::serializability::SerializabilityCheck;
 use e2e::workload::{Load, check_history};
-use e2e::{Cluster, ClusterOptions, Scenario, replicas};
+use e2e::{Cluster, ClusterOptions, Scenario, replicas, until};
 use rand::RngExt as _;
 use tokio::time::sleep;
 
@@ -19,7 +19,7 @@ const KILL_INTERVAL: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_writes_survive_kills() -> anyhow::Result<()> {
-    let scenario = Scenario::start("kills").await?;
+    let scenario = Scenario::start("kills")?;
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
     let client = cluster.client()?;
     let deadline = Duration::from_secs(6);
@@ -48,8 +48,9 @@ async fn acknowledged_writes_survive_kills() -> anyhow::Result<()> {
     }
     cluster.await_healthy().await?;
     let before = running.history.counts().acknowledged;
-    e2e::until("writes continue after all nodes were killed", Duration::from_secs(20), async || {
-        ensure!(running.history.counts().acknowledged > before + 100, "too few writes");
+    until("writes continue after all nodes were killed", async || {
+        ensure!(running.history.counts().acknowledged > (before + 100).max(1_000), "too few writes");
+        ensure!(transactions.acknowledged() > 100, "too few transactions");
         Ok(())
     })
     .await?;

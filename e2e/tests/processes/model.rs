@@ -22,25 +22,24 @@ use std::time::Duration;
 use e2e::index_model::WriterOptions;
 use e2e::model_workload::ModelWorkload;
 use e2e::workload::PAUSE;
-use e2e::{Cluster, ClusterOptions, Scenario, replicas};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, replicas};
 use rand::seq::SliceRandom as _;
 
 use faults::{Fault, FaultInjector};
 use scans::ScannedTable;
 
 const TABLE: &str = "people";
-const TIMEOUT: Duration = Duration::from_secs(60);
-const MOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn a_table_matches_its_model_despite_faults() -> anyhow::Result<()> {
-    let scenario = Scenario::start("model").await?;
+    let scenario = Scenario::start("model")?;
     // With four nodes and three replicas, some watches read partitions that their node does not
     // hold.
     let mut cluster =
         Cluster::form(ClusterOptions { nodes: 4, partitions: 0, ..ClusterOptions::default() }).await?;
     let client = cluster.client()?;
-    let admin = client.admin().with_deadline(Duration::from_secs(20));
+    let admin = client.admin().with_deadline(TIMEOUT);
     let options = WriterOptions { max_clock_skew: Duration::ZERO, pause: PAUSE };
     let workload = ModelWorkload::start(&client, TABLE, options, |purpose| scenario.random(purpose)).await?;
     let scans = ScannedTable::start(&cluster, scenario.seed()).await?;
@@ -53,7 +52,7 @@ async fn a_table_matches_its_model_despite_faults() -> anyhow::Result<()> {
         Box::pin(injector.inject(fault, &mut cluster)).await?;
     }
     // The moved replicas have their indexes.
-    cluster.drain("node-4", MOVE_TIMEOUT).await?;
+    cluster.drain("node-4").await?;
     injector.await_progress().await?;
 
     let FaultInjector { admin, workload, scans, .. } = injector;

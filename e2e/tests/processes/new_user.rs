@@ -2,24 +2,19 @@
 
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::commands::trilith;
-use e2e::{Scenario, network, programs, until};
+use e2e::{Scenario, TIMEOUT, network, programs, until};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
 pub const NODES: u16 = 3;
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
-const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
-const HEALTHY_TIMEOUT: Duration = Duration::from_secs(10);
-const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_the_readme_work() -> anyhow::Result<()> {
-    let scenario = Scenario::start("new user").await?;
+    let scenario = Scenario::start("new user")?;
     let folder = tempfile::tempdir()?;
     let offset = network::free_port_offset(NODES)?;
     let endpoints: Vec<_> =
@@ -72,8 +67,9 @@ async fn use_cluster(endpoints: &str) -> anyhow::Result<()> {
     };
     run("put a 1").await?.success()?;
     prints("get a", "1\n").await?;
-    run("put greeting hello --ttl 3s").await?.success()?;
+    run("put greeting hello --ttl 1h").await?.success()?;
     prints("get greeting", "hello\n").await?;
+    run("put greeting hello --ttl 1s").await?.success()?;
 
     let item = run("get a -o json").await?.success()?;
     let item: serde_json::Value = serde_json::from_str(&item)?;
@@ -97,17 +93,14 @@ async fn use_cluster(endpoints: &str) -> anyhow::Result<()> {
     run("get o1").await?.exited_with(3)?;
 
     // The status includes followers of a new table after about a second.
-    until("the status is healthy", HEALTHY_TIMEOUT, async || {
+    until("the status is healthy", async || {
         let status = run("cluster status").await?.success()?;
         ensure!(status.contains("health      healthy") && status.contains("node-3"), "{status}");
         Ok(())
     })
     .await?;
     run("--help").await?.exited_with(0)?;
-    until("the greeting has expired", Duration::from_secs(10), async || {
-        run("get greeting").await?.exited_with(3)
-    })
-    .await
+    until("the greeting has expired", async || run("get greeting").await?.exited_with(3)).await
 }
 
 /// Kills a node with SIGKILL. Writes must continue, and `trilith dev` must restart the node.
@@ -119,12 +112,12 @@ async fn recover_from_a_kill(scenario: &Scenario, folder: &Path, endpoints: &str
     let killed = pid()?;
     kill_process(killed, Signal::KILL)?;
     trilith(endpoints, &["put", "while-away", "1"]).await?.success()?;
-    until("node-2 has been restarted", RESTART_TIMEOUT, async || {
+    until("node-2 has been restarted", async || {
         ensure!(pid()? != killed, "the process id has not changed");
         Ok(())
     })
     .await?;
-    until("node-2 is alive", RESTART_TIMEOUT, async || {
+    until("node-2 is alive", async || {
         let status = trilith(endpoints, &["cluster", "status", "-o", "json"]).await?.success()?;
         let status: serde_json::Value = serde_json::from_str(&status)?;
         let nodes = status.get("nodes").and_then(serde_json::Value::as_array).context("no nodes")?;
@@ -160,7 +153,7 @@ pub async fn start_dev(folder: &Path, offset: u16, more: &[&str]) -> anyhow::Res
         }
         anyhow::bail!("`trilith dev` exited before it was ready")
     };
-    tokio::time::timeout(READY_TIMEOUT, ready).await.context("`trilith dev` was not ready in time")??;
+    tokio::time::timeout(TIMEOUT, ready).await.context("`trilith dev` was not ready in time")??;
     Ok((dev, printed))
 }
 
@@ -169,7 +162,7 @@ pub async fn interrupt(mut dev: Child) -> anyhow::Result<()> {
     let pid = dev.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
     kill_process(pid.context("`trilith dev` has exited by itself")?, Signal::INT)?;
     let status =
-        tokio::time::timeout(EXIT_TIMEOUT, dev.wait()).await.context("it did not exit after Ctrl-C")??;
+        tokio::time::timeout(TIMEOUT, dev.wait()).await.context("it did not exit after Ctrl-C")??;
     ensure!(status.success(), "after Ctrl-C it exited with {status}");
     Ok(())
 }

@@ -25,8 +25,6 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
-/// How long spans and metrics may take to arrive.
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The id of the caller's span.
 const CALLER: &str = "b7ad6b7169203331";
 
@@ -34,7 +32,7 @@ const CHART_FILES: [&str; 2] = ["trilith.json", "alerts.yaml"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_metric_of_the_dashboard_and_the_alerts_exists() -> anyhow::Result<()> {
-    let scenario = Scenario::start("observability").await?;
+    let scenario = Scenario::start("observability")?;
     let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     let http = cluster.http_address(0)?;
     // Metrics per table exist after the first operation on a table.
@@ -72,11 +70,13 @@ fn names(text: &str) -> BTreeSet<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_nodes_that_handle_an_operation_add_spans_to_the_callers_trace() -> anyhow::Result<()> {
-    let scenario = Scenario::start("traces").await?;
+    let scenario = Scenario::start("traces")?;
     let collector = Collector::listen().await?;
     let endpoint = format!("http://{}", collector.address);
     let arguments = ["--otlp-endpoint", &endpoint, "--otlp-sampling-ratio", "0", "--slow-operation", "200ms"];
-    let arguments = arguments.map(str::to_owned).to_vec();
+    // The leader must not change on a busy machine.
+    let timing = ["--election-timeout-min", "2s", "--election-timeout-max", "3s"];
+    let arguments = arguments.into_iter().chain(timing).map(str::to_owned).collect();
     let mut cluster = Cluster::form(ClusterOptions { arguments, ..ClusterOptions::default() }).await?;
     let leader = cluster.leader_of(cluster.partition_of("default", b"a").await?).await?;
     let other = cluster.running().find(|node| *node != leader).context("there is no other node")?;
@@ -91,8 +91,7 @@ async fn all_nodes_that_handle_an_operation_add_spans_to_the_callers_trace() -> 
     curl(&[&url, "-X", "PUT", "-H", &header, "-d", r#"{"value":1}"#]).await?.with_status(200)?;
 
     for (trace, protocol) in [(by_grpc, "grpc"), (by_rest, "http")] {
-        let (here, there) =
-            until("spans of both nodes", ARRIVAL_TIMEOUT, async || collector.pair(trace, CALLER)).await?;
+        let (here, there) = until("spans of both nodes", async || collector.pair(trace, CALLER)).await?;
         scenario.log(format_args!("{trace}: {here:?} and {there:?}"));
         let expected = |node: usize, protocol: &str| Span {
             node: format!("node-{}", node + 1),
@@ -115,7 +114,7 @@ async fn all_nodes_that_handle_an_operation_add_spans_to_the_callers_trace() -> 
     let late = cluster.kv_at(other)?.put(put).await;
     cluster.resume(leader)?;
     ensure!(late.is_err(), "a paused node responded");
-    let entry = until("a slow operation in the log", ARRIVAL_TIMEOUT, async || {
+    let entry = until("a slow operation in the log", async || {
         let log = cluster.log_of(other)?;
         let line =
             log.lines().find(|line| line.contains("slow operation") && !line.contains("outcome=\"done\""));
@@ -140,7 +139,7 @@ async fn all_nodes_that_handle_an_operation_add_spans_to_the_callers_trace() -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_history_survives_a_crash_and_a_missing_node_is_a_gap() -> anyhow::Result<()> {
     const WRITES: f64 = 50.0;
-    let scenario = Scenario::start("metrics-history").await?;
+    let scenario = Scenario::start("metrics-history")?;
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
     cluster.create_table("orders", 1).await?;
     let mut kv = cluster.kv_at(1)?;
@@ -162,23 +161,23 @@ async fn the_history_survives_a_crash_and_a_missing_node_is_a_gap() -> anyhow::R
         ensure!(found == all, "{found:?}");
         Ok(())
     };
-    until("the writes are in the history", ARRIVAL_TIMEOUT, &has_all).await?;
+    until("the writes are in the history", &has_all).await?;
     cluster.kill9(1)?;
-    until("the node is missing", ARRIVAL_TIMEOUT, async || {
+    until("the node is missing", async || {
         let found = writes().await?;
         ensure!(found == (0.0, "[\"node-2\"]".to_owned()), "{found:?}");
         Ok(())
     })
     .await?;
     cluster.start(1).await?;
-    until("the history is as before", ARRIVAL_TIMEOUT, &has_all).await?;
+    until("the history is as before", &has_all).await?;
     scenario.log("the writes are in the history again after a crash");
     cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_collector_does_not_disturb_a_node() -> anyhow::Result<()> {
-    let scenario = Scenario::start("traces-without-collector").await?;
+    let scenario = Scenario::start("traces-without-collector")?;
     // The address of a closed listener.
     let closed_address = TcpListener::bind("127.0.0.1:0").await?.local_addr()?;
     let arguments = ["--otlp-endpoint", &format!("http://{closed_address}"), "--otlp-sampling-ratio", "1"];
@@ -189,7 +188,7 @@ async fn an_unreachable_collector_does_not_disturb_a_node() -> anyhow::Result<()
     for number in 0..500 {
         kv.put(PutRequest { key: format!("k{number}").into(), ..PutRequest::default() }).await?;
     }
-    let dropped = until("spans are dropped", ARRIVAL_TIMEOUT, async || {
+    let dropped = until("spans are dropped", async || {
         let dropped = cluster.metric(0, "trilith_trace_spans_dropped_total").await?;
         ensure!(dropped >= 500, "only {dropped} spans were dropped");
         Ok(dropped)

@@ -3,23 +3,23 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use e2e::cluster::HEALTHY_TIMEOUT;
 use e2e::commands::{CommandResult, trilith};
 use e2e::curl::curl;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, ClusterOptions, Scenario, limit, until};
 use serde_json::Value;
 
-const DETECTION_TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_DETECTION_TIME: Duration = Duration::from_secs(20);
 /// Two seconds for the metadata leader, plus some for a busy machine. A call that waited for the
 /// leader would take ten seconds.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(5);
 const BLOCKED: &str = "2 of 3 nodes unreachable, no majority: reads and writes are blocked";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn the_last_node_shows_its_view_of_the_cluster() -> anyhow::Result<()> {
-    let scenario = Scenario::start("outage").await?;
+    let scenario = Scenario::start("outage")?;
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
-    until("every node holds the cluster's metadata", HEALTHY_TIMEOUT, async || {
+    until("every node holds the cluster's metadata", async || {
         let nodes = cluster.status_of(2).await?.nodes;
         ensure!(nodes.iter().all(|node| node.has_meta_replica), "{nodes:?}");
         Ok(())
@@ -30,13 +30,14 @@ async fn the_last_node_shows_its_view_of_the_cluster() -> anyhow::Result<()> {
     cluster.kill9(1)?;
     let endpoints = cluster.endpoints();
     let run = async |arguments: &[&str]| -> anyhow::Result<CommandResult> {
+        // With this timeout, a command that waited for the metadata leader would hang.
+        let timeout: &[&str] = if arguments.starts_with(&["cluster"]) { &["--timeout", "10m"] } else { &[] };
         let began = Instant::now();
-        let done = trilith(&endpoints, arguments).await?;
-        let took = began.elapsed();
-        ensure!(took < MAX_RESPONSE_TIME, "`{}` took {} ms", done.line, took.as_millis());
+        let done = trilith(&endpoints, &[arguments, timeout].concat()).await?;
+        limit::check(&done.line, began.elapsed(), MAX_RESPONSE_TIME)?;
         Ok(done)
     };
-    until("the last node detects the outage", DETECTION_TIMEOUT, async || {
+    limit::until("the last node detects the outage", MAX_DETECTION_TIME, async || {
         let status = run(&["cluster", "status"]).await?;
         ensure!(status.stdout.contains(BLOCKED), "{}\n{}", status.stdout, status.stderr);
         status.failed_with(1, "the metadata leader does not respond; this is the view of node-3")
@@ -68,7 +69,7 @@ async fn the_last_node_shows_its_view_of_the_cluster() -> anyhow::Result<()> {
 
     cluster.kill9(2)?;
     cluster.start(2).await?;
-    until("the restarted node reads the cluster from its disk", DETECTION_TIMEOUT, async || {
+    limit::until("the restarted node reads the cluster from its disk", MAX_DETECTION_TIME, async || {
         let status = run(&["cluster", "status"]).await?;
         ensure!(status.stdout.contains(BLOCKED), "{}\n{}", status.stdout, status.stderr);
         Ok(())

@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use client::Admin;
 use e2e::until::until_every;
 use e2e::workload::Load;
-use e2e::{Cluster, ClusterOptions, Scenario, replicas, until};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, limit, replicas, until};
 use proto::v1::{
     AlterTableRequest, ListMovesRequest, Move, MoveStage, NodeRequest, PlanRebalanceRequest,
     PlanRebalanceResponse, StartMovesRequest, StatusRequest,
@@ -18,18 +18,16 @@ use rand::RngExt as _;
 const PARTITIONS: u32 = 8;
 const REPLICAS: usize = 3;
 const TABLE: &str = "default";
-/// The time limit for the moves of a plan, and for a drain.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
-const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn nodes_can_be_added_and_removed_under_load() -> anyhow::Result<()> {
-    let scenario = Scenario::start("rebalance").await?;
+    let scenario = Scenario::start("rebalance")?;
     let mut cluster =
         Cluster::form(ClusterOptions { partitions: PARTITIONS, ..ClusterOptions::default() }).await?;
     let client = cluster.client()?;
-    let admin = client.admin().with_deadline(Duration::from_secs(20));
-    let deadline = Duration::from_secs(10);
+    let admin = client.admin().with_deadline(TIMEOUT);
+    let deadline = limit::timeout(Duration::from_secs(10));
     let seed = scenario.random(1).random();
     let load = Load { table: TABLE.to_owned(), keys: 500, writers: 4, readers: 4, deadline, seed, bug: None };
     let running = load.start(&client);
@@ -45,7 +43,7 @@ async fn nodes_can_be_added_and_removed_under_load() -> anyhow::Result<()> {
     scenario.log(format_args!("the fourth node holds {held} replicas after {moved} moves"));
 
     let first = cluster.id_of(0).await?.context("node 0 is in no cluster")?;
-    cluster.drain("node-1", MOVE_TIMEOUT).await?;
+    cluster.drain("node-1").await?;
     for partition in cluster.partitions(TABLE).await? {
         let group = cluster.group_at(0, partition).await?;
         ensure!(group.is_none(), "the drained node still has a replica of partition {partition}");
@@ -72,11 +70,11 @@ async fn nodes_can_be_added_and_removed_under_load() -> anyhow::Result<()> {
 /// Changes the number of replicas while the same partitions are split and merged.
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_and_partitions_change_under_load() -> anyhow::Result<()> {
-    let scenario = Scenario::start("replicas").await?;
+    let scenario = Scenario::start("replicas")?;
     let cluster = Cluster::form(ClusterOptions { partitions: 4, ..ClusterOptions::default() }).await?;
     let client = cluster.client()?;
-    let admin = client.admin().with_deadline(Duration::from_secs(20));
-    let (keys, deadline) = (300, Duration::from_secs(10));
+    let admin = client.admin().with_deadline(TIMEOUT);
+    let (keys, deadline) = (300, limit::timeout(Duration::from_secs(10)));
     let seed = scenario.random(1).random();
     let load = Load { table: TABLE.to_owned(), keys, writers: 3, readers: 3, deadline, seed, bug: None };
     let running = load.start(&client);
@@ -86,7 +84,7 @@ async fn replicas_and_partitions_change_under_load() -> anyhow::Result<()> {
         let max_partitions = partitions;
         let request = AlterTableRequest { name, replicas, partitions, max_partitions, ..Default::default() };
         admin.alter_table(request).await?;
-        until("the table has the requested partitions and replicas", MOVE_TIMEOUT, async || {
+        until("the table has the requested partitions and replicas", async || {
             // A plan leaves out busy partitions. They are in the next plan.
             rebalance(&scenario, &admin).await?;
             let map = admin.map().await?;
@@ -117,7 +115,7 @@ async fn rejoin_as_a_new_node(
 ) -> anyhow::Result<()> {
     cluster.spawn(0, &[])?;
     let mut was_ready = false;
-    let status = until_every("the removed node exits", EXIT_TIMEOUT, Duration::from_millis(1), async || {
+    let status = until_every("the removed node exits", Duration::from_millis(1), async || {
         was_ready |= cluster.check_ready(0).await.is_ok();
         cluster.exit_status(0)?.context("it is running")
     })
@@ -137,7 +135,7 @@ async fn rejoin_as_a_new_node(
     cluster.stop(0).await?;
     let join = ["--join", &cluster.endpoint(member)?];
     cluster.start_with(0, &join).await?;
-    let new = until("the node has joined", EXIT_TIMEOUT, async || {
+    let new = until("the node has joined", async || {
         cluster.id_of(0).await?.context("the node is in no cluster yet")
     })
     .await?
@@ -147,9 +145,9 @@ async fn rejoin_as_a_new_node(
     scenario.log(format_args!("with --join it joined as the new node, {new}"));
 
     // A running node notices its removal without a restart.
-    cluster.drain(&new, MOVE_TIMEOUT).await?;
+    cluster.drain(&new).await?;
     admin.remove_node(NodeRequest { node: new.clone() }).await?;
-    let status = cluster.await_end(0, EXIT_TIMEOUT).await?;
+    let status = cluster.await_end(0).await?;
     ensure!(status.success(), "a removed node must exit successfully, not with {status}");
     ensure!(is_retired(&new), "its data folder is not retired: {}", listing(&data));
     ensure!(!data.join("retired").join(&old).exists(), "only the last retired identity may be kept");
@@ -162,7 +160,7 @@ async fn rebalance(scenario: &Scenario, admin: &Admin) -> anyhow::Result<usize> 
     let mut replicas = 0;
     // The moves of leaders are planned after those of replicas, so a few plans are needed.
     for _ in 0..6 {
-        let plan = until("no move is active", MOVE_TIMEOUT, async || {
+        let plan = until("no move is active", async || {
             let status = admin.status(StatusRequest::default()).await?;
             ensure!(status.active_moves == 0, "{} moves are active", status.active_moves);
             plan(admin).await
@@ -175,7 +173,7 @@ async fn rebalance(scenario: &Scenario, admin: &Admin) -> anyhow::Result<usize> 
         replicas += plan.moves.iter().filter(|order| moves_data(order)).count();
         let start = StartMovesRequest { moves: plan.moves, map_revision: plan.map_revision };
         let started = admin.start_moves(start).await?.moves;
-        until("the moves are done", MOVE_TIMEOUT, async || {
+        until("the moves are done", async || {
             let moves = admin.list_moves(ListMovesRequest {}).await?.moves;
             for id in &started {
                 let status = moves.iter().find(|status| status.id == *id).context("a move is not listed")?;

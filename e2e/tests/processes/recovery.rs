@@ -4,16 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use client::PutOptions;
-use e2e::cluster::HEALTHY_TIMEOUT;
 use e2e::commands::{CommandResult, trilith};
 use e2e::until::until_every;
 use e2e::{Cluster, ClusterOptions, Scenario, replicas, until};
 use serde_json::Value;
 
 const KEYS: u32 = 200;
-/// A command is refused for a few seconds after a node has stopped.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A cluster with some items, which all replicas have.
 async fn cluster_with_items(nodes: usize, partitions: u32) -> anyhow::Result<Cluster> {
@@ -44,7 +40,7 @@ async fn recover(cluster: &Cluster, node: usize, arguments: &[&str]) -> anyhow::
 
 /// Waits until the lost nodes count as lost, and returns the plan.
 async fn plan(cluster: &Cluster, node: usize, lost: &str) -> anyhow::Result<String> {
-    until("the recovery can be planned", RECOVERY_TIMEOUT, async || {
+    until("the recovery can be planned", async || {
         let planned = recover(cluster, node, &["--lost", lost, "-o", "json"]).await?.success()?;
         let planned: Value = serde_json::from_str(&planned)?;
         let plan = planned.get("plan").and_then(Value::as_str).context("there is no plan")?;
@@ -56,18 +52,15 @@ async fn plan(cluster: &Cluster, node: usize, lost: &str) -> anyhow::Result<Stri
 
 /// Repeats a command until it succeeds.
 async fn recover_at_last(cluster: &Cluster, node: usize, arguments: &[&str]) -> anyhow::Result<String> {
-    until("the recovery is complete", RECOVERY_TIMEOUT, async || {
-        recover(cluster, node, arguments).await?.success()
-    })
-    .await
+    until("the recovery is complete", async || recover(cluster, node, arguments).await?.success()).await
 }
 
 /// The metadata and all partitions lose their majority. So this covers both commands.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_continues_from_its_last_node() -> anyhow::Result<()> {
-    let scenario = Scenario::start("recovery from one node").await?;
+    let scenario = Scenario::start("recovery from one node")?;
     let mut cluster = cluster_with_items(3, 8).await?;
-    until("every node has the metadata", HEALTHY_TIMEOUT, async || {
+    until("every node has the metadata", async || {
         let nodes = cluster.status_of(2).await?.nodes;
         ensure!(nodes.iter().all(|node| node.has_meta_replica), "{nodes:?}");
         Ok(())
@@ -99,7 +92,7 @@ async fn a_cluster_continues_from_its_last_node() -> anyhow::Result<()> {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         trilith(&endpoint, &words).await
     });
-    until("the lost nodes are removed", RECOVERY_TIMEOUT, async || {
+    until("the lost nodes are removed", async || {
         let nodes = cluster.client()?.admin().map().await?.nodes.len();
         ensure!(nodes == 1, "the map has {nodes} nodes");
         Ok(())
@@ -113,7 +106,7 @@ async fn a_cluster_continues_from_its_last_node() -> anyhow::Result<()> {
     scenario.log("the command was repeated after a crash: all items of the survivor are there");
 
     cluster.spawn(1, &[])?;
-    let status = cluster.await_end(1, EXIT_TIMEOUT).await?;
+    let status = cluster.await_end(1).await?;
     ensure!(status.success(), "a removed node must exit successfully, not with {status}");
     ensure!(
         cluster.log_of(1)?.contains("was removed from its cluster"),
@@ -126,10 +119,11 @@ async fn a_cluster_continues_from_its_last_node() -> anyhow::Result<()> {
 
 /// Some partitions keep their majority. Their replicas on the lost nodes are replaced.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn only_partitions_without_a_majority_are_recovered() -> anyhow::Result<()> {
-    let scenario = Scenario::start("recovery of some partitions").await?;
+    let scenario = Scenario::start("recovery of some partitions")?;
     let mut cluster = cluster_with_items(5, 16).await?;
-    let (with_metadata, without) = until("three nodes have the metadata", HEALTHY_TIMEOUT, async || {
+    let (with_metadata, without) = until("three nodes have the metadata", async || {
         let status = cluster.status_of(0).await?;
         let has_metadata = |number: &usize| {
             let name = format!("node-{}", number + 1);
@@ -154,7 +148,7 @@ async fn only_partitions_without_a_majority_are_recovered() -> anyhow::Result<()
     check_items(&cluster).await?;
     scenario.log("all items are there");
     // A plan changes a partition at most once.
-    until_every("all partitions have three replicas", RECOVERY_TIMEOUT, Duration::from_secs(1), async || {
+    until_every("all partitions have three replicas", Duration::from_secs(1), async || {
         trilith(&cluster.endpoint(survivor)?, &["rebalance", "--apply"]).await?.success()?;
         let status = cluster.status_of(survivor).await?;
         ensure!(status.partitions_under_replicated == 0, "{}", status.summary);

@@ -86,8 +86,9 @@ fn words(words: &[&str]) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-redis"]
 async fn trilith_replies_like_redis() -> anyhow::Result<()> {
-    let scenario = Scenario::start("redis differential").await?;
+    let scenario = Scenario::start("redis differential")?;
     let redis = RedisServer::start(&[]).await?;
     let cluster = Cluster::form(ClusterOptions::default()).await?;
     let (theirs, ours) = (redis.address(), cluster.redis_address(0)?);
@@ -129,8 +130,9 @@ async fn trilith_replies_like_redis() -> anyhow::Result<()> {
 /// Verifies the generator: the replies of two Redis servers must be equal, so they do not depend on
 /// timing or on the server.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-redis"]
 async fn two_redis_servers_reply_alike() -> anyhow::Result<()> {
-    let scenario = Scenario::start("redis beside redis").await?;
+    let scenario = Scenario::start("redis beside redis")?;
     let (one, other) = (RedisServer::start(&[]).await?, RedisServer::start(&[]).await?);
     let steps = steps()? / 5;
     for seed in seeds(&scenario)? {
@@ -147,8 +149,9 @@ async fn two_redis_servers_reply_alike() -> anyhow::Result<()> {
 /// Verifies the comparison: a wrong reply must be found, and reported with everything needed to
 /// reproduce it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-redis"]
 async fn wrong_replies_are_found() -> anyhow::Result<()> {
-    let scenario = Scenario::start("redis beside a wrong redis").await?;
+    let scenario = Scenario::start("redis beside a wrong redis")?;
     let right = RedisServer::start(&[]).await?;
     // Each --rename-command needs two further arguments.
     let wrong: [(&str, &[&str]); 4] = [

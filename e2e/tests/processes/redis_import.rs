@@ -38,8 +38,9 @@ const LEFT_OUT: [&str; 5] = [
 type Strings = BTreeMap<Vec<u8>, (Vec<u8>, bool)>;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-redis"]
 async fn the_strings_of_a_redis_are_imported() -> anyhow::Result<()> {
-    let scenario = Scenario::start("redis import").await?;
+    let scenario = Scenario::start("redis import")?;
     let redis = RedisServer::start(&["--repl-diskless-sync-delay", "0"]).await?;
     let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     let strings = fill(&scenario, &redis).await?;

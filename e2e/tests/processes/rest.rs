@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::curl::{HttpResponse, curl, curl_with};
-use e2e::{Cluster, ClusterOptions, Scenario, browser, until};
+use e2e::{Cluster, ClusterOptions, Scenario, browser, limit, until};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -13,8 +13,8 @@ use tokio::net::TcpStream;
 const JSON: [&str; 2] = ["-H", "Content-Type: application/json"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn curl_and_a_browser_use_rest() -> anyhow::Result<()> {
-    let scenario = Scenario::start("rest").await?;
+async fn curl_uses_rest() -> anyhow::Result<()> {
+    let scenario = Scenario::start("rest")?;
     let arguments = ["--cors-origins", "https://shop.example"].map(str::to_owned).to_vec();
     let cluster = Cluster::form(ClusterOptions { arguments, ..ClusterOptions::default() }).await?;
     // Every node accepts requests for all keys.
@@ -24,9 +24,7 @@ async fn curl_and_a_browser_use_rest() -> anyhow::Result<()> {
 
     values(&one, &two).await?;
     scenario.log("values of every kind are returned unchanged");
-    // Slow clients wait for the time limits of the node. Everything else is tested meanwhile.
-    tokio::try_join!(slow_clients(&two), use_api(&scenario, &one, &two, &three))?;
-    scenario.log("slow clients and invalid bytes do not block other clients");
+    use_api(&scenario, &one, &two, &three).await?;
     cluster.finish()
 }
 
@@ -43,10 +41,26 @@ async fn use_api(scenario: &Scenario, one: &HttpApi, two: &HttpApi, three: &Http
     scenario.log("tables and the cluster can be queried and changed");
     invalid_requests(one).await?;
     scenario.log("invalid requests are rejected with the right problem type");
-    if !browser::is_installed() {
-        scenario.log("skipped: the page of the API needs chromium");
-        return Ok(());
-    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-load"]
+async fn slow_clients_and_invalid_bytes_do_not_block_other_clients() -> anyhow::Result<()> {
+    let scenario = Scenario::start("rest with slow clients")?;
+    let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
+    let api = HttpApi(cluster.http_address(0)?);
+    values(&api, &api).await?;
+    tokio::try_join!(slow_clients(&api), lists(&api))?;
+    scenario.log("the node has closed the slow connections, and has served the others");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-programs"]
+async fn a_browser_shows_the_page_of_the_api() -> anyhow::Result<()> {
+    let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
+    let one = HttpApi(cluster.http_address(0)?);
     let page = browser::document_of(&one.at("/api/v1/docs#putKey")).await?;
     for wanted in [
         // The list of operations, and the parameters and responses of the selected one.
@@ -57,8 +71,7 @@ async fn use_api(scenario: &Scenario, one: &HttpApi, two: &HttpApi, three: &Http
     ] {
         ensure!(page.contains(wanted), "the page of the API does not contain {wanted}:\n{page}");
     }
-    scenario.log("a browser shows the page of the API");
-    Ok(())
+    cluster.finish()
 }
 
 /// The HTTP API of a node.
@@ -95,7 +108,9 @@ impl HttpApi {
         let mut stream = TcpStream::connect(self.0).await?;
         stream.write_all(bytes).await?;
         let mut answer = Vec::new();
-        let read = tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut answer)).await;
+        let read =
+            tokio::time::timeout(limit::timeout(Duration::from_secs(60)), stream.read_to_end(&mut answer))
+                .await;
         read.context("the connection is still open")??;
         Ok(String::from_utf8_lossy(&answer).into_owned())
     }
@@ -153,10 +168,8 @@ async fn values(one: &HttpApi, two: &HttpApi) -> anyhow::Result<()> {
     one.send("PUT", keeps, r#"{"value": 1, "ttl": 5}"#, &[]).await?.problem(400, "invalid-request")?;
 
     one.send("PUT", "/api/v1/kv/brief", r#"{"value": 1, "ttl": 0.25}"#, &[]).await?.with_status(200)?;
-    until("the key has expired", Duration::from_secs(10), async || {
-        two.get("/api/v1/kv/brief").await?.problem(404, "no-such-key")
-    })
-    .await?;
+    until("the key has expired", async || two.get("/api/v1/kv/brief").await?.problem(404, "no-such-key"))
+        .await?;
 
     // curl sends the content type of a form by default. The server must accept it.
     let plain = curl(&["-X", "PUT", &one.at("/api/v1/kv/plain"), "-d", r#"{"value":7}"#]).await?;
@@ -306,7 +319,7 @@ async fn administration(one: &HttpApi, two: &HttpApi) -> anyhow::Result<()> {
     let stats = two.get("/api/v1/tables/orders/kv/stats?exact=true").await?.json(200)?;
     same(member(&stats, "keys")?, "count", 1)?;
     same(member(&stats, "keys")?, "exact", true)?;
-    until("the operations of the table are counted", Duration::from_secs(20), async || {
+    until("the operations of the table are counted", async || {
         let stats = two.get("/api/v1/tables/orders/kv/stats").await?.json(200)?;
         ensure!(member(&stats, "operations")?.as_u64() >= Some(2), "{stats}");
         Ok(())
@@ -319,7 +332,7 @@ async fn administration(one: &HttpApi, two: &HttpApi) -> anyhow::Result<()> {
     let listed = two.get("/api/v1/tables").await?.with_status(200)?.text();
     ensure!(listed.contains("orders") && listed.contains("default"), "{listed}");
     two.bare("DELETE", "/api/v1/tables/orders", &[]).await?.with_status(204)?;
-    until("the table is deleted on every node", Duration::from_secs(10), async || {
+    until("the table is deleted on every node", async || {
         one.get("/api/v1/tables/orders/kv/o1").await?.problem(404, "no-such-table")
     })
     .await?;

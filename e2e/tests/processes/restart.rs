@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use e2e::cluster::ask::check_ready;
 use e2e::commands::trilith;
 use e2e::http_connection::HttpConnection;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, ClusterOptions, Scenario, limit, until};
 use futures::future::join_all;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -22,14 +22,14 @@ use tokio::time::{sleep, timeout};
 const SHUTDOWN_DELAY: &str = "2s";
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a request may take while a leader moves.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_REQUEST_TIME: Duration = Duration::from_secs(5);
 /// The requests that each client must complete before the next step.
 const REQUESTS_PER_STEP: u64 = 100;
-const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn clients_without_retries_see_no_failed_request() -> anyhow::Result<()> {
-    let scenario = Scenario::start("restart").await?;
+    let scenario = Scenario::start("restart")?;
     let arguments = ["--shutdown-delay", SHUTDOWN_DELAY].map(str::to_owned).to_vec();
     let mut cluster = Cluster::form(ClusterOptions { arguments, ..ClusterOptions::default() }).await?;
     let nodes = cluster.node_count();
@@ -135,7 +135,7 @@ async fn await_requests(clients: &mut [Client]) -> anyhow::Result<()> {
         let (protocol, completed) = (client.protocol, Arc::clone(&client.completed));
         let target = completed.load(Ordering::Relaxed) + REQUESTS_PER_STEP;
         let condition = format!("the {protocol} client makes progress");
-        let progress = until(&condition, STEP_TIMEOUT, async || {
+        let progress = until(&condition, async || {
             let completed = completed.load(Ordering::Relaxed);
             ensure!(completed >= target, "{completed} requests of {target} are completed");
             Ok(())
@@ -159,7 +159,7 @@ async fn write_over_http(mut balancer: LoadBalancer, completed: Arc<AtomicU64>) 
         };
         let number = completed.load(Ordering::Relaxed);
         let request = connection.put("/api/v1/kv", "http", number);
-        open = timeout(REQUEST_TIMEOUT, request).await.context("there is no response")??;
+        open = timeout(limit::timeout(MAX_REQUEST_TIME), request).await.context("there is no response")??;
         completed.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -177,7 +177,7 @@ async fn write_lines(
             let (request, expected) = exchange(completed.load(Ordering::Relaxed) + 1);
             stream.write_all(request.as_bytes()).await?;
             let mut response = String::new();
-            let read = timeout(REQUEST_TIMEOUT, stream.read_line(&mut response)).await;
+            let read = timeout(limit::timeout(MAX_REQUEST_TIME), stream.read_line(&mut response)).await;
             if read.context("there is no response")?? == 0 {
                 break;
             }

@@ -1,26 +1,22 @@
 //! Tests settings of the whole cluster: they are applied at runtime, survive restarts, and never
 //! keep a node from starting.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 use e2e::commands::{CommandResult, trilith};
 use e2e::{Cluster, ClusterOptions, Scenario, until};
 use proto::v1::{ChangeSettingsRequest, SettingUpdate};
 use serde_json::Value;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_apply_to_all_nodes() -> anyhow::Result<()> {
-    let scenario = Scenario::start("settings").await?;
+    let scenario = Scenario::start("settings")?;
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
     let endpoints = cluster.endpoints();
     let config = async |words: &[&str]| trilith(&endpoints, &[&["config"], words].concat()).await;
 
     config(&["set", "log_level", "debug", "--by", "anna"]).await?.exited_with(0)?;
     for node in 0..cluster.node_count() {
-        until("the node logs debug messages", TIMEOUT, async || {
+        until("the node logs debug messages", async || {
             ensure!(cluster.log_of(node)?.contains("DEBUG"), "there are no debug messages");
             Ok(())
         })
@@ -125,7 +121,7 @@ fn value(done: CommandResult) -> anyhow::Result<String> {
 
 /// Waits until this many nodes need a restart to apply a setting.
 async fn waits_on(endpoints: &str, name: &str, nodes: usize) -> anyhow::Result<()> {
-    until("the nodes say what waits", TIMEOUT, async || {
+    until("the nodes say what waits", async || {
         let listed: Value = serde_json::from_str(
             &trilith(endpoints, &["config", "get", name, "--output", "json"]).await?.success()?,
         )?;

@@ -5,16 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::commands::trilith;
-use e2e::{Cluster, ClusterOptions, Scenario, programs};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, programs};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_shell_works_in_a_terminal_and_with_scripts() -> anyhow::Result<()> {
-    let scenario = Scenario::start("shell").await?;
+    let scenario = Scenario::start("shell")?;
     let mut cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     cluster.create_table("orders", 1).await?;
     let endpoints = cluster.endpoints();
@@ -100,8 +98,10 @@ async fn use_terminal(endpoints: &str) -> anyhow::Result<()> {
     terminal.types("get missing\r").await?;
     terminal.awaits("status 3").await?;
     // Ctrl-C discards a line, but does not stop the shell.
+    terminal.awaits("orders> ").await?;
     terminal.types("nonsense\u{3}get note\r").await?;
     terminal.awaits("second").await?;
+    terminal.awaits("orders> ").await?;
     terminal.types("\u{4}").await?;
     terminal.ends().await?;
 
@@ -146,7 +146,7 @@ async fn run_script(
     script: &str,
 ) -> anyhow::Result<(i32, String, String)> {
     let mut shell = shell(endpoints, arguments);
-    let output = programs::run_to_end("trilith shell", &mut shell, script.as_bytes(), TIMEOUT).await?;
+    let output = programs::run_to_end("trilith shell", &mut shell, script.as_bytes()).await?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Ok((
         output.status.code().context("the shell was killed by a signal")?,

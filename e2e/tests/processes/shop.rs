@@ -8,11 +8,10 @@ use e2e::programs::{find, run_to_end};
 use e2e::{Cluster, ClusterOptions, Scenario};
 use tokio::process::Command;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
-
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn no_item_is_sold_twice_while_a_node_is_killed() -> anyhow::Result<()> {
-    let scenario = Scenario::start("shop").await?;
+    let scenario = Scenario::start("shop")?;
     let mut cluster = Cluster::form(ClusterOptions { partitions: 0, ..ClusterOptions::default() }).await?;
     // Create the products first, so that the load does not wait for that.
     let new = shop(cluster.endpoints(), &["check"]).await?;
@@ -35,7 +34,7 @@ fn shop(endpoints: String, arguments: &[&str]) -> impl Future<Output = anyhow::R
     async move {
         let mut command = Command::new(find("trilith-shop")?);
         command.arg("--endpoint").arg(endpoints).args(&arguments);
-        let output = run_to_end("trilith-shop", &mut command, b"", TIMEOUT).await?;
+        let output = run_to_end("trilith-shop", &mut command, b"").await?;
         let (stdout, stderr) =
             (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         ensure!(output.status.success(), "{stdout}{stderr}");

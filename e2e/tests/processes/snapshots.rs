@@ -13,19 +13,20 @@ use client::{Error, Item, Operation, PutOptions, QueryOptions, ScanOptions, Tabl
 use e2e::commands::trilith;
 use e2e::curl::curl;
 use e2e::index_model::index;
-use e2e::{Cluster, ClusterOptions, Scenario, reshape, until};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, reshape, until};
 use proto::v1::{CreateTableRequest, IndexType, NodeRequest};
 use tokio::task::JoinSet;
 
+/// It is longer than `TIMEOUT`, so a wait for the release of a snapshot does not end by its expiry.
+const MAX_LIFETIME: Duration = Duration::from_secs(300);
 const TABLE: &str = "pairs";
 const PAIRS: u64 = 200;
 const WRITERS: u64 = 4;
 const PAGE: u64 = 40;
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_pages_are_of_one_snapshot() -> anyhow::Result<()> {
-    let scenario = Scenario::start("snapshots").await?;
+    let scenario = Scenario::start("snapshots")?;
     let mut cluster = Cluster::form(ClusterOptions { partitions: 0, ..ClusterOptions::default() }).await?;
     let client = cluster.client()?;
     let admin = client.admin().with_deadline(TIMEOUT);
@@ -62,14 +63,14 @@ async fn all_pages_are_of_one_snapshot() -> anyhow::Result<()> {
     }
 
     // Without a snapshot the values must differ, or the test would prove nothing.
-    until("a scan without a snapshot returns different halves", TIMEOUT, async || {
+    until("a scan without a snapshot returns different halves", async || {
         let options = ScanOptions { limit: Some(PAGE), ..ScanOptions::default() };
         let items = scan(&table, options, async |_| await_changes(&written).await).await?;
         ensure!(differing(&items)?.is_some(), "all halves are equal");
         Ok(())
     })
     .await?;
-    let options = ScanOptions { limit: Some(PAGE), snapshot: Some(TIMEOUT), ..ScanOptions::default() };
+    let options = ScanOptions { limit: Some(PAGE), snapshot: Some(MAX_LIFETIME), ..ScanOptions::default() };
     let items = scan(&table, options.clone(), async |_| await_changes(&written).await).await?;
     check_pairs(&items, "between pages that wait for writes")?;
 
@@ -94,14 +95,14 @@ async fn all_pages_are_of_one_snapshot() -> anyhow::Result<()> {
     }
     scenario.log("scans read one snapshot despite writes, leader moves, splits and merges");
 
-    let items = query(&table, Some(TIMEOUT), &written).await?;
+    let items = query(&table, Some(MAX_LIFETIME), &written).await?;
     check_pairs(&items, "by an index")?;
-    let items = query(&table, Some(TIMEOUT), &written).await?;
+    let items = query(&table, Some(MAX_LIFETIME), &written).await?;
     check_pairs(&items, "by an index, a second time")?;
     scenario.log("queries read one snapshot too");
 
     // Snapshots of finished scans must be released on all nodes.
-    until("all snapshots are released", TIMEOUT, async || {
+    until("all snapshots are released", async || {
         for node in cluster.running().collect::<Vec<_>>() {
             let url = format!("http://{}/metrics", cluster.http_address(node)?);
             let metrics = curl(&["-s", &url]).await?.text();
@@ -116,8 +117,8 @@ async fn all_pages_are_of_one_snapshot() -> anyhow::Result<()> {
     let short_lived = ScanOptions { snapshot: Some(lifetime), ..options.clone() };
     // The lifetime begins on the node, before the first page arrives here.
     let started = std::time::Instant::now();
-    let (_, cursor) = page(&table, &short_lived).await?;
-    let message = until("the snapshot has expired", TIMEOUT, async || {
+    let (_, cursor) = until("the first page arrives", async || Ok(page(&table, &short_lived).await?)).await?;
+    let message = until("the snapshot has expired", async || {
         match page(&table, &ScanOptions { cursor: cursor.clone(), ..short_lived.clone() }).await {
             Err(Error::SnapshotExpired(message)) => Ok(message),
             Err(error) => Err(error.into()),
@@ -142,7 +143,7 @@ async fn all_pages_are_of_one_snapshot() -> anyhow::Result<()> {
     let result =
         page(&table, &ScanOptions { cursor: cursor.clone(), snapshot: None, ..options.clone() }).await;
     ensure!(matches!(result, Err(Error::BadCursor(_))), "{result:?}");
-    let long = ScanOptions { snapshot: Some(Duration::from_secs(301)), ..options.clone() };
+    let long = ScanOptions { snapshot: Some(MAX_LIFETIME + Duration::from_secs(1)), ..options.clone() };
     let result = page(&table, &long).await;
     ensure!(matches!(result, Err(Error::OverLimit { .. })), "{result:?}");
     check_rest_and_command_line(&cluster).await?;
@@ -173,9 +174,11 @@ async fn check_rest_and_command_line(cluster: &Cluster) -> anyhow::Result<()> {
     let keys = trilith(&endpoints, &next_page).await?.success()?;
     ensure!(keys.lines().count() == 10, "{keys}");
     let base = format!("http://{}/api/v1/tables/{TABLE}/kv/range?limit=10", cluster.http_address(1)?);
-    let first = curl(&[&format!("{base}&snapshot=0.5")]).await?.json(200)?;
+    let first =
+        until("the first page arrives", async || curl(&[&format!("{base}&snapshot=0.5")]).await?.json(200))
+            .await?;
     let cursor = first["cursor"].as_str().context("there is no cursor")?;
-    until("the snapshot has expired", TIMEOUT, async || {
+    until("the snapshot has expired", async || {
         let url = format!("{base}&snapshot=0.5&cursor={cursor}");
         curl(&[&url]).await?.problem(410, "snapshot-expired")?;
         Ok(())
@@ -203,7 +206,7 @@ async fn change(table: &Table, pair: u64, number: u64) -> anyhow::Result<()> {
 /// Waits until enough pairs have changed to make a difference.
 async fn await_changes(written: &AtomicU64) -> anyhow::Result<()> {
     let before = written.load(Ordering::Acquire);
-    until("there are more writes", TIMEOUT, async || {
+    until("there are more writes", async || {
         let now = written.load(Ordering::Acquire);
         ensure!(now > before + PAIRS / 4, "{}", now - before);
         Ok(())

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use client::{PutOptions, Table};
 use e2e::network::Network;
 use e2e::workload::PAUSE;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, ClusterOptions, Scenario, limit, until};
 use proto::v1::GetRequest;
 use proto::v1::kv_client::KvClient;
 use tokio::task::JoinSet;
@@ -18,13 +18,14 @@ use tonic::transport::Channel;
 const TABLE: &str = "one";
 const KEY: &str = "counter";
 /// How long writes may fail while a new leader is elected.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+const MAX_WRITE_GAP: Duration = Duration::from_secs(15);
 /// The timeout of a read. A failed read is not stale.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn a_leader_that_restarts_or_pauses_within_its_lease_serves_no_stale_reads() -> anyhow::Result<()> {
-    let scenario = Scenario::start("restarted and paused leader").await?;
+    let scenario = Scenario::start("restarted and paused leader")?;
     let (mut cluster, partition) = cluster_of(Network::Loopback).await?;
     let counter = Counter::begin(&cluster).await?;
     for round in 0..4 {
@@ -57,7 +58,7 @@ async fn a_leader_that_restarts_or_pauses_within_its_lease_serves_no_stale_reads
         // learns that it has been replaced.
         let reads = client.read_many(&counter.value, 200);
         // After a round trip on another connection the requests have been written.
-        until("another node responds", READ_TIMEOUT, async || cluster.responds(others).await).await?;
+        until("another node responds", async || cluster.responds(others).await).await?;
         cluster.resume(leader)?;
         let (successes, failures) = count_results(reads).await?;
         scenario.log(format_args!(
@@ -71,16 +72,10 @@ async fn a_leader_that_restarts_or_pauses_within_its_lease_serves_no_stale_reads
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn a_disconnected_leader_serves_no_stale_reads() -> anyhow::Result<()> {
-    let scenario = Scenario::start("cut-off leader").await?;
-    let network = match Network::with_namespaces() {
-        Ok(network) => network,
-        Err(error) => {
-            scenario.log(format_args!("skipped: network namespaces are not permitted here: {error:#}"));
-            return Ok(());
-        }
-    };
-    let (cluster, partition) = cluster_of(network).await?;
+    let scenario = Scenario::start("cut-off leader")?;
+    let (cluster, partition) = cluster_of(Network::with_namespaces()?).await?;
     let counter = Counter::begin(&cluster).await?;
     for round in 0..2 {
         let leader = cluster.leader_of(partition).await?;
@@ -99,7 +94,7 @@ async fn a_disconnected_leader_serves_no_stale_reads() -> anyhow::Result<()> {
             anyhow::Ok(sums)
         };
         let writes = async {
-            let moved = until("another node is the leader", WRITE_TIMEOUT, async || {
+            let moved = limit::until("another node is the leader", MAX_WRITE_GAP, async || {
                 let next = cluster.leader_of(partition).await?;
                 ensure!(next != leader, "{leader} is still the leader");
                 Ok(next)
@@ -170,7 +165,7 @@ impl Counter {
     /// Waits until this many more writes are acknowledged, and returns the last value.
     async fn await_writes(&self, more: u64) -> anyhow::Result<u64> {
         let goal = self.value.load(Ordering::Acquire) + more;
-        until("writes are acknowledged", WRITE_TIMEOUT, async || {
+        limit::until("writes are acknowledged", MAX_WRITE_GAP, async || {
             let value = self.value.load(Ordering::Acquire);
             let last_error =
                 || self.last_error.lock().ok().and_then(|error| error.clone()).unwrap_or_default();
@@ -242,7 +237,11 @@ struct OpenConnection(KvClient<Channel>);
 impl OpenConnection {
     async fn open(cluster: &Cluster, node: usize) -> anyhow::Result<Self> {
         let client = cluster.kv_at(node)?;
-        ensure!(read(client.clone(), 0).await?, "node {node} is the leader, but does not respond");
+        until("the leader responds", async || {
+            ensure!(read(client.clone(), 0).await?, "node {node} does not respond");
+            Ok(())
+        })
+        .await?;
         Ok(Self(client))
     }
 

@@ -1,17 +1,14 @@
-//! Tests the text protocol with netcat.
+//! Tests the text protocol.
 
 use std::net::SocketAddr;
-use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use e2e::programs::run_to_end;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::redis::programs;
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
 
-const TIMEOUT: Duration = Duration::from_secs(40);
 const IDLE_CONNECTIONS: usize = 1000;
 /// The writes of a client that continues while a node is killed.
 const WRITES: usize = 600;
@@ -20,8 +17,18 @@ const WRITES: usize = 600;
 const MAX_GROWTH_BYTES: u64 = 192 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-programs"]
 async fn netcat_is_a_client() -> anyhow::Result<()> {
-    let scenario = Scenario::start("text lines").await?;
+    let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
+    let port = cluster.text_address(0)?.port().to_string();
+    let reply = programs::run("nc", &["-N", "127.0.0.1", &port], b"PUT|a|1\nGET|a\n").await?.success()?;
+    ensure!(reply == "OK\nOK|1\n", "{reply}");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_line_gets_its_reply() -> anyhow::Result<()> {
+    let scenario = Scenario::start("text lines")?;
     let arguments = ["--max-connection-bytes", "64MiB"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::form(ClusterOptions { arguments, ..ClusterOptions::default() }).await?;
 
@@ -124,8 +131,7 @@ async fn unread_replies_are_bounded(scenario: &Scenario, cluster: &Cluster) -> a
     let before = cluster.memory_of(0)?;
     let mut clients = Vec::new();
     for _ in 0..20 {
-        let mut child = start_netcat(address)?;
-        let mut input = child.stdin.take().context("no input")?;
+        let mut input = TcpStream::connect(address).await?;
         let asking = tokio::spawn(async move {
             loop {
                 if input.write_all(&b"GET|large1\n".repeat(1000)).await.is_err() {
@@ -133,11 +139,11 @@ async fn unread_replies_are_bounded(scenario: &Scenario, cluster: &Cluster) -> a
                 }
             }
         });
-        clients.push((child, asking));
+        clients.push(asking);
     }
     let mut max_bytes = 0;
     // While all clients start at once, requests may be rejected temporarily.
-    until("other clients are served", TIMEOUT, async || {
+    until("other clients are served", async || {
         for _ in 0..50 {
             max_bytes = max_bytes.max(cluster.memory_of(0)?);
             let reply = send_lines(address, b"PING\nPUT|meanwhile|1\nGET|meanwhile\n").await?;
@@ -146,15 +152,14 @@ async fn unread_replies_are_bounded(scenario: &Scenario, cluster: &Cluster) -> a
         Ok(())
     })
     .await?;
-    ensure!(clients.iter().all(|(_, asking)| !asking.is_finished()), "a client has stopped sending requests");
+    ensure!(clients.iter().all(|asking| !asking.is_finished()), "a client has stopped sending requests");
     let grown = max_bytes.saturating_sub(before);
     scenario.log(format_args!("20 clients that do not read replies: at most {} MiB more", grown >> 20));
     ensure!(grown < MAX_GROWTH_BYTES, "the node has grown by {} MiB", grown >> 20);
-    for (mut child, asking) in clients {
+    for asking in clients {
         asking.abort();
-        child.kill().await?;
     }
-    until("the memory of the clients is released", TIMEOUT, async || {
+    until("the memory of the clients is released", async || {
         ensure!(send_lines(address, b"GET|large1\n").await?.len() > 3 << 20, "the request was rejected");
         Ok(())
     })
@@ -190,9 +195,8 @@ async fn idle_connections_are_cheap(scenario: &Scenario, cluster: &Cluster) -> a
 /// with the reply OK must exist.
 async fn writes_survive_a_killed_node(scenario: &Scenario, cluster: &mut Cluster) -> anyhow::Result<()> {
     let address = cluster.text_address(0)?;
-    let mut child = start_netcat(address)?;
-    let mut input = child.stdin.take().context("no input")?;
-    let mut output = BufReader::new(child.stdout.take().context("no output")?).lines();
+    let (output, mut input) = TcpStream::connect(address).await?.into_split();
+    let mut output = BufReader::new(output).lines();
     let writing = tokio::spawn(async move {
         for key in 0..WRITES {
             input.write_all(format!("PUT|kill{key}|{key}\n").as_bytes()).await?;
@@ -218,7 +222,7 @@ async fn writes_survive_a_killed_node(scenario: &Scenario, cluster: &mut Cluster
     );
     let commands = acknowledged.iter().map(|key| format!("GET|kill{key}\n")).collect::<Vec<_>>().concat();
     let expected = acknowledged.iter().map(|key| format!("OK|{key}\n")).collect::<Vec<_>>().concat();
-    until("all acknowledged writes exist", TIMEOUT, async || {
+    until("all acknowledged writes exist", async || {
         let reply = send_lines(address, commands.as_bytes()).await?;
         let lost: Vec<_> = reply.lines().filter(|line| *line == "NOT_FOUND").collect();
         ensure!(reply == expected, "{} writes are lost", lost.len());
@@ -249,23 +253,13 @@ async fn a_shutdown_completes_pending_requests(cluster: &mut Cluster) -> anyhow:
     Ok(())
 }
 
-fn netcat_to(address: SocketAddr) -> Command {
-    let mut command = Command::new("nc");
-    command.args(["-N", &address.ip().to_string(), &address.port().to_string()]);
-    command
-}
-
-fn start_netcat(address: SocketAddr) -> anyhow::Result<Child> {
-    netcat_to(address)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .context("netcat is missing: scripts/prerequisites.sh tests installs it")
-}
-
 /// Sends the lines, closes the input, and returns the replies.
 async fn send_lines(address: SocketAddr, lines: &[u8]) -> anyhow::Result<String> {
-    let output = run_to_end("nc -N", &mut netcat_to(address), lines, TIMEOUT).await?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    let (mut output, mut input) = TcpStream::connect(address).await?.into_split();
+    let mut replies = Vec::new();
+    let exchange =
+        async { tokio::join!(async move { input.write_all(lines).await }, output.read_to_end(&mut replies)) };
+    // The node may reset the connection after an invalid line. The caller checks the replies before that.
+    let _ = tokio::time::timeout(TIMEOUT, exchange).await.context("the connection is still open")?;
+    Ok(String::from_utf8_lossy(&replies).into_owned())
 }

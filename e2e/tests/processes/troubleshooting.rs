@@ -1,7 +1,5 @@
 //! The commands, metrics and errors in `docs/troubleshooting.md`.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use e2e::commands::{CommandResult, trilith};
 use e2e::curl::curl;
@@ -9,11 +7,10 @@ use e2e::{Cluster, ClusterOptions, Scenario, programs};
 use tokio::process::Command;
 
 const PAGE: &str = include_str!("../../../docs/troubleshooting.md");
-const TIMEOUT: Duration = Duration::from_secs(40);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_has_valid_commands_and_explains_errors() -> anyhow::Result<()> {
-    let scenario = Scenario::start("troubleshooting").await?;
+    let scenario = Scenario::start("troubleshooting")?;
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
     let new = cluster.start_node(None, &[]).await?;
     let new = cluster.endpoint(new)?;
@@ -60,6 +57,6 @@ async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<CommandResult> {
     let path = format!("{folder}:{}", std::env::var("PATH").unwrap_or_default());
     let mut shell = Command::new("sh");
     shell.args(["-c", &line]).env("PATH", path).env("TRILITH_ENDPOINT", cluster.endpoints());
-    let output = programs::run_to_end(&line, shell.env("no_proxy", "*"), b"", TIMEOUT).await?;
+    let output = programs::run_to_end(&line, shell.env("no_proxy", "*"), b"").await?;
     Ok(CommandResult::from_output(line, &output))
 }

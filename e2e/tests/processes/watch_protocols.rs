@@ -8,18 +8,15 @@ use anyhow::{Context as _, ensure};
 use e2e::commands::trilith;
 use e2e::curl::curl;
 use e2e::redis::{Connection, Reply};
-use e2e::{Cluster, ClusterOptions, Scenario};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT};
 use proto::v1::{CreateTableRequest, HistorySettings, history_settings::Keep};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
-/// How long an event may take. The longest wait is for a new leader.
-const TIMEOUT: Duration = Duration::from_secs(20);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_work_with_every_protocol() -> anyhow::Result<()> {
-    let scenario = Scenario::start("watch protocols").await?;
+    let scenario = Scenario::start("watch protocols")?;
     let cluster = Cluster::form(ClusterOptions::default()).await?;
     let off = HistorySettings { keep: Keep::Off.into(), ..HistorySettings::default() };
     let request =

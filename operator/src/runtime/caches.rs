@@ -397,7 +397,7 @@ mod tests {
         let cluster_scoped = ClusterScopedCaches::start(&client, &mut tasks);
         let (caches, _watches) =
             Caches::start(&client, &WatchScope::Namespace("shop".to_owned()), &cluster_scoped);
-        let synced = tokio::time::timeout(Duration::from_secs(30), caches.wait_until_synced()).await;
+        let synced = tokio::time::timeout(Duration::from_mins(4), caches.wait_until_synced()).await;
         assert!(synced.is_ok_and(|synced| synced.is_ok()), "a watch must not wait for a controller");
         assert_eq!((caches.pods.len(), caches.tables.len()), (MANY, MANY));
     }

@@ -249,17 +249,18 @@ fn moves_that_do_not_match_the_map_have_no_effect() {
 }
 
 /// Each plan takes 0.7 to 1 s on two cores without much optimisation, and 20 ms if the cluster is
-/// balanced. The limit leaves room for a busy machine.
+/// balanced. Only `make bench-limits` enforces the limit.
 #[test]
 fn a_large_cluster_is_planned_quickly() {
     let zones: Vec<&str> = (0..90).map(|number| ["a", "b", "c"][number % 3]).collect();
     let mut sketch = TestCluster::with_zones(&zones);
+    let checks_limit = std::env::var_os("E2E_LIMITS").is_some_and(|value| value == "yes");
     let measure = |what: &str, work: &mut dyn FnMut()| {
         let start = Instant::now();
         work();
         let took = start.elapsed();
         eprintln!("{what}: {took:?}");
-        assert!(took < Duration::from_secs(10), "{what}: {took:?}");
+        assert!(!checks_limit || took < Duration::from_secs(10), "{what}: {took:?}");
     };
     measure("placing 10,000 partitions", &mut || sketch.add_table("orders", 10_000, 3));
     measure("planning a balanced cluster", &mut || assert_eq!(sketch.plan(), []));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use client::{Admin, Client};
 use e2e::history::History;
-use e2e::until::until_every;
+use e2e::limit::until_every;
 use e2e::watchers;
 use proto::v1::{
     BackupSummary, DescribeTableRequest, ListBackupsRequest, MarkBackupRequest, RestoreRequest,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use bytes::Bytes;
 use client::{Admin, PutOptions, Table};
-use e2e::until;
+use e2e::limit::until;
 use proto::v1::{CreateTableRequest, DescribeTableRequest};
 
 use super::{Clients, RECOVERY_TIMEOUT};

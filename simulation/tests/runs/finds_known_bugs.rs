@@ -2,7 +2,7 @@
 //!
 //! The search for a rare bug begins at the seed that found it last, which saves minutes. A change of
 //! the nodes changes all runs, so another seed may then find the bug, and the test takes longer.
-//! `make simulation-tests` prints the new seeds.
+//! The logs of `make test-bugs` have the new seeds.
 
 use std::process::Command;
 
@@ -11,7 +11,8 @@ use anyhow::Context as _;
 fn is_found(bug: &str, first_seed: u32, seeds: u32) -> anyhow::Result<()> {
     let mut simulation = Command::new(env!("CARGO_BIN_EXE_trilith-simulation"));
     let (first_seed, runs) = (first_seed.to_string(), seeds.to_string());
-    let run = simulation.args(["--seed", &first_seed, "--runs", &runs, "--bug", bug]).output()?;
+    let run =
+        simulation.args(["--seed", &first_seed, "--runs", &runs, "--at-once", "1", "--bug", bug]).output()?;
     let output = String::from_utf8_lossy(&run.stdout);
     let command = output.lines().find(|line| line.contains("to reproduce")).filter(|_| !run.status.success());
     eprintln!("{}", command.with_context(|| format!("{seeds} seeds did not find the bug:\n{output}"))?);
@@ -19,32 +20,38 @@ fn is_found(bug: &str, first_seed: u32, seeds: u32) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_entries_acknowledged_before_sync() -> anyhow::Result<()> {
     is_found("acknowledged-before-sync", 1, 10)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_votes_that_are_not_synced() -> anyhow::Result<()> {
     is_found("vote-not-synced", 1, 10)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_an_applied_index_saved_before_its_changes() -> anyhow::Result<()> {
     is_found("applied-index-before-data", 1, 10)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_a_log_purged_before_the_state_is_flushed() -> anyhow::Result<()> {
     is_found("purged-before-flush", 1, 10)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
     // The leader must be isolated for longer than the election timeout, and still receive reads.
     is_found("lease-too-long", 1, 40)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
     // About one run in 40 has this.
@@ -52,61 +59,73 @@ fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_stale_reads_from_any_replica() -> anyhow::Result<()> {
     is_found("read-from-any-replica", 1, 10)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_retries_that_are_applied_twice() -> anyhow::Result<()> {
     is_found("retry-as-new-write", 12, 100)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_a_moment_without_its_second_confirmation() -> anyhow::Result<()> {
     is_found("unconfirmed-moment", 1, 10)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_lost_incremental_backups() -> anyhow::Result<()> {
     is_found("lost-increment", 1, 20)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_later_changes_in_a_restore_to_a_time() -> anyhow::Result<()> {
     is_found("later-changes-restored", 1, 20)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_a_restarted_leader_that_keeps_its_term() -> anyhow::Result<()> {
-    is_found("leader-keeps-term", 1, 40)
+    is_found("leader-keeps-term", 26, 40)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_expiry_by_a_clock_that_jumps() -> anyhow::Result<()> {
     is_found("unchecked-clock", 1, 10)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_a_repair_that_forgets_the_log() -> anyhow::Result<()> {
     is_found("repair-forgets-log", 1, 40)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_a_repair_that_forgets_the_vote() -> anyhow::Result<()> {
     is_found("repair-forgets-vote", 1, 40)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_a_repair_from_an_old_copy() -> anyhow::Result<()> {
     is_found("repair-from-old-copy", 1, 40)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_a_repair_from_a_damaged_replica() -> anyhow::Result<()> {
-    is_found("repair-from-damaged-replica", 1, 40)
+    is_found("repair-from-damaged-replica", 3, 40)
 }
 
 #[test]
+#[ignore = "make test-bugs"]
 fn finds_digests_of_different_entries() -> anyhow::Result<()> {
     is_found("digests-of-different-entries", 1, 40)
 }

@@ -10,11 +10,13 @@ fn is_spread(seed: u64) -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "make test-simulation"]
 fn a_table_that_is_read_much_is_spread_within_a_minute() -> anyhow::Result<()> {
     is_spread(2)
 }
 
 #[test]
+#[ignore = "make test-simulation"]
 fn a_table_that_is_written_much_is_spread_within_a_minute() -> anyhow::Result<()> {
     is_spread(1)
 }

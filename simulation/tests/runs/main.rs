@@ -1,6 +1,6 @@
 //! Tests of the simulation itself. They are one program, because each program would be linked separately.
 
 mod finds_known_bugs;
-mod hibernation;
 mod hot_table;
 mod repeats_itself;
+mod seeds;

@@ -16,6 +16,7 @@ fn trace(seed: &str) -> anyhow::Result<String> {
 }
 
 #[test]
+#[ignore = "make test-simulation"]
 fn the_same_seed_gives_the_same_run() -> anyhow::Result<()> {
     let first = trace("7")?;
     assert!(first.contains("checksum "), "{first}");

@@ -89,7 +89,7 @@ fn reads_per_second(state: &RocksState, key: impl Fn(u64) -> Bytes, there: bool)
 }
 
 #[test]
-#[ignore = "a benchmark of two minutes"]
+#[ignore = "make bench-limits"]
 fn measure_compression_and_mapped_reads() {
     for compression in [Compression::None, Compression::Lz4, Compression::Zstd] {
         let chosen =
@@ -118,7 +118,7 @@ fn measure_compression_and_mapped_reads() {
 }
 
 #[test]
-#[ignore = "a benchmark of one minute"]
+#[ignore = "make bench-limits"]
 fn measure_filters() {
     for bloom_bits in [0, 10, 16] {
         let chosen = RocksStateOptions {

@@ -122,7 +122,7 @@ pub async fn run(arguments: ProtocolsArguments) -> anyhow::Result<()> {
         failures: Vec::new(),
     };
     if wrk.is_none() {
-        report.failures.push("REST: wrk is not installed; `make test-prerequisites` installs it".to_owned());
+        report.failures.push("REST: wrk is not installed; `make bench-protocols` installs it".to_owned());
     }
 
     progress("starting Redis and three Trilith nodes");

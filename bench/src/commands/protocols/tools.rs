@@ -88,8 +88,8 @@ async fn output(mut command: Command) -> anyhow::Result<String> {
     command.stdin(Stdio::null()).kill_on_drop(true);
     let result =
         timeout(RUN_TIMEOUT, command.output()).await.with_context(|| format!("{command_line} timed out"))?;
-    let output = result
-        .with_context(|| format!("cannot run {command_line}: `make test-prerequisites` installs it"))?;
+    let output =
+        result.with_context(|| format!("cannot run {command_line}: `make bench-protocols` installs it"))?;
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.success(), "{command_line} exited with {}: {errors}", output.status);
     // redis-benchmark prints error replies of the server there, and still exits with success.

@@ -247,7 +247,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), polling)
+        tokio::time::timeout(Duration::from_mins(4), polling)
             .await
             .unwrap_or_else(|_| panic!("timed out waiting until {what}"));
     }

@@ -6,9 +6,9 @@ use anyhow::Context as _;
 use e2e::commands::trilith;
 use e2e::process::Process;
 use e2e::redis::programs::run;
-use e2e::{Cluster, ClusterOptions, Scenario, network, until};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, network, until};
 
-use super::{TIMEOUT, admin, backup_ids, check_restored, contents, create_continuous_table, fill};
+use super::{admin, backup_ids, check_restored, contents, create_continuous_table, fill};
 
 /// The account of every Azurite. Its key is public.
 const ACCOUNT: &str = "devstoreaccount1";
@@ -17,9 +17,9 @@ const CREATE_CONTAINER: &str = "const [library, connection] = process.argv.slice
     require(library).BlobServiceClient.fromConnectionString(connection).createContainer('backups')";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "downloads Azurite: `make e2e-backups` runs it"]
+#[ignore = "make test-backups"]
 async fn backups_are_created_restored_and_deleted_in_azure() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-azure").await?;
+    let scenario = Scenario::start("backup-azure")?;
     let prepare = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/prepare.sh");
     let installed = run(prepare, &["azurite"], b"").await?.success()?;
     let modules = format!("{}/node_modules", installed.trim().strip_prefix("azurite ").context("no folder")?);
@@ -33,7 +33,7 @@ async fn backups_are_created_restored_and_deleted_in_azure() -> anyhow::Result<(
     let connection = format!(
         "DefaultEndpointsProtocol=http;AccountName={ACCOUNT};AccountKey={KEY};BlobEndpoint={endpoint}"
     );
-    until("the container is created", TIMEOUT, async || {
+    until("the container is created", async || {
         let created = run("node", &["-e", CREATE_CONTAINER, &library, &connection], b"").await?;
         created.success().with_context(|| server.log_tail())
     })

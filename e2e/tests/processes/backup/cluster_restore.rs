@@ -2,13 +2,13 @@
 
 use anyhow::ensure;
 use e2e::commands::trilith;
-use e2e::{Cluster, Scenario, until};
+use e2e::{Cluster, Scenario, TIMEOUT, until};
 
-use super::{BackupStore, TIMEOUT, admin, back_up, contents, fill};
+use super::{BackupStore, admin, back_up, contents, fill};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_gets_everything_from_a_backup() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-cluster").await?;
+    let scenario = Scenario::start("backup-cluster")?;
     let store = BackupStore::start().await?;
     let lost = store.cluster(4).await?;
     let endpoints = lost.endpoints();
@@ -36,7 +36,7 @@ async fn a_new_cluster_gets_everything_from_a_backup() -> anyhow::Result<()> {
     // The tables need three replicas, so the restore waits for the other nodes.
     let join = async {
         for node in 1..cluster.node_count() {
-            until("the node joins", TIMEOUT, async || cluster.join(node, 0).await).await?;
+            until("the node joins", async || cluster.join(node, 0).await).await?;
         }
         anyhow::Ok(())
     };

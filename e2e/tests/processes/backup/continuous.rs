@@ -8,13 +8,13 @@ use bytes::Bytes;
 use client::{Admin, Error, PutOptions, Table};
 use e2e::disk::Disk;
 use e2e::reshape::{await_partition_count, set_partition_count};
-use e2e::{Scenario, until};
+use e2e::{Scenario, TIMEOUT, until};
 use k8s_openapi::jiff::Timestamp;
 use proto::v1::problem::Kind;
 use proto::v1::{AlterTableRequest, HistorySettings, MarkBackupRequest, RestoreRequest, VerifyBackupRequest};
 
 use super::{
-    BackupStore, TIMEOUT, admin, await_restorable, await_table, back_up, check_restored, contents,
+    BackupStore, admin, await_restorable, await_table, back_up, check_restored, contents,
     create_continuous_table, fill, set,
 };
 
@@ -25,8 +25,26 @@ const MARK: &str = "before-migration";
 const PAUSE: Duration = Duration::from_millis(3);
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_write_is_undone_by_a_restore_to_a_time() -> anyhow::Result<()> {
+    let store = BackupStore::start().await?;
+    let cluster = store.cluster(1).await?;
+    let admin = admin(&cluster)?;
+    create_continuous_table(&admin, TABLE, 2).await?;
+    await_restorable(&admin, Timestamp::now()).await?;
+    let table = cluster.client()?.table(TABLE).with_deadline(TIMEOUT);
+    write(&table, "right").await?;
+    let (time, expected) = state_now(&table).await?;
+    write(&table, "wrong").await?;
+    await_restorable(&admin, Timestamp::now()).await?;
+    restore(&admin, "restored", &time).await?;
+    check_restored(&cluster, "restored", &expected).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-backups"]
 async fn a_table_is_restored_to_any_time() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-continuous").await?;
+    let scenario = Scenario::start("backup-continuous")?;
     let (store, new_store) = (BackupStore::start().await?, BackupStore::folder(&std::env::temp_dir())?);
     let mut cluster = store.cluster(1).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);
@@ -95,11 +113,11 @@ async fn a_table_is_restored_to_any_time() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes two minutes: `make e2e-backups` runs it"]
+#[ignore = "make test-backups"]
 async fn a_gap_after_a_long_outage_of_the_store_is_reported_and_closed() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-gap").await?;
+    let scenario = Scenario::start("backup-gap")?;
     // The node keeps at most 32 MiB of unsaved changes for the partition.
-    let Some(disk) = Disk::mount_or_skip(&scenario, 512) else { return Ok(()) };
+    let disk = Disk::mount(512)?;
     let mut store = BackupStore::start().await?;
     let cluster = store.node_on(&disk).await?;
     let (admin, table) = (admin(&cluster)?, cluster.client()?.table(TABLE).with_deadline(TIMEOUT));
@@ -114,7 +132,7 @@ async fn a_gap_after_a_long_outage_of_the_store_is_reported_and_closed() -> anyh
     let (gap, _) = state_now(&table).await?;
     fill(&table, 1_500).await?;
     let await_problem = async |is_expected: bool| {
-        until("the problem is reported only while it lasts", TIMEOUT, async || {
+        until("the problem is reported only while it lasts", async || {
             let problems = cluster.status_of(0).await?.problems;
             let is_late = problems.iter().any(|problem| problem.kind() == Kind::ContinuousBackupLate);
             ensure!(is_late == is_expected, "{problems:?}");
@@ -143,7 +161,7 @@ async fn a_gap_after_a_long_outage_of_the_store_is_reported_and_closed() -> anyh
 /// Gives all keys a value.
 async fn write(table: &Table, value: &str) -> anyhow::Result<()> {
     for key in 0..KEYS {
-        until("the key is written", TIMEOUT, async || {
+        until("the key is written", async || {
             table.put(format!("key-{key}"), value.to_owned(), PutOptions::default()).await?;
             Ok(())
         })

@@ -19,7 +19,7 @@ const TABLES: [&str; 4] = ["changed", "truncated", "missing", "whole"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_backups_are_not_restored() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-damage").await?;
+    let scenario = Scenario::start("backup-damage")?;
     let store = BackupStore::start().await?;
     let cluster = store.cluster(0).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);

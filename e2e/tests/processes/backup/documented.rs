@@ -1,7 +1,6 @@
 //! The first commands of `docs/backup.md`.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use anyhow::ensure;
 use e2e::commands::trilith;
@@ -11,17 +10,15 @@ use super::{BackupStore, admin, back_up, id_of};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_commands_work_with_a_folder() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup").await?;
+    let scenario = Scenario::start("backup")?;
     run_commands(&scenario, &BackupStore::folder(&std::env::temp_dir())?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-backups"]
 async fn the_documented_commands_work_with_s3() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-s3").await?;
-    match BackupStore::s3(&scenario, &std::env::temp_dir()).await? {
-        Some(store) => run_commands(&scenario, &store).await,
-        None => Ok(()),
-    }
+    let scenario = Scenario::start("backup-s3")?;
+    run_commands(&scenario, &BackupStore::s3(&std::env::temp_dir()).await?).await
 }
 
 async fn run_commands(scenario: &Scenario, store: &BackupStore) -> anyhow::Result<()> {
@@ -64,7 +61,7 @@ async fn run_commands(scenario: &Scenario, store: &BackupStore) -> anyhow::Resul
     let first = back_up(&admin).await?;
     ensure!(!store.data_files(&id_of(&first))?.is_empty(), "the restored table was not saved");
     // The partitions of the restored table may still get its settings, which is a change.
-    let second = until("a backup saves no data", Duration::from_secs(30), async || {
+    let second = until("a backup saves no data", async || {
         let next = back_up(&admin).await?;
         let files = store.data_files(&id_of(&next))?;
         ensure!(files.is_empty(), "a backup without changes has saved {files:?}");

@@ -7,11 +7,11 @@ use std::time::SystemTime;
 
 use anyhow::ensure;
 use client::{Admin, Client};
-use e2e::{Cluster, Scenario, until};
+use e2e::{Cluster, Scenario, TIMEOUT, until};
 
 use super::{
-    BackupStore, TIMEOUT, admin, await_job, await_table, contents, create_tables, drop_table, limit_rate,
-    progress, start_backup, start_restore,
+    BackupStore, admin, await_job, await_table, contents, create_tables, drop_table, limit_rate, progress,
+    start_backup, start_restore,
 };
 
 /// The tables with their items of 16 KiB. At the lowest rate, backups and restores take some seconds. The
@@ -20,8 +20,9 @@ const TABLES: [(&str, usize); 6] =
     [("one", 64), ("two", 128), ("three", 192), ("four", 256), ("five", 320), ("six", 384)];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-backups"]
 async fn backups_and_restores_survive_kills() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-kills").await?;
+    let scenario = Scenario::start("backup-kills")?;
     let store = BackupStore::start().await?;
     let mut cluster = store.cluster(0).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);
@@ -61,7 +62,7 @@ async fn backups_and_restores_survive_kills() -> anyhow::Result<()> {
     for (name, _) in TABLES {
         drop_table(&admin, &format!("{name}-copy")).await?;
     }
-    until("nothing is left of the dropped tables", TIMEOUT, async || {
+    until("nothing is left of the dropped tables", async || {
         for node in cluster.running() {
             // Each node has one replica of every table, and one of the meta group.
             let replicas = cluster.metric(node, "trilith_replicas").await?;
@@ -95,7 +96,7 @@ async fn await_files(
     id: &str,
     count: usize,
 ) -> anyhow::Result<Vec<(PathBuf, SystemTime)>> {
-    until("there are complete files", TIMEOUT, async || {
+    until("there are complete files", async || {
         let files = store.data_files(id)?;
         ensure!(files.len() >= count, "{} of {count} files", files.len());
         files.into_iter().map(|file| Ok((file.clone(), fs::metadata(&file)?.modified()?))).collect()

@@ -1,14 +1,13 @@
 //! Backups and restores with real nodes. Start reading at `documented`.
 //!
-//! `make e2e-backups` also runs the slow scenarios, and repeats all with an S3 server.
+//! `make test-backups` runs the slow scenarios. `make test-s3` repeats all with an S3 server.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use client::{Admin, PutOptions, ScanOptions, Table};
-use e2e::{Cluster, until};
+use e2e::{Cluster, TIMEOUT, until};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use k8s_openapi::jiff::Timestamp;
 use proto::v1::history_settings::Keep;
@@ -35,8 +34,6 @@ mod store;
 mod store_failures;
 mod tables;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
-
 fn admin(cluster: &Cluster) -> anyhow::Result<Admin> {
     Ok(cluster.client()?.admin().with_deadline(TIMEOUT))
 }
@@ -52,10 +49,8 @@ async fn set(admin: &Admin, name: &str, value: &str) -> anyhow::Result<()> {
 /// Limits the rate of backups and restores. 0: there is no limit.
 async fn limit_rate(admin: &Admin, bytes_per_second: &str) -> anyhow::Result<()> {
     // The metadata leader may have been killed.
-    until("the rate is changed", TIMEOUT, async || {
-        set(admin, "snapshot_bytes_per_second", bytes_per_second).await
-    })
-    .await
+    until("the rate is changed", async || set(admin, "snapshot_bytes_per_second", bytes_per_second).await)
+        .await
 }
 
 /// Starts a backup, and returns its id.
@@ -72,7 +67,7 @@ async fn progress(admin: &Admin, id: &str) -> anyhow::Result<(StartBackupRespons
 
 /// Waits until a job ends, which must succeed.
 async fn await_job(admin: &Admin, id: &str) -> anyhow::Result<()> {
-    let job = until("the job ends", TIMEOUT, async || {
+    let job = until("the job ends", async || {
         let (response, job) = progress(admin, id).await?;
         let StartBackupResponse { bytes, total_bytes, problem, .. } = response;
         ensure!(job.ended_ms != 0, "{bytes} of {total_bytes} bytes: {problem}");
@@ -114,7 +109,7 @@ async fn start_restore(admin: &Admin, table: &str, name: &str) -> anyhow::Result
 }
 
 async fn await_table(admin: &Admin, name: &str) -> anyhow::Result<()> {
-    until("the restored table is complete", TIMEOUT, async || {
+    until("the restored table is complete", async || {
         let progress = restore_progress(admin, name).await?;
         ensure!(progress.is_none(), "{progress:?}");
         Ok(())
@@ -171,7 +166,7 @@ async fn create_continuous_table(admin: &Admin, name: &str, partitions: u32) -> 
 
 /// Waits until a time can be restored from the newest backup. Returns the latest such time.
 async fn await_restorable(admin: &Admin, time: Timestamp) -> anyhow::Result<Timestamp> {
-    until("the time can be restored", TIMEOUT, async || {
+    until("the time can be restored", async || {
         let backups = admin.list_backups(ListBackupsRequest::default()).await?.backups;
         let until_ms = backups.first().context("there is no backup")?.restorable_until_ms;
         let latest = Timestamp::from_millisecond(until_ms.cast_signed())?;
@@ -194,7 +189,7 @@ async fn restore_progress(admin: &Admin, name: &str) -> anyhow::Result<Option<Re
 
 /// Waits until a restore reports a problem, and returns it.
 async fn await_restore_problem(admin: &Admin, name: &str) -> anyhow::Result<String> {
-    until("the restore reports a problem", TIMEOUT, async || {
+    until("the restore reports a problem", async || {
         let progress = restore_progress(admin, name).await?.context("the table is visible")?;
         ensure!(!progress.problem.is_empty(), "{progress:?}");
         Ok(progress.problem)

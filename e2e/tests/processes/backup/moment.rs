@@ -11,13 +11,13 @@ use anyhow::{Context as _, ensure};
 use client::{Error, PutOptions, Table};
 use e2e::reshape::{await_partition_count, set_partition_count};
 use e2e::workload::PAUSE;
-use e2e::{Scenario, until};
+use e2e::{Scenario, TIMEOUT, until};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 
 use super::{
-    BackupStore, TIMEOUT, admin, await_job, back_up, contents, fill, id_of, limit_rate, restore, start_backup,
+    BackupStore, admin, await_job, back_up, contents, fill, id_of, limit_rate, restore, start_backup,
 };
 
 const TABLE: &str = "default";
@@ -26,8 +26,9 @@ const ACCOUNTS: usize = 8;
 const BALANCE: i64 = 1_000;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-backups"]
 async fn a_backup_has_one_moment() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-moment").await?;
+    let scenario = Scenario::start("backup-moment")?;
     let store = BackupStore::start().await?;
     let cluster = store.cluster(8).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);
@@ -56,8 +57,9 @@ async fn a_backup_has_one_moment() -> anyhow::Result<()> {
 
 /// Partitions are split and merged, and a node joins, while a slow backup runs.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-backups"]
 async fn a_backup_continues_while_partitions_change() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-reshape").await?;
+    let scenario = Scenario::start("backup-reshape")?;
     let store = BackupStore::start().await?;
     let mut cluster = store.cluster(2).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);
@@ -120,7 +122,7 @@ impl Transfers {
 
     async fn await_more(&self) -> anyhow::Result<()> {
         let before = self.count.load(Ordering::Acquire);
-        until("there are more transfers", TIMEOUT, async || {
+        until("there are more transfers", async || {
             let more = self.count.load(Ordering::Acquire) - before;
             ensure!(more > 100, "{more} transfers");
             Ok(())

@@ -10,14 +10,14 @@ use bytes::Bytes;
 use client::{PutOptions, Table};
 use e2e::reshape::start_random_move;
 use e2e::workload::PAUSE;
-use e2e::{Cluster, ClusterOptions, Scenario};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT};
 use k8s_openapi::jiff::Timestamp;
 use proto::v1::{BackupSource, RestoreRequest};
 use rand::RngExt as _;
 
 use super::{
-    BackupStore, TIMEOUT, admin, await_restorable, await_table, backup_ids, contents,
-    create_continuous_table, drop_table,
+    BackupStore, admin, await_restorable, await_table, backup_ids, contents, create_continuous_table,
+    drop_table,
 };
 
 const TABLE: &str = "orders";
@@ -32,9 +32,9 @@ const CONCURRENT_RESTORES: usize = 10;
 const TOLERANCE_MS: i64 = 3;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes two minutes: `make e2e-backups` runs it"]
+#[ignore = "make test-backups"]
 async fn every_time_up_to_the_reported_one_is_restored_after_all_nodes_are_lost() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-recovery-point").await?;
+    let scenario = Scenario::start("backup-recovery-point")?;
     let store = BackupStore::start().await?;
     let mut lost = store.cluster(0).await?;
     let (lost_admin, table) = (admin(&lost)?, lost.client()?.table(TABLE).with_deadline(TIMEOUT));

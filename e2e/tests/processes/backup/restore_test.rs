@@ -11,7 +11,7 @@ use proto::v1::{BackupSource, ListTablesRequest, RestoreRequest};
 
 use super::kills::restart_metadata_leader;
 use super::{
-    BackupStore, TIMEOUT, admin, await_job, back_up, create_tables, describe, id_of, limit_rate, progress,
+    BackupStore, admin, await_job, back_up, create_tables, describe, id_of, limit_rate, progress,
     start_backup,
 };
 
@@ -20,7 +20,7 @@ const TABLES: [(&str, usize); 3] = [("one", 256), ("two", 256), ("three", 256)];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_test_passes_only_for_an_intact_backup() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-restore-test").await?;
+    let scenario = Scenario::start("backup-restore-test")?;
     let store = BackupStore::start().await?;
     let mut cluster = store.cluster(0).await?;
     let admin = admin(&cluster)?;
@@ -30,7 +30,7 @@ async fn a_restore_test_passes_only_for_an_intact_backup() -> anyhow::Result<()>
     // At the lowest rate, each table takes some seconds.
     limit_rate(&admin, "1MiB").await?;
     let test = start_test(&admin, &backup).await?;
-    until("the second table is being restored", TIMEOUT, async || {
+    until("the second table is being restored", async || {
         let (response, job) = progress(&admin, &test).await?;
         ensure!(job.ended_ms == 0, "the test has ended before the kill: {job:?}");
         ensure!(response.bytes > response.total_bytes / 3, "{response:?}");
@@ -48,7 +48,7 @@ async fn a_restore_test_passes_only_for_an_intact_backup() -> anyhow::Result<()>
     await_job(&admin, &test).await?;
     let tested = describe(&admin, &backup).await?.last_test.context("the test is not listed")?;
     ensure!(tested.id == test && tested.failure.is_empty(), "{tested:?}");
-    until("nothing is left of the hidden tables", TIMEOUT, async || {
+    until("nothing is left of the hidden tables", async || {
         for node in cluster.running() {
             // Each node has one replica of every table, and one of the meta group.
             let replicas = cluster.metric(node, "trilith_replicas").await?;
@@ -67,7 +67,7 @@ async fn a_restore_test_passes_only_for_an_intact_backup() -> anyhow::Result<()>
     let failed = trilith(&cluster.endpoints(), &["backup", "test", &backup]).await?;
     failed.failed_with(1, "table two")?;
     ensure!(failed.stderr.contains("bucket"), "{failed:?}");
-    until("the problem is reported", TIMEOUT, async || {
+    until("the problem is reported", async || {
         let status = cluster.status_of(0).await?;
         let problem = status.problems.iter().find(|problem| problem.kind() == Kind::RestoreTestFailed);
         ensure!(problem.context("there is no problem")?.message.contains("table two"), "{status:?}");

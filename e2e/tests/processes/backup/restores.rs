@@ -4,18 +4,18 @@ use anyhow::ensure;
 use client::PutOptions;
 use e2e::disk::Disk;
 use e2e::reshape::{await_partition_count, set_partition_count};
-use e2e::{Scenario, replicas};
+use e2e::{Scenario, TIMEOUT, replicas};
 use proto::v1::NodeRequest;
 
 use super::{
-    BackupStore, TIMEOUT, admin, await_restore_problem, back_up, check_restored, contents, fill, limit_rate,
+    BackupStore, admin, await_restore_problem, back_up, check_restored, contents, fill, limit_rate,
     restore_progress, start_restore,
 };
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute: `make e2e-backups` runs it"]
+#[ignore = "make test-backups"]
 async fn a_restore_continues_while_partitions_and_nodes_change() -> anyhow::Result<()> {
-    let scenario = Scenario::start("restore-reshape").await?;
+    let scenario = Scenario::start("restore-reshape")?;
     let store = BackupStore::start().await?;
     let mut cluster = store.cluster(4).await?;
     let (admin, table) = (admin(&cluster)?, cluster.client()?.table("default").with_deadline(TIMEOUT));
@@ -35,17 +35,17 @@ async fn a_restore_continues_while_partitions_and_nodes_change() -> anyhow::Resu
     ensure!(restore_progress(&admin, "copy").await?.is_some(), "the restore has ended too early");
     scenario.log("partitions were split and merged, a node has joined, and another one is being drained");
     limit_rate(&admin, "0").await?;
-    cluster.drain("node-1", TIMEOUT).await?;
+    cluster.drain("node-1").await?;
     check_restored(&cluster, "copy", &expected).await?;
     replicas::check_equal(&cluster, "copy").await?;
     cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute: `make e2e-backups` runs it"]
+#[ignore = "make test-backups"]
 async fn a_restore_without_room_waits_and_other_tables_accept_writes() -> anyhow::Result<()> {
-    let scenario = Scenario::start("restore-full-disk").await?;
-    let Some(disk) = Disk::mount_or_skip(&scenario, 1_024) else { return Ok(()) };
+    let scenario = Scenario::start("restore-full-disk")?;
+    let disk = Disk::mount(1_024)?;
     let store = BackupStore::start().await?;
     let cluster = store.node_on(&disk).await?;
     cluster.create_table("default", 1).await?;

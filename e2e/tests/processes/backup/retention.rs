@@ -4,17 +4,18 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use e2e::{Scenario, until};
+use e2e::{Scenario, TIMEOUT, until};
 use proto::v1::{ChangeSettingsRequest, DeleteBackupRequest, SettingUpdate};
 
 use super::{
-    BackupStore, TIMEOUT, admin, await_job, back_up, backup_ids, check_restored, contents, drop_table, fill,
-    id_of, limit_rate, restore_progress, set, start_backup, start_restore,
+    BackupStore, admin, await_job, back_up, backup_ids, check_restored, contents, drop_table, fill, id_of,
+    limit_rate, restore_progress, set, start_backup, start_restore,
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-backups"]
 async fn a_scheduled_backup_replaces_an_old_one() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-schedule").await?;
+    let scenario = Scenario::start("backup-schedule")?;
     let store = BackupStore::start().await?;
     let cluster = store.cluster(1).await?;
     let admin = admin(&cluster)?;
@@ -36,7 +37,7 @@ async fn a_scheduled_backup_replaces_an_old_one() -> anyhow::Result<()> {
 
     set(&admin, "backup_keep", "last=1").await?;
     set(&admin, "backup_schedule", "* * * * *").await?;
-    let new = until("the only backup is a scheduled one", TIMEOUT, async || {
+    let new = until("the only backup is a scheduled one", async || {
         let ids = backup_ids(&admin).await?;
         ensure!(ids.len() == 1 && !ids.contains(&old), "{ids:?}");
         Ok(ids.concat())
@@ -47,8 +48,9 @@ async fn a_scheduled_backup_replaces_an_old_one() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-backups"]
 async fn a_backup_stays_while_it_is_the_last_good_one_or_is_being_restored() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-retention").await?;
+    let scenario = Scenario::start("backup-retention")?;
     let store = BackupStore::start().await?;
     let cluster = store.cluster(1).await?;
     let (admin, table) = (admin(&cluster)?, cluster.client()?.table("default").with_deadline(TIMEOUT));

@@ -7,7 +7,7 @@ use std::{env, fs};
 use anyhow::bail;
 use e2e::disk::Disk;
 use e2e::s3::S3Server;
-use e2e::{Cluster, ClusterOptions, Scenario};
+use e2e::{Cluster, ClusterOptions};
 use tempfile::TempDir;
 
 use super::{admin, set};
@@ -23,7 +23,7 @@ impl BackupStore {
     pub async fn start() -> anyhow::Result<Self> {
         match env::var("E2E_BACKUP_STORE").unwrap_or_default().as_str() {
             "" => Self::folder(&env::temp_dir()),
-            "s3" => Ok(Self::S3(S3Server::start(Ipv4Addr::LOCALHOST.into(), &env::temp_dir()).await?)),
+            "s3" => Self::s3(&env::temp_dir()).await,
             other => bail!("E2E_BACKUP_STORE is {other:?}, but must be empty or s3"),
         }
     }
@@ -33,13 +33,9 @@ impl BackupStore {
         Ok(Self::Folder(tempfile::Builder::new().prefix("trilith-backups-").tempdir_in(parent)?))
     }
 
-    /// An S3 server with its objects below `parent`. None: it is not installed, and the scenario is skipped.
-    pub async fn s3(scenario: &Scenario, parent: &Path) -> anyhow::Result<Option<Self>> {
-        if !S3Server::is_installed() {
-            scenario.log("skipped: versitygw is missing. `make test-prerequisites` builds it with Go");
-            return Ok(None);
-        }
-        Ok(Some(Self::S3(S3Server::start(Ipv4Addr::LOCALHOST.into(), parent).await?)))
+    /// An S3 server with its objects below `parent`.
+    pub async fn s3(parent: &Path) -> anyhow::Result<Self> {
+        Ok(Self::S3(S3Server::start(Ipv4Addr::LOCALHOST.into(), parent).await?))
     }
 
     /// Makes the store unavailable. Its objects stay.

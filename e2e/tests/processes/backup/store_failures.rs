@@ -8,18 +8,15 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use client::PutOptions;
 use e2e::disk::Disk;
-use e2e::{Scenario, until};
+use e2e::{Scenario, TIMEOUT, limit, until};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use super::{
-    BackupStore, TIMEOUT, admin, await_job, check_restored, contents, progress, start_backup, start_restore,
-};
+use super::{BackupStore, admin, await_job, check_restored, contents, progress, start_backup, start_restore};
 
 /// The longest write while the store fails. It includes the moment of the backup.
 const MAX_WRITE: Duration = Duration::from_secs(1);
-const REASON_TIMEOUT: Duration = Duration::from_secs(60);
 const DISK_MIB: u64 = 64;
 
 #[derive(Debug, Clone, Copy)]
@@ -32,26 +29,28 @@ enum Fault<'a> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-backups"]
 async fn a_backup_waits_for_a_folder_that_is_away_or_full() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-failing-folder").await?;
-    let Some(disk) = Disk::mount_or_skip(&scenario, DISK_MIB) else { return Ok(()) };
+    let scenario = Scenario::start("backup-failing-folder")?;
+    let disk = Disk::mount(DISK_MIB)?;
     let faults = [(Fault::Away, "cannot be opened"), (Fault::Full(&disk), "No space left")];
     check(&scenario, BackupStore::folder(disk.path())?, &faults).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-backups"]
 async fn a_backup_waits_for_an_s3_server_that_does_not_respond() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-paused").await?;
-    let Some(store) = BackupStore::s3(&scenario, &env::temp_dir()).await? else { return Ok(()) };
+    let scenario = Scenario::start("backup-paused")?;
+    let store = BackupStore::s3(&env::temp_dir()).await?;
     check(&scenario, store, &[(Fault::Paused, "respond")]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute: `make e2e-backups` runs it"]
+#[ignore = "make test-backups"]
 async fn a_backup_waits_for_an_s3_server_that_rejects_requests() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-failing-s3").await?;
-    let Some(disk) = Disk::mount_or_skip(&scenario, DISK_MIB) else { return Ok(()) };
-    let Some(store) = BackupStore::s3(&scenario, disk.path()).await? else { return Ok(()) };
+    let scenario = Scenario::start("backup-failing-s3")?;
+    let disk = Disk::mount(DISK_MIB)?;
+    let store = BackupStore::s3(disk.path()).await?;
     let faults = [
         (Fault::Away, "refused"),
         (Fault::Overloaded, "503 Service Unavailable"),
@@ -85,7 +84,7 @@ async fn check(
         }
         let id = start_backup(&admin).await?;
         let mut longest = Duration::ZERO;
-        let problem = until("the reason is shown", REASON_TIMEOUT, async || {
+        let problem = until("the reason is shown", async || {
             let began = Instant::now();
             table.put("a", "1", PutOptions::default()).await?;
             longest = longest.max(began.elapsed());
@@ -97,7 +96,7 @@ async fn check(
         .await?;
         scenario
             .log(format_args!("{fault:?}: the longest write took {longest:?}; the reason is {problem:?}"));
-        ensure!(longest < MAX_WRITE, "a write waited for {longest:?}");
+        limit::check("a write", longest, MAX_WRITE)?;
         tasks.shutdown().await;
         match fault {
             Fault::Full(disk) => disk.clear()?,

@@ -7,13 +7,13 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use client::{ContentKind, Error, Item, PutOptions, QueryFilter, QueryOptions, ScanOptions, Table};
 use e2e::index_model::index;
-use e2e::{Scenario, key_count};
+use e2e::{Scenario, TIMEOUT, key_count};
 use proto::v1::value_settings::Constraint;
 use proto::v1::{
     CreateTableRequest, DescribeTableRequest, DropTableRequest, IndexType, RestoreRequest, ValueSettings,
 };
 
-use super::{BackupStore, TIMEOUT, admin, await_table, back_up, restore};
+use super::{BackupStore, admin, await_table, back_up, restore};
 
 const PEOPLE: &str = "people";
 const MIXED: &str = "mixed";
@@ -23,7 +23,7 @@ const TOLERANCE_MS: u64 = 60_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_table_returns_completely() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backup-tables").await?;
+    let scenario = Scenario::start("backup-tables")?;
     let store = BackupStore::start().await?;
     let cluster = store.cluster(0).await?;
     let (client, admin) = (cluster.client()?, admin(&cluster)?);

@@ -1,12 +1,11 @@
 //! Random calls on a real cluster. Each client has its own table, and all must get the same results.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use client::QueryOptions;
 use e2e::driver::{Call, Driver};
-use e2e::{Cluster, Scenario, index_model, until};
+use e2e::{Cluster, Scenario, TIMEOUT, index_model, until};
 use futures::future::try_join_all;
 use proto::v1::CreateTableRequest;
 use rand::RngExt as _;
@@ -83,8 +82,8 @@ impl<'a> Client<'a> {
             ..CreateTableRequest::default()
         };
         let client = cluster.client()?;
-        client.admin().with_deadline(Duration::from_secs(30)).create_table(request).await?;
-        until("the indexes are ready", Duration::from_secs(30), async || {
+        client.admin().with_deadline(TIMEOUT).create_table(request).await?;
+        until("the indexes are ready", async || {
             for index in ["city", "number"] {
                 client.table(&table).query_count(index, &QueryOptions::default()).await?;
             }

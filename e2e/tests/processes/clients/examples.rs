@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::commands::{CommandResult, trilith};
@@ -13,8 +12,6 @@ use e2e::{network, until};
 use tokio::process::Command;
 
 use super::languages::Language;
-
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The example of a language, with the cluster and the port that it uses.
 struct Example<'a> {
@@ -65,10 +62,10 @@ async fn work_queue(example: &Example<'_>) -> anyhow::Result<()> {
         ensure!(keys.is_empty(), "{keys:?} are left");
         Ok(())
     };
-    until("the workers run the jobs", TIMEOUT, is_empty).await?;
+    until("the workers run the jobs", is_empty).await?;
     example.trilith(&["put", "queue/claim/{1}", "", "--ttl", "2s"]).await?;
     example.trilith(&["put", "queue/job/{1}", "abandoned"]).await?;
-    until("the abandoned job is repeated", TIMEOUT, is_empty).await?;
+    until("the abandoned job is repeated", is_empty).await?;
 
     let output = example.output("first")? + &example.output("second")?;
     let mut jobs: Vec<&str> = output.lines().filter_map(|line| Some(line.split_once(": ")?.1)).collect();
@@ -121,7 +118,7 @@ impl Example<'_> {
 
     async fn run(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let mut command = Command::new("env");
-        let output = run_to_end("the example", command.args(self.command(arguments)), b"", TIMEOUT).await?;
+        let output = run_to_end("the example", command.args(self.command(arguments)), b"").await?;
         CommandResult::from_output("the example".to_owned(), &output).success()
     }
 
@@ -138,7 +135,7 @@ impl Example<'_> {
     async fn await_page(&self, path: &str, expected: &str) -> anyhow::Result<()> {
         let url = format!("http://127.0.0.1:{}/{path}", self.port);
         let cookies = self.logs.path().join("cookies").display().to_string();
-        until(&format!("{url} responds with {expected:?}"), TIMEOUT, async || {
+        until(&format!("{url} responds with {expected:?}"), async || {
             let page = curl(&["--cookie", &cookies, "--cookie-jar", &cookies, &url]).await?.text();
             ensure!(page == expected, "it responds with {page:?}");
             Ok(())

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use e2e::driver::Driver;
-use e2e::until;
+use e2e::{TIMEOUT, limit, until};
 use proto::v1::error_detail::Detail;
 use proto::v1::{RetryAfter, UnknownTable, WrongEpoch};
 use proto::{Code, OperationKind};
@@ -72,7 +72,7 @@ async fn requests(language: &Language) -> anyhow::Result<Vec<OperationKind>> {
         driver.call(call).await??;
     }
     driver.finish().await?;
-    ensure!(node.timeouts().iter().all(|has_timeout| *has_timeout), "{}: no timeout", language.name);
+    ensure!(node.timeouts().iter().all(Option::is_some), "{}: no timeout", language.name);
     let mut requests = node.received();
     for retry in requests.iter_mut().filter_map(OperationKind::retry_mut) {
         ensure!(retry.take().is_some(), "{}: a write has no sequence number", language.name);
@@ -88,14 +88,9 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
     ];
     let cluster = Cluster::of(2).await;
     let [node, other] = [0, 1].map(|index: usize| &cluster.nodes[index]);
-    let client = Client { name: &language.name, driver: language.start(&node.address(), &environment)? };
-    // The first call also loads the code of the client, so it may take longer than the deadline.
-    until("the client responds", Duration::from_secs(30), async || {
-        client.driver.call(call("get")).await??;
-        Ok(())
-    })
-    .await?;
-
+    // An attempt that timed out on a busy machine would change the number of attempts.
+    let without_timeouts = environment.clone().map(|(name, _)| (name, TIMEOUT.as_millis().to_string()));
+    let client = Client { name: &language.name, driver: language.start(&node.address(), &without_timeouts)? };
     let lost = [Step::DisconnectAfter, Step::DisconnectAfter];
     client.writes_once("a lost response", &cluster, lost, &[0, 1, 2]).await?;
     let stale = Step::refuse(Code::FailedPrecondition, Detail::WrongEpoch(WrongEpoch::default()));
@@ -109,11 +104,24 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
     ensure!(began.elapsed() >= BUSY, "{} does not wait as long as the node asks", client.name);
     client.writes_once("a redirect", &cluster, [Step::not_leader(Some(other))], &[0]).await?;
     ensure!(other.retries().len() == 1, "{} does not follow a redirect", client.name);
+    client.driver.finish().await?;
 
+    let client = Client::start(language, &node.address(), &environment).await?;
     for step in [Step::DisconnectBefore, Step::DisconnectAfter, Step::Hang] {
         node.always(step);
         client.fails(&["OutcomeUnknown"], &["DeadlineExceeded", "Unavailable"]).await?;
     }
+    client.driver.finish().await?;
+
+    // From here on, only the deadline ends an attempt.
+    let only_deadline = [environment[0].clone(), without_timeouts[1].clone()];
+    let cluster = Cluster::of(1).await;
+    let node = &cluster.nodes[0];
+    let client = Client::start(language, &node.address(), &only_deadline).await?;
+    let timeouts = node.timeouts();
+    let has_deadline =
+        timeouts.iter().all(|timeout| timeout.is_some_and(|time| time <= DEADLINE + TOLERANCE));
+    ensure!(has_deadline, "{} does not use its deadline: {timeouts:?}", client.name);
     // A retry just before the deadline could only replace the rejection with an unknown outcome.
     let late = RetryAfter { milliseconds: u64::try_from(DEADLINE.as_millis())? * 19 / 20 };
     node.script([Step::refuse(Code::Unavailable, Detail::RetryAfter(late))]);
@@ -130,7 +138,7 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
     client.driver.finish().await?;
 
     let client = Client { name: &language.name, driver: language.start(NO_NODE, &environment)? };
-    // The first call loads the code of the client, as above.
+    // The first call loads the code of the client.
     ensure!(client.driver.call(call("get")).await?.is_err(), "{} reads without a node", client.name);
     client.fails(&["Unavailable"], &["Unavailable"]).await?;
     client.driver.finish().await
@@ -141,7 +149,22 @@ struct Client<'a> {
     driver: Driver,
 }
 
-impl Client<'_> {
+impl<'a> Client<'a> {
+    async fn start(
+        language: &'a Language,
+        address: &str,
+        environment: &[(&str, String)],
+    ) -> anyhow::Result<Self> {
+        let client = Self { name: &language.name, driver: language.start(address, environment)? };
+        // The first call also loads the code of the client, so it may take longer than the deadline.
+        until("the client responds", async || {
+            client.driver.call(call("get")).await??;
+            Ok(())
+        })
+        .await?;
+        Ok(client)
+    }
+
     /// Checks that a write succeeds although the first node takes these steps, that it is applied once,
     /// and that the requests to that node count these earlier attempts.
     async fn writes_once(
@@ -177,8 +200,7 @@ impl Client<'_> {
         let time = began.elapsed();
         let is_expected = result.as_ref().is_err_and(|error| names.contains(&error.name.as_str()));
         ensure!(is_expected, "{}: the result of {op} is {result:?}, not {names:?}", self.name);
-        ensure!(time <= DEADLINE + TOLERANCE, "{}: {op} took {} ms", self.name, time.as_millis());
-        Ok(())
+        limit::check(format_args!("{}: {op}", self.name), time, DEADLINE + TOLERANCE)
     }
 }
 

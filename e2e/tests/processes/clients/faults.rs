@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use client::{Condition, Error};
 use e2e::driver::Driver;
 use e2e::workload::{Keys, Load, PAUSE, check_history};
-use e2e::{Cluster, Scenario, until};
+use e2e::{Cluster, Scenario, limit};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -23,7 +23,7 @@ const COUNTERS: &str = "counters";
 const WRITERS: u32 = 12;
 const READERS: u32 = 4;
 /// How soon all clients must write again after a fault.
-const RECOVERY: Duration = Duration::from_secs(20);
+const MAX_RECOVERY_TIME: Duration = Duration::from_secs(20);
 
 /// Runs the clients, and checks that one history explains all results.
 pub async fn run(scenario: &Scenario, cluster: &mut Cluster, languages: &[Language]) -> anyhow::Result<()> {
@@ -99,7 +99,7 @@ pub async fn run(scenario: &Scenario, cluster: &mut Cluster, languages: &[Langua
 async fn all_count(counters: &[Arc<Counter>]) -> anyhow::Result<()> {
     let added = |counter: &Arc<Counter>| counter.added.load(Ordering::Acquire);
     let before: Vec<_> = counters.iter().map(added).collect();
-    until("all clients write", RECOVERY, async || {
+    limit::until("all clients write", MAX_RECOVERY_TIME, async || {
         for (counter, before) in counters.iter().zip(&before) {
             ensure!(added(counter) > before + 10, "{} does not", counter.key);
         }

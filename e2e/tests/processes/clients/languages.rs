@@ -1,10 +1,10 @@
-//! The clients that were built.
+//! The clients under test.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use e2e::driver::Driver;
-use e2e::{Scenario, programs};
+use e2e::programs;
 
 /// An endpoint where no node listens.
 pub const NO_NODE: &str = "127.0.0.1:9";
@@ -29,26 +29,25 @@ impl Language {
     }
 }
 
-/// The Rust client, then all others that `clients/build.sh` has built.
-pub fn built(scenario: &Scenario) -> anyhow::Result<Vec<Language>> {
+/// The Rust client, then all others.
+pub fn all() -> anyhow::Result<Vec<Language>> {
     let (driver, tour) = (programs::find("e2e-client-driver")?, programs::find("e2e-client-tour")?);
-    let output = driver.parent().and_then(Path::parent).context("no output folder")?.join("clients");
     let mut languages = vec![Language { name: "rust".to_owned(), tour, driver }];
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients");
-    for folder in std::fs::read_dir(sources)? {
+    for folder in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients"))? {
         let folder = folder?;
-        if !folder.path().join("build.sh").is_file() {
-            continue;
-        }
-        let name = folder.file_name().to_string_lossy().into_owned();
-        let (driver, tour) = (output.join(&name).join("driver"), output.join(&name).join("tour"));
-        if driver.is_file() {
-            languages.push(Language { name, tour, driver });
-        } else {
-            let is_required = std::env::var_os("CI").is_some_and(|value| value == "true");
-            ensure!(!is_required, "the client {name} was not built: see the output of `make clients`");
-            scenario.log(format_args!("{name} is skipped: `make clients` builds it"));
+        if folder.path().join("build.sh").is_file() {
+            languages.push(find(&folder.file_name().to_string_lossy())?);
         }
     }
     Ok(languages)
+}
+
+/// A client that `clients/build.sh` has built.
+pub fn find(name: &str) -> anyhow::Result<Language> {
+    let program = programs::find("e2e-client-driver")?;
+    let output =
+        program.parent().and_then(Path::parent).context("no output folder")?.join("clients").join(name);
+    let (driver, tour) = (output.join("driver"), output.join("tour"));
+    ensure!(driver.is_file(), "the client {name} was not built: see the output of `make clients`");
+    Ok(Language { name: name.to_owned(), tour, driver })
 }

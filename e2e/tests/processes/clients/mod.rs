@@ -19,8 +19,6 @@ pub mod languages;
 mod security;
 mod vectors;
 
-use std::time::Duration;
-
 use anyhow::ensure;
 use e2e::driver::Driver;
 use e2e::programs::run_to_end;
@@ -31,22 +29,18 @@ use tokio::process::Command;
 
 use languages::Language;
 
-/// How long a tour may take.
-const TOUR_TIMEOUT: Duration = Duration::from_secs(60);
-/// How soon the tasks of cancelled calls must have ended.
-const END_TIMEOUT: Duration = Duration::from_secs(15);
-
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-clients"]
 async fn clients_decide_as_the_contract_defines() -> anyhow::Result<()> {
-    let scenario = Scenario::start("clients: vectors").await?;
-    try_join_all(languages::built(&scenario)?.iter().map(vectors::check)).await?;
+    try_join_all(languages::all()?.iter().map(vectors::check)).await?;
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-clients"]
 async fn clients_handle_failures_of_nodes() -> anyhow::Result<()> {
-    let scenario = Scenario::start_alone("clients: failures").await?;
-    let languages = languages::built(&scenario)?;
+    let scenario = Scenario::start("clients: failures")?;
+    let languages = languages::all()?;
     failures::requests_are_the_same(&languages).await?;
     scenario.log("all clients send the same requests");
     try_join_all(languages.iter().map(failures::check)).await?;
@@ -54,15 +48,16 @@ async fn clients_handle_failures_of_nodes() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-clients"]
 async fn clients_work_with_a_real_cluster() -> anyhow::Result<()> {
-    let scenario = Scenario::start_alone("clients: cluster").await?;
-    let languages = languages::built(&scenario)?;
+    let scenario = Scenario::start("clients: cluster")?;
+    let languages = languages::all()?;
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
     // One after the other, because they use the same keys. A tour can be repeated.
     for language in languages.iter().chain(&languages) {
         let mut tour = Command::new(&language.tour);
         tour.env("TRILITH_ENDPOINT", cluster.endpoints());
-        let output = run_to_end(&language.name, &mut tour, b"", TOUR_TIMEOUT).await?;
+        let output = run_to_end(&language.name, &mut tour, b"").await?;
         let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "the tour of {} failed: {errors}", language.name);
     }
@@ -94,14 +89,12 @@ async fn forked_processes_write(language: &Language, endpoints: &str) -> anyhow:
 
 /// Checks that a client without calls has no tasks or threads left, and that its driver exits.
 async fn end(language: &Language, driver: &Driver) -> anyhow::Result<()> {
-    until("no task or thread is left", END_TIMEOUT, async || {
-        match driver.call(json!({ "op": "memory" })).await? {
-            Err(error) if error.name == "Unsupported" => Ok(()),
-            left => {
-                let left = left?;
-                ensure!(left == 0, "{} has {left}", language.name);
-                Ok(())
-            }
+    until("no task or thread is left", async || match driver.call(json!({ "op": "memory" })).await? {
+        Err(error) if error.name == "Unsupported" => Ok(()),
+        left => {
+            let left = left?;
+            ensure!(left == 0, "{} has {left}", language.name);
+            Ok(())
         }
     })
     .await?;

@@ -13,8 +13,9 @@ use tempfile::TempDir;
 use super::languages::{self, Language};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-clients"]
 async fn clients_use_tls_and_authenticate() -> anyhow::Result<()> {
-    let scenario = Scenario::start("clients: security").await?;
+    let scenario = Scenario::start("clients: security")?;
     let (certificates, foreign) = (Certificates::create().await?, Certificates::create().await?);
     let options = ClusterOptions { arguments: certificates.arguments(), ..ClusterOptions::default() };
     let mut cluster = Cluster::form(options).await?;
@@ -27,7 +28,7 @@ async fn clients_use_tls_and_authenticate() -> anyhow::Result<()> {
 
     let endpoints = cluster.endpoints();
     // One language at a time, because their runtimes need much processor time to start.
-    for language in languages::built(&scenario)? {
+    for language in languages::all()? {
         a_user_has_its_rights(&language, &endpoints, &valid).await?;
         // A secret is accepted on loopback without TLS. So only the second case shows that TLS is used.
         let cases: [(_, _, &[_]); 2] = [

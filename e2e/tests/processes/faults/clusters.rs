@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use client::{Client, Options, PutOptions};
-use e2e::{Cluster, ClusterOptions, Scenario};
+use e2e::{Cluster, ClusterOptions, Scenario, until};
 use proto::v1::{InitRequest, JoinRequest};
 use tonic::Code;
 
@@ -12,12 +12,12 @@ use crate::faults::refusal::expect_error;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clusters_are_not_mixed_up() -> anyhow::Result<()> {
-    let scenario = Scenario::start("mixed-up clusters").await?;
+    let scenario = Scenario::start("mixed-up clusters")?;
     let mut ours = Cluster::form(ClusterOptions::default()).await?;
     let mut theirs = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     theirs.client()?.table("default").put("theirs", "1", PutOptions::default()).await?;
 
-    let cluster = ours.status_of(0).await?.cluster;
+    let cluster = until("the node responds", async || ours.status_of(0).await).await?.cluster;
     let init = async |request| ours.admin_at(0)?.init(request).await.map_err(anyhow::Error::from);
     let same = init(InitRequest { cluster: cluster.clone() }).await?.into_inner();
     ensure!(
@@ -65,7 +65,10 @@ async fn clusters_are_not_mixed_up() -> anyhow::Result<()> {
         "does not belong to a cluster",
     )
     .await?;
-    ensure!(ours.status_of(alone).await?.cluster.is_empty(), "the node has joined a cluster");
+    ensure!(
+        until("the node responds", async || ours.status_of(alone).await).await?.cluster.is_empty(),
+        "the node has joined a cluster"
+    );
     scenario.log("joining an unreachable node names its address");
 
     let request = "joining a second cluster";
@@ -99,7 +102,7 @@ async fn clusters_are_not_mixed_up() -> anyhow::Result<()> {
             "the other cluster has our key {key}"
         );
     }
-    let status = theirs.status_of(0).await?;
+    let status = until("the node responds", async || theirs.status_of(0).await).await?;
     ensure!(
         status.cluster != cluster && status.nodes.len() == 1,
         "the foreign node joined our cluster: {status:?}"

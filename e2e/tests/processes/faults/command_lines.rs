@@ -5,7 +5,7 @@ use e2e::{Cluster, ClusterOptions, Scenario};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_command_lines_are_rejected() -> anyhow::Result<()> {
-    let scenario = Scenario::start("bad command lines").await?;
+    let scenario = Scenario::start("bad command lines")?;
     let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     let endpoints = cluster.endpoints();
     let expect_error = async |arguments: &[&str], status: i32, phrase: &str| {

@@ -1,18 +1,15 @@
 //! Tests damaged files that no other node can repair.
 
 use std::fs;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use client::{Interest, Keys, PutOptions, Table, WatchOptions};
 use e2e::commands::trilith;
-use e2e::{Cluster, ClusterOptions, Scenario, files, replicas, until};
-
-const TIMEOUT: Duration = Duration::from_secs(30);
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, files, replicas, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_folder_without_a_valid_identity_is_rejected() -> anyhow::Result<()> {
-    let scenario = Scenario::start("untrusted folder").await?;
+    let scenario = Scenario::start("untrusted folder")?;
     let mut cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     cluster.stop(0).await?;
     let identity = cluster.data(0)?.join("identity.yaml");
@@ -45,7 +42,7 @@ async fn a_data_folder_without_a_valid_identity_is_rejected() -> anyhow::Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_with_a_damaged_log_stays_up_and_changes_nothing() -> anyhow::Result<()> {
-    let scenario = Scenario::start("damaged log").await?;
+    let scenario = Scenario::start("damaged log")?;
     let mut cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     write(&cluster.client()?.table("default"), 400).await?;
     cluster.kill9(0)?;
@@ -54,7 +51,7 @@ async fn a_single_node_with_a_damaged_log_stays_up_and_changes_nothing() -> anyh
     let (log, at) = files::flip_text(&segments, "key-0200")?;
     let name = files::name_of(&log);
     cluster.spawn(0, &[])?;
-    until("requests fail with the name of the file", TIMEOUT, async || {
+    until("requests fail with the name of the file", async || {
         let error = replicas::scan_node(&cluster, 0, "default").await.err().context("it serves")?;
         ensure!(format!("{error:#}").contains(&name), "{error:#}");
         Ok(())
@@ -72,7 +69,7 @@ async fn a_single_node_with_a_damaged_log_stays_up_and_changes_nothing() -> anyh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_with_a_damaged_state_file_serves_the_rest_and_deletes_nothing() -> anyhow::Result<()> {
-    let scenario = Scenario::start("damaged state").await?;
+    let scenario = Scenario::start("damaged state")?;
     let mut cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     cluster.create_table("other", 1).await?;
     let client = cluster.client()?;
@@ -90,12 +87,12 @@ async fn a_single_node_with_a_damaged_state_file_serves_the_rest_and_deletes_not
     let threads = std::thread::available_parallelism()?.get();
     let watches: Vec<_> =
         (0..threads).map(|_| tokio::spawn(watch_from(client.table("default"), 170))).collect();
-    until("the watches are open", TIMEOUT, async || {
+    until("the watches are open", async || {
         ensure!(cluster.metric(0, "trilith_watches").await? >= threads as u64, "some are missing");
         Ok(())
     })
     .await?;
-    until("the status names the file", TIMEOUT, async || {
+    until("the status names the file", async || {
         let status = trilith(&cluster.endpoints(), &["cluster", "status"]).await?.stdout;
         ensure!(status.contains("node-1 has damaged data") && status.contains(&name), "{status}");
         ensure!(cluster.log_of(0)?.contains("no other one can repair it"), "the node has not decided yet");
@@ -107,7 +104,7 @@ async fn a_single_node_with_a_damaged_state_file_serves_the_rest_and_deletes_not
     scenario.log(format_args!("byte {at} of {name} was inverted, and the other table is served"));
 
     files::flip(file, at)?;
-    until("the damage is gone", TIMEOUT, async || {
+    until("the damage is gone", async || {
         ensure!(cluster.metric(0, "trilith_replicas_damaged").await? == 0, "replicas are damaged");
         Ok(())
     })
@@ -149,7 +146,7 @@ async fn write(table: &Table, items: usize) -> anyhow::Result<()> {
 /// Checks that node 0 does not start, and that its log has these phrases.
 async fn expect_start_failure(cluster: &mut Cluster, phrases: &[&str]) -> anyhow::Result<()> {
     cluster.spawn(0, &[])?;
-    let status = cluster.await_end(0, TIMEOUT).await?;
+    let status = cluster.await_end(0).await?;
     ensure!(!status.success(), "the node exited successfully");
     let log = cluster.log_of(0)?;
     let end: Vec<&str> = log.lines().rev().take(12).collect();

@@ -1,18 +1,15 @@
 //! A fenced node runs, but does not use its data. On Kubernetes, the operator fences nodes.
 
 use std::fs;
-use std::time::Duration;
 
 use anyhow::ensure;
 use e2e::process::Process;
 use e2e::{Scenario, programs, until};
 use rustix::process::Signal;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
-
 #[tokio::test]
 async fn a_fenced_node_does_not_use_its_data() -> anyhow::Result<()> {
-    let scenario = Scenario::start("fence").await?;
+    let scenario = Scenario::start("fence")?;
     let folder = tempfile::tempdir()?;
     let (data, log) = (folder.path().join("data"), folder.path().join("log"));
     let (program, folder) = (programs::find("trilith-node")?, data.display().to_string());
@@ -21,14 +18,14 @@ async fn a_fenced_node_does_not_use_its_data() -> anyhow::Result<()> {
     let command =
         ["env", "TRILITH_NAME=a-1", "TRILITH_FENCED=a-0,a-1", &program, "--data", &folder, "--unknown"];
     let mut node = Process::start("trilith-node", &command.map(str::to_owned), &log)?;
-    until("it says that it is fenced", TIMEOUT, async || {
+    until("it says that it is fenced", async || {
         ensure!(fs::read_to_string(&log)?.contains("this node is fenced"), "the log does not say so");
         Ok(())
     })
     .await?;
     ensure!(!data.exists(), "it has used its data folder");
     node.signal(Signal::TERM)?;
-    let status = node.await_end(TIMEOUT).await?;
+    let status = node.await_end().await?;
     ensure!(status.success(), "it ended with {status}");
     scenario.log("a fenced node did nothing until it was stopped");
     Ok(())

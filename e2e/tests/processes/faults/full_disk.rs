@@ -7,7 +7,7 @@ use bytes::Bytes;
 use client::{Error, Options, PutOptions, Table};
 use e2e::disk::Disk;
 use e2e::workload::Load;
-use e2e::{Cluster, ClusterOptions, Scenario, bulk_data, until};
+use e2e::{Cluster, ClusterOptions, Scenario, bulk_data, limit, until};
 use futures::{StreamExt as _, TryStreamExt as _};
 use rand::RngExt as _;
 
@@ -17,13 +17,13 @@ const DISK_MIB: u64 = 256;
 const NEARLY_FULL_PERCENT: &str = "50";
 /// The free space during the test: nearly full, but far from full.
 const FREE_BYTES: u64 = (DISK_MIB << 20) * 4 / 10;
-const DETECTION_TIMEOUT: Duration = Duration::from_secs(10);
-const COMPACTION_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_DETECTION_TIME: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn a_nearly_full_disk_rejects_only_writes() -> anyhow::Result<()> {
-    let scenario = Scenario::start("full disk").await?;
-    let Some(disk) = small_disk(&scenario) else { return Ok(()) };
+    let scenario = Scenario::start("full disk")?;
+    let disk = Disk::mount(DISK_MIB)?;
     let arguments = ["--min-free-disk-percent", NEARLY_FULL_PERCENT, "--write-buffer-bytes", "8MiB"];
     let shape = ClusterOptions {
         nodes: 0,
@@ -52,7 +52,7 @@ async fn a_nearly_full_disk_rejects_only_writes() -> anyhow::Result<()> {
     ensure!(table.get("keep").await?.is_some(), "reads fail");
     ensure!(table.delete("drop", None).await?.deleted, "deletes fail");
     ensure!(table.get("drop").await?.is_none(), "a deleted item exists");
-    until("the status reports a nearly full disk", DETECTION_TIMEOUT, async || {
+    limit::until("the status reports a nearly full disk", MAX_DETECTION_TIME, async || {
         let status = cluster.status_of(node).await?;
         let load = status.nodes.first().and_then(|node| node.load).context("the status has no load")?;
         ensure!(load.disk_nearly_full, "the status does not report it");
@@ -62,7 +62,7 @@ async fn a_nearly_full_disk_rejects_only_writes() -> anyhow::Result<()> {
     scenario.log("reads and deletes work, and the status explains the rejected writes");
 
     disk.clear()?;
-    until("writes are accepted again", DETECTION_TIMEOUT, async || {
+    limit::until("writes are accepted again", MAX_DETECTION_TIME, async || {
         Ok(table.put("more", "value", PutOptions::default()).await?)
     })
     .await?;
@@ -73,9 +73,10 @@ async fn a_nearly_full_disk_rejects_only_writes() -> anyhow::Result<()> {
 /// The leaders are on other nodes. Without this check they would replicate to the node until its
 /// disk is full and it stops.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn partitions_with_a_follower_on_a_nearly_full_disk_reject_writes() -> anyhow::Result<()> {
-    let scenario = Scenario::start("full disk of a follower").await?;
-    let Some(disk) = small_disk(&scenario) else { return Ok(()) };
+    let scenario = Scenario::start("full disk of a follower")?;
+    let disk = Disk::mount(DISK_MIB)?;
     let arguments = ["--write-buffer-bytes", "8MiB"].map(str::to_owned).to_vec();
     let mut cluster =
         Cluster::start_nodes(ClusterOptions { nodes: 2, arguments, ..ClusterOptions::default() }).await?;
@@ -110,7 +111,7 @@ async fn partitions_with_a_follower_on_a_nearly_full_disk_reject_writes() -> any
     ensure!(cluster.exit_status(small)?.is_none(), "the node has exited");
 
     disk.clear()?;
-    until("writes are accepted again", DETECTION_TIMEOUT, async || {
+    limit::until("writes are accepted again", MAX_DETECTION_TIME, async || {
         Ok(table.put(key.clone(), "value", PutOptions::default()).await?)
     })
     .await?;
@@ -118,14 +119,14 @@ async fn partitions_with_a_follower_on_a_nearly_full_disk_reject_writes() -> any
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn replicas_leave_a_disk_that_fills_while_other_nodes_have_room() -> anyhow::Result<()> {
     const MEBIBYTES: u64 = 1024;
-    let scenario = Scenario::start("full disk, others have room").await?;
-    let disks: Option<Vec<_>> = (0..4).map(|_| Disk::mount_or_skip(&scenario, MEBIBYTES)).collect();
-    let Some(disks) = disks else { return Ok(()) };
+    let scenario = Scenario::start("full disk, others have room")?;
+    let disks = (0..4).map(|_| Disk::mount(MEBIBYTES)).collect::<anyhow::Result<Vec<_>>>()?;
     let cluster = cluster_on(&disks, 4).await?;
     let client = cluster.client()?;
-    let (table, deadline, seed) = ("default".to_owned(), DETECTION_TIMEOUT, scenario.seed());
+    let (table, deadline, seed) = ("default".to_owned(), limit::timeout(MAX_DETECTION_TIME), scenario.seed());
     let load = Load { table, keys: 200, writers: 2, readers: 1, deadline, seed, bug: None }.start(&client);
 
     let full = cluster.id_of(1).await?.context("the node has no id")?.to_bytes();
@@ -142,14 +143,14 @@ async fn replicas_leave_a_disk_that_fills_while_other_nodes_have_room() -> anyho
     ensure!(replicas_on_it().await? == 3, "the replicas are not spread evenly");
     // The node reserves 20 % of this disk.
     disks[1].fill((MEBIBYTES << 20) * 27 / 100)?;
-    until("its replicas have moved", COMPACTION_TIMEOUT, async || {
+    until("its replicas have moved", async || {
         ensure!(replicas_on_it().await? == 0, "it has replicas");
         Ok(())
     })
     .await?;
     scenario.log("all replicas have moved to other nodes");
     disks[1].fill((MEBIBYTES << 20) / 10)?;
-    until("the status reports a nearly full disk", DETECTION_TIMEOUT, async || {
+    limit::until("the status reports a nearly full disk", MAX_DETECTION_TIME, async || {
         let nodes = cluster.status_of(0).await?.nodes;
         ensure!(nodes.iter().filter_map(|node| node.load).any(|load| load.disk_nearly_full), "{nodes:?}");
         Ok(())
@@ -165,11 +166,12 @@ async fn replicas_leave_a_disk_that_fills_while_other_nodes_have_room() -> anyho
 /// Compaction needs free space. Writes must be rejected early enough, or deletes could never free
 /// any.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn deletes_free_space_on_a_small_disk_that_was_full() -> anyhow::Result<()> {
     const MEBIBYTES: u64 = 1024;
     const ITEM_BYTES: usize = 512 << 10;
-    let scenario = Scenario::start("full disk, emptied").await?;
-    let Some(disk) = Disk::mount_or_skip(&scenario, MEBIBYTES) else { return Ok(()) };
+    let scenario = Scenario::start("full disk, emptied")?;
+    let disk = Disk::mount(MEBIBYTES)?;
     let mut cluster =
         Cluster::start_nodes(ClusterOptions { nodes: 0, partitions: 0, ..ClusterOptions::default() }).await?;
     let node = cluster.start_node(Some(disk.path().join("node")), &[]).await?;
@@ -198,7 +200,7 @@ async fn deletes_free_space_on_a_small_disk_that_was_full() -> anyhow::Result<()
     for number in 0..written {
         ensure!(table.delete(number.to_string(), None).await?.deleted, "item {number} is missing");
     }
-    until("writes are accepted again", COMPACTION_TIMEOUT, async || {
+    until("writes are accepted again", async || {
         Ok(table.put("more", value.clone(), PutOptions::default()).await?)
     })
     .await?;
@@ -208,6 +210,7 @@ async fn deletes_free_space_on_a_small_disk_that_was_full() -> anyhow::Result<()
 
 /// Other nodes keep log entries for a stopped node only while they have enough free space.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn a_stopped_node_does_not_fill_the_disks_of_others() -> anyhow::Result<()> {
     const MEBIBYTES: u64 = 1024;
     const ITEM_BYTES: usize = 512 << 10;
@@ -215,9 +218,8 @@ async fn a_stopped_node_does_not_fill_the_disks_of_others() -> anyhow::Result<()
     // Together, the items and their log entries do not fit on a disk.
     const ROUNDS: usize = 3;
     const CONCURRENT_WRITES: usize = 8;
-    let scenario = Scenario::start("full disks of others").await?;
-    let disks: Option<Vec<_>> = (0..3).map(|_| Disk::mount_or_skip(&scenario, MEBIBYTES)).collect();
-    let Some(disks) = disks else { return Ok(()) };
+    let scenario = Scenario::start("full disks of others")?;
+    let disks = (0..3).map(|_| Disk::mount(MEBIBYTES)).collect::<anyhow::Result<Vec<_>>>()?;
     let mut cluster = cluster_on(&disks, 2).await?;
     let client = cluster.client()?;
     let table = client.table("default");
@@ -236,7 +238,7 @@ async fn a_stopped_node_does_not_fill_the_disks_of_others() -> anyhow::Result<()
     write_all(0).await?;
     let stopped = 2;
     cluster.kill9(stopped)?;
-    until("the other nodes are the leaders", DETECTION_TIMEOUT, async || {
+    limit::until("the other nodes are the leaders", MAX_DETECTION_TIME, async || {
         for partition in cluster.partitions("default").await? {
             ensure!(cluster.leader_of(partition).await? != stopped, "the stopped node is still the leader");
         }
@@ -268,13 +270,9 @@ async fn cluster_on(disks: &[Disk], partitions: u32) -> anyhow::Result<Cluster> 
     Ok(cluster)
 }
 
-fn small_disk(scenario: &Scenario) -> Option<Disk> {
-    Disk::mount_or_skip(scenario, DISK_MIB)
-}
-
 /// Writes until a write is rejected, and returns the error.
 async fn await_rejection(table: &Table, key: &str) -> anyhow::Result<Error> {
-    until("a write is rejected", DETECTION_TIMEOUT, async || {
+    limit::until("a write is rejected", MAX_DETECTION_TIME, async || {
         match table.put(key.to_owned(), "value", PutOptions::default()).await {
             Err(error) => Ok(error),
             Ok(_) => anyhow::bail!("writes are still accepted"),

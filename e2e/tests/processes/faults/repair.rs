@@ -11,7 +11,7 @@ use client::Client;
 use e2e::cluster::DiskFault;
 use e2e::commands::{CommandResult, trilith};
 use e2e::workload::{Load, RunningLoad, check_history};
-use e2e::{Cluster, ClusterOptions, Scenario, bulk_data, files, replicas, until};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, bulk_data, files, limit, replicas};
 use proto::v1::problem::Kind;
 use proto::v1::{NodeState, Problem};
 
@@ -20,8 +20,8 @@ const BULK: &str = "bulk";
 const NODE: usize = 1;
 const NAME: &str = "node-2";
 const RECEIVED_BYTES: &str = "trilith_snapshot_received_bytes_total";
-const DETECTION_TIMEOUT: Duration = Duration::from_secs(60);
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(300);
+const MAX_DETECTION_TIME: Duration = Duration::from_secs(60);
+const MAX_REPAIR_TIME: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
@@ -34,6 +34,7 @@ enum Target {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn each_kind_of_file_is_repaired() -> anyhow::Result<()> {
     use Target::{DataBlock, GroupRecords, IndexBlock, Level0, LogSegment, Manifest};
     let mebibytes = bulk_data::mebibytes_or(64);
@@ -52,7 +53,7 @@ async fn each_kind_of_file_is_repaired() -> anyhow::Result<()> {
         let (named, repaired) = if matches!(target, Manifest | LogSegment) {
             observe.await?
         } else {
-            let (times, scrub) = tokio::try_join!(observe, test.cluster.scrub(REPAIR_TIMEOUT))?;
+            let (times, scrub) = tokio::try_join!(observe, test.cluster.scrub())?;
             ensure!(scrub.differences.is_empty() && scrub.repaired_partitions == 0, "{scrub:?}");
             times
         };
@@ -73,6 +74,7 @@ async fn each_kind_of_file_is_repaired() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn damage_that_a_read_or_a_compaction_finds_is_repaired() -> anyhow::Result<()> {
     let mut test = Test::start("repair without a scrub", ClusterOptions::default(), 8).await?;
     let file = test.damage(Target::DataBlock).await?;
@@ -105,7 +107,7 @@ async fn a_value_that_changed_with_a_valid_checksum_is_repaired() -> anyhow::Res
     test.cluster.start(NODE).await?;
     test.cluster.await_healthy().await?;
 
-    let scrub = test.cluster.scrub(REPAIR_TIMEOUT).await?;
+    let scrub = test.cluster.scrub().await?;
     ensure!(scrub.repaired_partitions == 1 && scrub.damaged_files == 0, "{scrub:?}");
     let kept = files::with_extension(&folder.join("differences"), "txt")?;
     let kept = kept.iter().map(fs::read_to_string).collect::<Result<String, _>>()?;
@@ -115,6 +117,7 @@ async fn a_value_that_changed_with_a_valid_checksum_is_repaired() -> anyhow::Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn a_node_whose_reads_fail_stays_up_and_recovers() -> anyhow::Result<()> {
     let options = ClusterOptions { fault_injection: true, ..ClusterOptions::default() };
     let mut test = Test::start("failing reads", options, 8).await?;
@@ -124,7 +127,7 @@ async fn a_node_whose_reads_fail_stays_up_and_recovers() -> anyhow::Result<()> {
     ensure!(items == test.items, "the scan that meets the errors returns {items} items");
     test.await_named("Input/output error").await?;
     let writes = test.load.history.counts().acknowledged;
-    until("writes continue", DETECTION_TIMEOUT, async || {
+    limit::until("writes continue", MAX_DETECTION_TIME, async || {
         ensure!(test.load.history.counts().acknowledged > writes + 1_000, "too few writes");
         Ok(())
     })
@@ -137,15 +140,16 @@ async fn a_node_whose_reads_fail_stays_up_and_recovers() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn a_node_is_drained_after_its_second_damaged_file() -> anyhow::Result<()> {
     let options = ClusterOptions { nodes: 4, ..ClusterOptions::default() };
     let mut test = Test::start("failing disk", options, 8).await?;
     test.damage(Target::DataBlock).await?;
-    test.cluster.scrub(REPAIR_TIMEOUT).await?;
+    test.cluster.scrub().await?;
     test.await_repair().await?;
     test.damage(Target::DataBlock).await?;
-    test.cluster.scrub(REPAIR_TIMEOUT).await?;
-    until("the node is drained", DETECTION_TIMEOUT, async || {
+    test.cluster.scrub().await?;
+    limit::until("the node is drained", MAX_DETECTION_TIME, async || {
         let status = test.cluster.status_of(0).await?;
         ensure!(status.problems.iter().any(|problem| problem.kind() == Kind::DiskFailing), "{status:?}");
         let map = test.client.admin().map().await?;
@@ -168,12 +172,13 @@ struct Test {
 
 impl Test {
     async fn start(name: &'static str, options: ClusterOptions, mebibytes: usize) -> anyhow::Result<Self> {
-        let scenario = Scenario::start(name).await?;
+        let scenario = Scenario::start(name)?;
         let cluster = Cluster::form(options).await?;
         cluster.create_table(BULK, 8).await?;
         let client = cluster.client()?;
-        let items = bulk_data::write(&client.table(BULK).with_deadline(DETECTION_TIMEOUT), mebibytes).await?;
-        let (table, deadline, seed) = ("default".to_owned(), Duration::from_secs(10), scenario.seed());
+        let items = bulk_data::write(&client.table(BULK).with_deadline(TIMEOUT), mebibytes).await?;
+        let (table, deadline, seed) =
+            ("default".to_owned(), limit::timeout(Duration::from_secs(10)), scenario.seed());
         let load =
             Load { table, keys: 200, writers: 2, readers: 2, deadline, seed, bug: None }.start(&client);
         Ok(Self { cluster, client, load, items, scenario })
@@ -226,8 +231,8 @@ impl Test {
 
     async fn await_named(&self, text: &str) -> anyhow::Result<()> {
         // The scrub reads 16 MiB per second, and may reach the file last.
-        let timeout = DETECTION_TIMEOUT + Duration::from_secs(self.items as u64 / 256);
-        until(&format!("a problem names {text}"), timeout, async || {
+        let timeout = MAX_DETECTION_TIME + Duration::from_secs(self.items as u64 / 256);
+        limit::until(&format!("a problem names {text}"), timeout, async || {
             let problems = self.problems().await?;
             let is_named =
                 |problem: &Problem| problem.message.contains(NAME) && problem.message.contains(text);
@@ -239,7 +244,7 @@ impl Test {
 
     /// Waits until the node has all its replicas, and has deleted the damaged data.
     async fn await_repair(&self) -> anyhow::Result<()> {
-        until("the node is repaired", REPAIR_TIMEOUT, async || {
+        limit::until("the node is repaired", MAX_REPAIR_TIME, async || {
             let status = self.cluster.status_of(0).await?;
             let is_left = status.problems.iter().any(|problem| problem.kind() == Kind::DamagedData);
             ensure!(!is_left && status.partitions_under_replicated == 0, "{:?}", status.problems);
@@ -258,7 +263,7 @@ impl Test {
     /// Otherwise the node would take the next damaged file for a failing disk.
     async fn forget_damage(&self) -> anyhow::Result<()> {
         self.cluster.forget_damage(NODE)?;
-        until("the damage is forgotten", DETECTION_TIMEOUT, async || {
+        limit::until("the damage is forgotten", MAX_DETECTION_TIME, async || {
             let problems = self.problems().await?;
             ensure!(problems.iter().all(|problem| problem.kind() != Kind::DataRepaired), "{problems:?}");
             Ok(())
@@ -273,7 +278,7 @@ impl Test {
     }
 
     async fn finish(self) -> anyhow::Result<()> {
-        let scrub = self.cluster.scrub(REPAIR_TIMEOUT).await?;
+        let scrub = self.cluster.scrub().await?;
         let findings = scrub.damaged_files + scrub.repaired_partitions + scrub.skipped_partitions;
         ensure!(findings == 0 && scrub.differences.is_empty() && scrub.equal_partitions > 8, "{scrub:?}");
         let (history, errors) = self.load.finish().await?;

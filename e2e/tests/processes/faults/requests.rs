@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use client::PutOptions;
-use e2e::{Cluster, ClusterOptions, Scenario};
+use e2e::{Cluster, ClusterOptions, Scenario, limit};
 use proto::ResultKind;
 use proto::v1::kv_client::KvClient;
 use proto::v1::{
@@ -25,7 +25,7 @@ const VALUE_LIMIT: usize = 8 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_requests_are_rejected() -> anyhow::Result<()> {
-    let scenario = Scenario::start("bad requests").await?;
+    let scenario = Scenario::start("bad requests")?;
     let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     cluster.create_table("other", 2).await?;
     let table = cluster.client()?.table("default");
@@ -293,7 +293,9 @@ async fn send_random_bytes(address: SocketAddr, greeting: &str) -> anyhow::Resul
     stream.write_all(greeting.as_bytes()).await?;
     stream.write_all(&[0xa5; 4096]).await?;
     let mut received = Vec::new();
-    let closed = tokio::time::timeout(Duration::from_secs(10), stream.read_to_end(&mut received)).await;
+    let closed =
+        tokio::time::timeout(limit::timeout(Duration::from_secs(10)), stream.read_to_end(&mut received))
+            .await;
     // A reset counts as closed.
     closed
         .map(|_| ())

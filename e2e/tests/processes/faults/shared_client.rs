@@ -21,7 +21,7 @@ fn retry(sequence: u64, attempt: u32) -> Retry {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_never_gets_the_stored_response_of_another_one() -> anyhow::Result<()> {
-    let scenario = Scenario::start("shared client").await?;
+    let scenario = Scenario::start("shared client")?;
     let cluster = Cluster::form(ClusterOptions::default()).await?;
     let write = |value, attempt| PutRequest { retry: Some(retry(1, attempt)), ..put("k", value) };
     let first = cluster.kv_at(0)?.put(write("first", 0)).await?.into_inner();

@@ -5,30 +5,27 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use e2e::cluster::HEALTHY_TIMEOUT;
-use e2e::{Cluster, ClusterOptions, Scenario, scenario, until};
+use e2e::{Cluster, ClusterOptions, Scenario, limit, scenario, until};
 use proto::v1::{GetRequest, PutRequest};
 
 /// How soon a partition hibernates. The default is longer.
 const HIBERNATE_AFTER: &str = "1s";
-/// How long the partitions may take to elect leaders, and then to become idle.
-const HIBERNATION_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a third of a thousand leaders may take to move back to the restarted node.
-const REBALANCE_TIMEOUT: Duration = Duration::from_secs(240);
 /// The processor time with all nodes is measured for as long as the outage, but at most this long.
 const MAX_BASELINE: Duration = Duration::from_secs(60);
 /// Processor time that does not depend on the partitions, and differs between measurements. Without
 /// hibernation, the partitions use several times as much.
 const MAX_NOISE: Duration = Duration::from_millis(250);
+/// How long the partitions may take to elect leaders, and then to become idle.
+const MAX_HIBERNATION_TIME: Duration = Duration::from_secs(60);
 const SURVIVORS: [usize; 2] = [0, 1];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-load"]
 async fn idle_partitions_hibernate_while_a_node_is_down() -> anyhow::Result<()> {
-    let scenario = Scenario::start_alone("hibernation").await?;
+    let scenario = Scenario::start("hibernation")?;
     let arguments = ["--hibernate-after", HIBERNATE_AFTER].map(str::to_owned).to_vec();
     let outage = scenario::duration_or(5);
-    let (partitions, return_timeout) =
-        if outage > MAX_BASELINE { (1_000, REBALANCE_TIMEOUT) } else { (300, HEALTHY_TIMEOUT) };
+    let partitions = if outage > MAX_BASELINE { 1_000 } else { 300 };
     let options = ClusterOptions { partitions, arguments, ..ClusterOptions::default() };
     let mut cluster = Cluster::form(options).await?;
     await_hibernation(&cluster, partitions).await?;
@@ -44,18 +41,18 @@ async fn idle_partitions_hibernate_while_a_node_is_down() -> anyhow::Result<()> 
     let after = Usage::measure(&cluster, outage).await?;
     scenario.log(format_args!("without one node: {after:?}"));
     let noise = MAX_NOISE.div_duration_f64(outage);
-    ensure!(after.cores <= 2.0 * before.cores + noise, "{before:?}, then {after:?}");
+    ensure!(!limit::is_enforced() || after.cores <= 2.0 * before.cores + noise, "{before:?}, then {after:?}");
     ensure!(after.memory_bytes <= before.memory_bytes / 10 * 13, "{before:?}, then {after:?}");
 
     cluster.start(2).await?;
     let get = GetRequest { key: "a".into(), stale: true, ..GetRequest::default() };
-    until("the restarted node has the write", HEALTHY_TIMEOUT, async || {
+    until("the restarted node has the write", async || {
         let item = cluster.kv_at(2)?.get(get.clone()).await?.into_inner().item;
         ensure!(item.as_ref().is_some_and(|item| item.value == "1"), "{item:?}");
         Ok(())
     })
     .await?;
-    until("the node has its leaders back", return_timeout, async || cluster.await_healthy().await).await?;
+    cluster.await_healthy().await?;
     await_hibernation(&cluster, partitions).await?;
     scenario.log("the restarted node has caught up, and all partitions hibernate again");
     cluster.finish()
@@ -64,7 +61,7 @@ async fn idle_partitions_hibernate_while_a_node_is_down() -> anyhow::Result<()> 
 /// Waits until all partitions of the table hibernate on all running nodes. The metadata group is
 /// always in use.
 pub(super) async fn await_hibernation(cluster: &Cluster, partitions: u32) -> anyhow::Result<()> {
-    until("all partitions hibernate", HIBERNATION_TIMEOUT, async || {
+    limit::until("all partitions hibernate", MAX_HIBERNATION_TIME, async || {
         for node in cluster.running() {
             let hibernating = cluster.metric(node, "trilith_replicas_hibernating").await?;
             ensure!(hibernating >= u64::from(partitions), "only {hibernating} on node {node}");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use client::{Options, PutOptions, Table};
 use e2e::cluster::security::Certificates;
-use e2e::{Cluster, ClusterOptions, Scenario};
+use e2e::{Cluster, ClusterOptions, Scenario, limit};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -30,8 +30,9 @@ const MAX_GROWTH_BYTES: u64 = 256 << 20;
 const MAX_DELAY: Duration = Duration::from_millis(30);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-load"]
 async fn connections_before_login_disturb_no_user() -> anyhow::Result<()> {
-    let scenario = Scenario::start_alone("hostile connections").await?;
+    let scenario = Scenario::start("hostile connections")?;
     crowds::raise_limit(&scenario)?;
     let certificates = Certificates::create().await?;
     let limit = vec!["--max-connections".to_owned(), MAX_CONNECTIONS.to_string()];
@@ -55,7 +56,7 @@ async fn connections_before_login_disturb_no_user() -> anyhow::Result<()> {
     let growth = max_memory.saturating_sub(memory);
     scenario.log(format_args!("p99 {before:?}, then {during:?}; the node grew by {} MiB", growth >> 20));
     ensure!(growth <= MAX_GROWTH_BYTES, "the node grew by {} MiB", growth >> 20);
-    ensure!(during <= 3 * before + MAX_DELAY, "the p99 rose from {before:?} to {during:?}");
+    limit::check("the p99 of the user", during, 3 * before + MAX_DELAY)?;
     cluster.finish()
 }
 
@@ -78,7 +79,7 @@ async fn attack(cluster: &Cluster, newcomer: Options) -> anyhow::Result<u64> {
     ensure!(silent.len() + busy.len() == 10_000, "there are too few connections");
 
     let client = cluster.client_with(newcomer)?;
-    let item = client.table("default").with_deadline(Duration::from_secs(2)).get("k").await;
+    let item = client.table("default").with_deadline(limit::timeout(Duration::from_secs(2))).get("k").await;
     ensure!(item.context("a new client has no access")?.is_some(), "a new client does not find the item");
 
     let (end, mut ticks) = (Instant::now() + MEASURED, interval(Duration::from_millis(10)));

@@ -1,5 +1,5 @@
-//! Scenarios that measure durations, processor time or memory. Each runs alone. They are in one folder, so
-//! that they run one after the other, and other scenarios seldom wait for them.
+//! Scenarios that measure durations, processor time or memory. `make bench-limits` enforces their
+//! limits on time.
 //!
 //! ```text
 //!   failover         how long writes fail after the leader is killed

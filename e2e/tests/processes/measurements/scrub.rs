@@ -5,25 +5,24 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use client::{PutOptions, Table};
 use e2e::commands::trilith;
-use e2e::{Cluster, ClusterOptions, Scenario, bulk_data};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, bulk_data};
 use futures::future::try_join_all;
 use proto::v1::ScrubStatus;
 
-const TIMEOUT: Duration = Duration::from_secs(600);
 const ROUNDS: usize = 5;
 const CLIENTS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(2);
 const TWO_WEEKS: Duration = Duration::from_hours(14 * 24);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes, and needs an idle machine"]
+#[ignore = "make bench-limits"]
 async fn a_scrub_takes_little_processor_time() -> anyhow::Result<()> {
-    let (scenario, mebibytes) = (Scenario::start_alone("scrub time").await?, 1024);
+    let (scenario, mebibytes) = (Scenario::start("scrub time")?, 1024);
     let cluster = cluster_with(mebibytes).await?;
     let processor_time =
         || cluster.running().map(|node| cluster.processor_time_of(node)).sum::<anyhow::Result<Duration>>();
     let (before, began) = (processor_time()?, Instant::now());
-    check_complete(&cluster.scrub(TIMEOUT).await?)?;
+    check_complete(&cluster.scrub().await?)?;
     let (per_node, duration) = (processor_time()?.saturating_sub(before) / 3, began.elapsed());
     let percent = 100.0 * per_node.div_duration_f64(TWO_WEEKS) * f64::from(100 << 10) / mebibytes as f64;
     scenario.log(format_args!(
@@ -35,9 +34,9 @@ async fn a_scrub_takes_little_processor_time() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes, and needs an idle machine"]
+#[ignore = "make bench-limits"]
 async fn a_scrub_hardly_delays_requests() -> anyhow::Result<()> {
-    let scenario = Scenario::start_alone("scrub latency").await?;
+    let scenario = Scenario::start("scrub latency")?;
     let cluster = cluster_with(128).await?;
     let table = cluster.client()?.table("default");
     // The time for both phases, at 16 MiB/s.
@@ -48,7 +47,7 @@ async fn a_scrub_hardly_delays_requests() -> anyhow::Result<()> {
         // Requests for its status would be a load of their own.
         cluster.start_scrub().await?;
         let with = p99(&table, duration).await?;
-        check_complete(&cluster.await_scrub(TIMEOUT).await?)?;
+        check_complete(&cluster.await_scrub().await?)?;
         scenario
             .log(format_args!("p99 of puts and gets: {without:.2?} without a scrub, {with:.2?} with one"));
         for (ratios, (with, without)) in ratios.iter_mut().zip(with.into_iter().zip(without)) {

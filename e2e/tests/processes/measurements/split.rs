@@ -7,20 +7,20 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use client::{Error, PutOptions};
 use e2e::reshape::{await_partition_count, set_partition_count};
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, limit, until};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 const TABLE: &str = "used";
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-load"]
 async fn splits_and_merges_delay_writes_only_briefly() -> anyhow::Result<()> {
-    let scenario = Scenario::start_alone("split-pause").await?;
+    let scenario = Scenario::start("split-pause")?;
     let cluster =
         Cluster::form(ClusterOptions { nodes: 3, partitions: 0, ..ClusterOptions::default() }).await?;
     let client = cluster.client()?;
-    let admin = client.admin().with_deadline(Duration::from_secs(20));
+    let admin = client.admin().with_deadline(TIMEOUT);
     cluster.create_table(TABLE, 2).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let longest = Arc::new(Mutex::new(vec![Duration::ZERO; 8]));
@@ -41,7 +41,7 @@ async fn splits_and_merges_delay_writes_only_briefly() -> anyhow::Result<()> {
             Ok::<(), Error>(())
         });
     }
-    until("there are writes", TIMEOUT, async || {
+    until("there are writes", async || {
         ensure!(longest.lock().iter().all(|longest| !longest.is_zero()), "some keys have no write");
         Ok(())
     })
@@ -64,7 +64,7 @@ async fn splits_and_merges_delay_writes_only_briefly() -> anyhow::Result<()> {
         ));
         let worst = pauses.into_iter().max().unwrap_or_default();
         // The goal is 100 ms. The rest is tolerance for busy machines.
-        ensure!(worst < Duration::from_secs(1), "a write waited for {worst:?}");
+        limit::check("a write", worst, Duration::from_secs(1))?;
     }
     stop.store(true, Ordering::Release);
     while let Some(task) = tasks.join_next().await {

@@ -11,7 +11,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::scans::ScannedTable;
-use super::{MOVE_TIMEOUT, TABLE, TIMEOUT, indexes, scans};
+use super::{TABLE, indexes, scans};
 
 /// The number of writes, and of scans, that must succeed after each fault.
 const WRITES_PER_FAULT: u64 = 100;
@@ -71,7 +71,7 @@ impl FaultInjector<'_> {
                 cluster.pause(node)?;
                 self.await_progress().await?;
                 cluster.resume(node)?;
-                until("the paused node is ready", TIMEOUT, async || cluster.check_ready(node).await).await?;
+                until("the paused node is ready", async || cluster.check_ready(node).await).await?;
             }
             Fault::Moved => self.start_move().await?,
             Fault::Split => {
@@ -100,7 +100,7 @@ impl FaultInjector<'_> {
     pub async fn await_progress(&mut self) -> anyhow::Result<()> {
         let count = || (self.workload.write_count.load(Ordering::Acquire), self.scans.count());
         let before = count();
-        let progress = until("writes and scans continue", TIMEOUT, async || {
+        let progress = until("writes and scans continue", async || {
             let now = count();
             let (writes, scans) = (now.0 - before.0, now.1 - before.1);
             ensure!(writes >= WRITES_PER_FAULT && scans >= SCANS_PER_FAULT, "{writes} writes, {scans} scans");
@@ -117,7 +117,7 @@ impl FaultInjector<'_> {
     async fn restart(&mut self, cluster: &mut Cluster, node: usize) -> anyhow::Result<()> {
         self.await_progress().await?;
         cluster.start(node).await?;
-        until("the killed node has caught up", TIMEOUT, async || cluster.check_ready(node).await).await
+        until("the killed node has caught up", async || cluster.check_ready(node).await).await
     }
 
     /// Starts splits or merges in both tables, and kills a node in the meantime, which may be the leader
@@ -135,7 +135,7 @@ impl FaultInjector<'_> {
     /// Moves a random replica or leader. A busy cluster may reject the move.
     async fn start_move(&mut self) -> anyhow::Result<()> {
         self.scenario.log(reshape::start_random_move(&self.admin, &mut self.random).await?);
-        until("no move is active", MOVE_TIMEOUT, async || {
+        until("no move is active", async || {
             let status = self.admin.status(StatusRequest::default()).await?;
             ensure!(status.active_moves == 0, "{} moves are active", status.active_moves);
             Ok(())

@@ -10,7 +10,7 @@ use e2e::{Cluster, until};
 use proto::v1::index_status::State;
 use proto::v1::{AlterTableRequest, DescribeTableRequest, IndexSettings, IndexStatus};
 
-use super::{TABLE, TIMEOUT};
+use super::TABLE;
 
 /// An index that is built under load. It must be equal to the index `number`.
 const ADDED: &str = "added";
@@ -23,7 +23,7 @@ pub async fn add(admin: &Admin) -> anyhow::Result<()> {
     let name = TABLE.to_owned();
     let request = AlterTableRequest { name, add_indexes, ..AlterTableRequest::default() };
     // It is rejected while the nodes have not reported that the first indexes are ready.
-    until("an index can be added", TIMEOUT, async || {
+    until("an index can be added", async || {
         admin.alter_table(request.clone()).await?;
         Ok(())
     })
@@ -39,7 +39,7 @@ pub async fn remove(admin: &Admin) -> anyhow::Result<()> {
 
 /// Checks the indexes that were added and dropped.
 pub async fn check_changes(table: &Table, admin: &Admin) -> anyhow::Result<()> {
-    until("the added index is ready", TIMEOUT, async || {
+    until("the added index is ready", async || {
         let status = status_of(admin, ADDED).await?;
         ensure!(status.state() == State::Ready, "its state is {:?}, {} %", status.state(), status.percent);
         Ok(())
@@ -94,7 +94,7 @@ pub async fn invalid_requests_are_rejected(cluster: &Cluster, admin: &Admin) -> 
         run(&["put", key, r#"{"same":"x"}"#, "-t", TABLE]).await?.exited_with(0)?;
     }
     run(&["table", "alter", TABLE, "--index", "same=$.same:string,unique,sparse"]).await?.exited_with(0)?;
-    until("the index build has failed", TIMEOUT, async || {
+    until("the index build has failed", async || {
         let same = status_of(admin, "same").await?;
         ensure!(same.state() == State::Failed, "its state is {:?}", same.state());
         ensure!(same.failure.contains("{same}1") && same.failure.contains("{same}2"), "{}", same.failure);
@@ -102,7 +102,7 @@ pub async fn invalid_requests_are_rejected(cluster: &Cluster, admin: &Admin) -> 
     })
     .await?;
     // Other partitions may still be building the index.
-    until("a query reports the failed build", TIMEOUT, async || {
+    until("a query reports the failed build", async || {
         run(&["query", "same", "-t", TABLE]).await?.failed_with(1, "could not be built")
     })
     .await?;

@@ -8,11 +8,9 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use client::{Error, Operation, PutOptions, ScanOptions, Table};
-use e2e::Cluster;
 use e2e::workload::{Load, PAUSE, RunningLoad};
+use e2e::{Cluster, TIMEOUT};
 use tokio::task::JoinHandle;
-
-use super::TIMEOUT;
 
 pub const TABLE: &str = "scanned";
 /// The number of keys that never change.

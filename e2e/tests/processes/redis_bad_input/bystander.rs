@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use e2e::limit;
 use e2e::redis::{Connection, Reply};
 use rustix::process::Pid;
 use tokio::sync::oneshot;
@@ -42,7 +43,7 @@ impl Bystander {
         let before = resident_bytes(target.process)?;
         let task = tokio::spawn(async move {
             let mut measurements = Measurements::default();
-            while !running.is_closed() {
+            while measurements.rounds == 0 || !running.is_closed() {
                 let value = measurements.rounds.to_string();
                 let began = Instant::now();
                 let set = connection.command(&["SET", "bystander", &value]).await?;
@@ -69,8 +70,7 @@ impl Bystander {
         drop(self.stop);
         let seen = self.task.await.context("the bystander failed")??;
         let Measurements { rounds, slowest, max_bytes: most_bytes } = seen;
-        ensure!(rounds > 0, "the bystander had no successful round");
-        ensure!(slowest <= MAX_LATENCY, "the bystander waited {slowest:?}");
+        limit::check("a round of the bystander", slowest, MAX_LATENCY)?;
         let grown = most_bytes.saturating_sub(self.before);
         ensure!(grown <= growth, "the server grew by {} MiB, not by {}", grown >> 20, growth >> 20);
         Ok(format!(

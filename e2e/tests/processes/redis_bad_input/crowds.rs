@@ -1,12 +1,9 @@
 //! Many connections with little activity.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use e2e::redis::{Connection, Reply, encode};
 use e2e::{Scenario, until};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::sync::Mutex;
 
 use crate::redis_bad_input::Target;
 use crate::redis_bad_input::bystander::Bystander;
@@ -16,7 +13,6 @@ const IDLE_CONNECTIONS: u64 = 10_000;
 const OTHER_FILES: u64 = 600;
 /// The memory that an idle connection may use.
 const BYTES_PER_CONNECTION: u64 = 64 << 10;
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Raises the limit of open files for this process and its children.
 pub fn raise_limit(scenario: &Scenario) -> anyhow::Result<()> {
@@ -77,9 +73,6 @@ pub async fn byte_by_byte(target: Target) -> anyhow::Result<String> {
 
 /// Connections that send one command and are then idle.
 pub async fn idle(target: Target) -> anyhow::Result<String> {
-    // All scenarios run in one process, and share its limit of open files.
-    static OPEN_FILES: Mutex<()> = Mutex::const_new(());
-    let _open_files = OPEN_FILES.lock().await;
     let permitted = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let count = IDLE_CONNECTIONS.min(permitted.saturating_sub(OTHER_FILES));
     let bystander = Bystander::begin(target).await?;
@@ -96,7 +89,7 @@ pub async fn idle(target: Target) -> anyhow::Result<String> {
     }
     let summary = bystander.end(count * BYTES_PER_CONNECTION).await?;
     drop(clients);
-    until("closed connections are removed", CLEANUP_TIMEOUT, async || {
+    until("closed connections are removed", async || {
         let mut connection = Connection::open(target.address).await?;
         let info = connection.command(&["INFO", "clients"]).await?;
         let info = String::from_utf8_lossy(info.bytes()?).into_owned();

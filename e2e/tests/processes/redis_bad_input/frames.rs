@@ -1,8 +1,7 @@
 //! Invalid and oversized frames.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
+use e2e::TIMEOUT;
 use e2e::redis::{Connection, reply::format_bytes};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -12,7 +11,6 @@ use crate::redis_bad_input::bystander::Bystander;
 
 /// The memory that a bad client may cost.
 const GROWTH: u64 = 64 << 20;
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const MEGABYTE: usize = 1 << 20;
 
 /// Invalid frames must get a protocol error, and close the connection.
@@ -112,6 +110,6 @@ async fn send_until_closed(target: Target, bytes: &[u8]) -> anyhow::Result<Vec<u
         let write = tokio::io::AsyncWriteExt::write_all(&mut to, bytes);
         let _ = tokio::join!(read, write);
     };
-    tokio::time::timeout(CLOSE_TIMEOUT, talk).await.context("the connection is still open")?;
+    tokio::time::timeout(TIMEOUT, talk).await.context("the connection is still open")?;
     Ok(reply)
 }

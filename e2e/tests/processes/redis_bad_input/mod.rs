@@ -33,8 +33,9 @@ pub struct Target {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-redis"]
 async fn redis_withstands_bad_input() -> anyhow::Result<()> {
-    let scenario = Scenario::start("bad input for redis").await?;
+    let scenario = Scenario::start("bad input for redis")?;
     crowds::raise_limit(&scenario)?;
     let clients = ["--maxclients", "15000", "--client-output-buffer-limit", "normal 64mb 64mb 0"];
     let server = RedisServer::start(&clients).await?;
@@ -43,8 +44,9 @@ async fn redis_withstands_bad_input() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-load"]
 async fn trilith_withstands_bad_input() -> anyhow::Result<()> {
-    let scenario = Scenario::start("bad input for trilith").await?;
+    let scenario = Scenario::start("bad input for trilith")?;
     crowds::raise_limit(&scenario)?;
     let arguments = ["--max-connections", "15000"].map(str::to_owned).to_vec();
     let cluster = Cluster::form(ClusterOptions { nodes: 1, arguments, ..ClusterOptions::default() }).await?;

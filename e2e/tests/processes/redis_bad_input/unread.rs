@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use e2e::TIMEOUT;
 use e2e::redis::{Connection, Reply, encode};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{sleep, timeout};
@@ -27,7 +28,7 @@ pub async fn late_reads_get_all_replies(target: Target) -> anyhow::Result<String
     let set = [b"SET".to_vec(), b"small".to_vec(), vec![b'v'; 1_024]];
     connection.command_bytes(&set).await?;
     let pipeline = encode(&[b"GET".to_vec(), b"small".to_vec()]).repeat(COMMANDS);
-    let sent = timeout(Duration::from_secs(20), connection.send(&pipeline)).await;
+    let sent = timeout(TIMEOUT, connection.send(&pipeline)).await;
     sent.context("the server does not accept the whole pipeline")??;
     for number in 0..COMMANDS {
         let (reply, _) = connection.reply().await.with_context(|| format!("reply {number} of {COMMANDS}"))?;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use anyhow::ensure;
+use e2e::TIMEOUT;
 use fred::interfaces::{ClientLike as _, KeysInterface as _, TransactionInterface as _};
 use fred::types::config::Config;
 use fred::types::scan::Scanner as _;
@@ -16,10 +17,13 @@ const KEYS: usize = 100;
 
 /// The crate redis with a single server.
 pub async fn redis_plain(listeners: &Listeners) -> anyhow::Result<()> {
+    let config = redis::AsyncConnectionConfig::new()
+        .set_connection_timeout(Some(TIMEOUT))
+        .set_response_timeout(Some(TIMEOUT));
     for protocol in ["resp2", "resp3"] {
         let name = format!("redis-rs-{protocol}");
         let client = redis::Client::open(format!("redis://{}/?protocol={protocol}", listeners.plain()?))?;
-        let mut connection = client.get_multiplexed_async_connection().await?;
+        let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
         redis_round(&mut connection, &name).await?;
         let keys = pairs(&name);
         let () = connection.mset(&keys).await?;
@@ -34,7 +38,7 @@ pub async fn redis_plain(listeners: &Listeners) -> anyhow::Result<()> {
         ensure!(deleted == KEYS, "DEL returned {deleted}");
     }
     let client = redis::Client::open(format!("redis+unix://{}", listeners.socket.display()))?;
-    let mut connection = client.get_multiplexed_async_connection().await;
+    let mut connection = client.get_multiplexed_async_connection_with_config(&config).await;
     if let Ok(connection) = &mut connection {
         redis_round(connection, "redis-rs-unix").await?;
     }
@@ -44,7 +48,7 @@ pub async fn redis_plain(listeners: &Listeners) -> anyhow::Result<()> {
 /// The crate redis with a cluster.
 pub async fn redis_in_a_cluster(listeners: &Listeners) -> anyhow::Result<()> {
     let nodes = listeners.redirecting.iter().map(|node| format!("redis://{node}/"));
-    let client = redis::cluster::ClusterClient::new(nodes.collect::<Vec<_>>())?;
+    let client = redis::cluster::ClusterClient::builder(nodes).connection_timeout(TIMEOUT).build()?;
     let mut connection = client.get_async_connection().await?;
     redis_round(&mut connection, "redis-rs-cluster").await?;
     // The client sends each node its part of the keys, and merges the results.

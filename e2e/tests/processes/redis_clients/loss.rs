@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use e2e::redis::{Connection, Reply};
 use e2e::workload::PAUSE;
-use e2e::{Cluster, ClusterOptions, Scenario};
+use e2e::{Cluster, ClusterOptions, Scenario, limit};
 use futures::future::try_join_all;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
@@ -22,7 +22,7 @@ use crate::redis_clients::listeners::Listeners;
 use crate::redis_clients::scripts::Language;
 
 /// How long a client may take to recover. It may have to discover the cluster again.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_RECOVERY_TIME: Duration = Duration::from_secs(60);
 /// The number of writes after the kill that show that a client has recovered.
 const WRITES_AFTER_THE_KILL: u64 = 100;
 /// The number of keys before the kill. They are in many slots, so that each node is the leader of
@@ -30,8 +30,9 @@ const WRITES_AFTER_THE_KILL: u64 = 100;
 const WRITES_BEFORE_THE_KILL: u64 = 100;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-redis"]
 async fn clients_survive_the_loss_of_a_node() -> anyhow::Result<()> {
-    let scenario = Scenario::start("clients lose a node").await?;
+    let scenario = Scenario::start("clients lose a node")?;
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
     let listeners = Listeners::of_cluster(&cluster, "none".into())?;
     // Clients without cluster support know only the first node, which is not killed.
@@ -47,13 +48,11 @@ async fn clients_survive_the_loss_of_a_node() -> anyhow::Result<()> {
     for (name, language) in Language::server_and_cluster().await? {
         writers.push(Writer::start(name, &language, &listeners.server_and_nodes()?)?);
     }
-    let clients = languages::built(&scenario)?;
-    if let Some(client) = clients.iter().find(|client| client.name == "python") {
-        cluster.create_table("cache", 4).await?;
-        let python = client.tour.with_file_name("environment/bin/python").display().to_string();
-        let django = Language::frameworks(&python).with("trilith").with(&cluster.endpoints());
-        writers.push(Writer::start("Django with the Python client", &django, &[])?);
-    }
+    let client = languages::find("python")?;
+    cluster.create_table("cache", 4).await?;
+    let python = client.tour.with_file_name("environment/bin/python").display().to_string();
+    let django = Language::frameworks(&python).with("trilith").with(&cluster.endpoints());
+    writers.push(Writer::start("Django with the Python client", &django, &[])?);
     let (stop, address) = (CancellationToken::new(), listeners.cluster()?);
     let crate_client = tokio::spawn(crate_survives(listeners, "survive-crate".to_owned(), stop.clone()));
     for writer in &mut writers {
@@ -140,7 +139,10 @@ async fn crate_survives(
             Err(error) => {
                 errors += 1;
                 let began = *since.get_or_insert_with(Instant::now);
-                ensure!(began.elapsed() < RECOVERY_TIMEOUT, "no write since the node was killed: {error}");
+                ensure!(
+                    began.elapsed() < limit::timeout(MAX_RECOVERY_TIME),
+                    "no write since the node was killed: {error}"
+                );
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
@@ -198,7 +200,7 @@ impl Writer {
     /// Waits until this many writes are acknowledged.
     async fn await_writes(&mut self, wanted: u64) -> anyhow::Result<()> {
         let reached = self.writes.wait_for(|writes| *writes >= wanted);
-        let failed = match timeout(RECOVERY_TIMEOUT, reached).await {
+        let failed = match timeout(limit::timeout(MAX_RECOVERY_TIME), reached).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(_)) => "exited by itself",
             Err(_) => "stopped writing",
@@ -211,7 +213,7 @@ impl Writer {
     /// Stops writing, and returns the result of reading all acknowledged keys again.
     async fn end(mut self) -> anyhow::Result<String> {
         drop(self.input);
-        let status = timeout(RECOVERY_TIMEOUT, self.child.wait()).await;
+        let status = timeout(limit::timeout(MAX_RECOVERY_TIME), self.child.wait()).await;
         let status = status.with_context(|| format!("{} did not finish in time", self.name))??;
         let stderr = self.stderr.await.unwrap_or_default();
         ensure!(status.success(), "{} exited with {status}: {stderr}", self.name);

@@ -19,14 +19,15 @@ pub mod scripts;
 use std::pin::Pin;
 
 use anyhow::ensure;
-use e2e::redis::{RedisCluster, RedisServer};
+use e2e::redis::{RedisCluster, RedisServer, inspection};
 use e2e::{Cluster, ClusterOptions, Scenario};
 
 use listeners::Listeners;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-redis"]
 async fn clients_work_with_redis() -> anyhow::Result<()> {
-    let scenario = Scenario::start("clients of redis").await?;
+    let scenario = Scenario::start("clients of redis")?;
     let folder = tempfile::tempdir()?;
     let socket = folder.path().join("socket");
     let server = RedisServer::start(&["--unixsocket", &socket.display().to_string()]).await?;
@@ -37,8 +38,9 @@ async fn clients_work_with_redis() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-redis"]
 async fn clients_work_with_trilith() -> anyhow::Result<()> {
-    let scenario = Scenario::start("clients of trilith").await?;
+    let scenario = Scenario::start("clients of trilith")?;
     let folder = tempfile::tempdir()?;
     let socket = folder.path().join("socket");
     let cluster = with_socket(&socket.display().to_string()).await?;
@@ -48,6 +50,22 @@ async fn clients_work_with_trilith() -> anyhow::Result<()> {
     scenario.log("UPDATE, which only Trilith has, writes only existing keys");
     command_lines::unsupported_commands_abort_transactions(&listeners).await?;
     scenario.log("a transaction with an unsupported command has no effect");
+    cluster.finish()
+}
+
+/// The clients that need no other program.
+#[tokio::test(flavor = "multi_thread")]
+async fn rust_clients_work_with_all_redis_listeners() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let socket = folder.path().join("socket");
+    let cluster = with_socket(&socket.display().to_string()).await?;
+    let listeners = Listeners::of_cluster(&cluster, socket)?;
+    crates::redis_plain(&listeners).await?;
+    crates::redis_in_a_cluster(&listeners).await?;
+    crates::fred_plain(&listeners).await?;
+    crates::fred_in_a_cluster(&listeners).await?;
+    inspection::check_expiry(listeners.plain()?).await?;
+    inspection::check_scan_guarantee(listeners.plain()?).await?;
     cluster.finish()
 }
 

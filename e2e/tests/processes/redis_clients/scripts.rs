@@ -64,7 +64,7 @@ impl Language {
     }
 
     /// The programs that test several clients with a server and a cluster, and then write until their
-    /// standard input is closed. Without Go or Node.js, their clients are missing.
+    /// standard input is closed.
     pub async fn server_and_cluster() -> anyhow::Result<Vec<(&'static str, Self)>> {
         let programs = prepare_clients().await?.into_iter().filter_map(|(name, folder)| {
             Some(match &*name {

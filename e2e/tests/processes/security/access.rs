@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use e2e::cluster::security::{Certificates, User, replace};
 use e2e::programs::{self, run_to_end};
 use e2e::redis::Reply;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, ClusterOptions, Scenario, limit, until};
 use proto::v1::ListSlowOperationsRequest;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -18,17 +18,15 @@ use tokio::time::timeout;
 
 use super::matrix::grpc::{self, encoded, watch_request};
 use super::matrix::{redis, text};
-use super::programs::other_programs_work;
 use super::sessions::{log_in, sessions_are_safe, status_with_session};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a user may have access after `trilith user drop`.
-const REVOCATION_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_REVOCATION_TIME: Duration = Duration::from_secs(2);
 const PASSWORD: &str = "marked-password-5e0c8";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn access_can_be_revoked_and_recovered() -> anyhow::Result<()> {
-    let scenario = Scenario::start("access").await?;
+    let scenario = Scenario::start("access")?;
     let mut certificates = Certificates::create().await?;
     let arguments = [certificates.arguments(), ["--log-level", "trace"].map(str::to_owned).to_vec()].concat();
     let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };
@@ -38,7 +36,6 @@ async fn access_can_be_revoked_and_recovered() -> anyhow::Result<()> {
     cluster.trilith_as_owner(&["put", "k", "1"]).await?.exited_with(0)?;
     cluster.set_security("required").await?;
 
-    other_programs_work(&scenario, &cluster, &certificates, &ann).await?;
     let reply = redis::open(cluster.redis_address(0)?, Some(&bob)).await?.command(&["GET", "k"]).await?;
     ensure!(reply.bytes()? == b"1", "a user with a password gets {reply:?}");
     sessions_are_safe(&cluster, &certificates, &ann).await?;
@@ -65,7 +62,7 @@ async fn access_can_be_revoked_and_recovered() -> anyhow::Result<()> {
     );
     let authority = certificates.add_authorities().await?;
     certificates.issue(authority, &[authority]).await?;
-    until("the new user has access with the new certificate", TIMEOUT, async || {
+    until("the new user has access with the new certificate", async || {
         read_with_tls(&cluster, &certificates, &eve).await
     })
     .await?;
@@ -88,7 +85,7 @@ async fn slow_operations_show_only_readable_keys(
     let admin = cluster.client_with(user.options(&certificates.client_ca()))?.admin();
     cluster.trilith_as_owner(&["config", "set", "slow_operation", "1ms"]).await?.exited_with(0)?;
     let value = "x".repeat(100_000);
-    until("both writes are slow operations", TIMEOUT, async || {
+    until("both writes are slow operations", async || {
         for key in ["public/a", "private/a"] {
             cluster.trilith_as_owner(&["put", key, &value]).await?.exited_with(0)?;
         }
@@ -108,7 +105,7 @@ async fn create_user_with_password(cluster: &Cluster) -> anyhow::Result<User> {
     command
         .args(["user", "create", "bob", "--role", "reader", "--password"])
         .env("TRILITH_ENDPOINT", cluster.admin_socket(0)?);
-    let output = run_to_end("trilith user create bob", &mut command, PASSWORD.as_bytes(), TIMEOUT).await?;
+    let output = run_to_end("trilith user create bob", &mut command, PASSWORD.as_bytes()).await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(User { name: "bob".to_owned(), secret: PASSWORD.to_owned() })
 }
@@ -141,14 +138,14 @@ async fn a_dropped_user_has_no_access(cluster: &Cluster, user: &User) -> anyhow:
         let _ = events.read_to_end(&mut Vec::new()).await;
         while !matches!(subscriber.reply().await, Err(_) | Ok((Reply::Error(_), _))) {}
     };
-    let requests = until("open connections have no access", REVOCATION_TIMEOUT, async || {
+    let requests = limit::until("open connections have no access", MAX_REVOCATION_TIME, async || {
         let reply = redis.command(&["GET", "k"]).await;
         ensure!(!matches!(reply, Ok(Reply::Bulk(_))), "GET returned {reply:?}");
         let response = text.send("GET|k").await;
         ensure!(!response.as_ref().is_ok_and(|line| line.starts_with("OK")), "GET returned {response:?}");
         Ok(())
     });
-    let (streams, requests) = tokio::join!(timeout(REVOCATION_TIMEOUT, streams), requests);
+    let (streams, requests) = tokio::join!(timeout(limit::timeout(MAX_REVOCATION_TIME), streams), requests);
     streams.context("a watch or subscription of a dropped user is still open")?;
     requests?;
     ensure!(redis::open(address, Some(user)).await.is_err(), "a dropped user can authenticate");

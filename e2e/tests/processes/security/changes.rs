@@ -5,17 +5,17 @@ use std::time::Duration;
 use anyhow::ensure;
 use e2e::cluster::security::Certificates;
 use e2e::workload::{Load, RunningLoad, check_history};
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, ClusterOptions, Scenario, limit, until};
 use rand::RngExt as _;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
 /// New certificates must differ in the second in which they expire.
 const ROTATION_INTERVAL: Duration = Duration::from_secs(2);
 const ROTATIONS: usize = 3;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn security_changes_without_interruption() -> anyhow::Result<()> {
-    let scenario = Scenario::start("security changes").await?;
+    let scenario = Scenario::start("security changes")?;
     let mut certificates = Certificates::create().await?;
     let options = ClusterOptions { arguments: certificates.arguments(), ..ClusterOptions::default() };
     let mut cluster = Cluster::form(options).await?;
@@ -26,7 +26,7 @@ async fn security_changes_without_interruption() -> anyhow::Result<()> {
         keys: 100,
         writers: 4,
         readers: 2,
-        deadline: Duration::from_secs(10),
+        deadline: limit::timeout(Duration::from_secs(10)),
         seed: scenario.random(1).random(),
         bug: None,
     };
@@ -54,7 +54,7 @@ async fn security_changes_without_interruption() -> anyhow::Result<()> {
             certificates.issue(issuer, &trusted).await?;
             // Certificates of the same second have the same expiry, and would not look new.
             rotations.reset();
-            until("all nodes use their new certificates", TIMEOUT, async || {
+            until("all nodes use their new certificates", async || {
                 let now = cluster.certificate_expiries().await?;
                 let changed = before.iter().zip(&now).filter(|(before, now)| before != now).count();
                 ensure!(changed == cluster.node_count(), "{changed} nodes use new certificates");
@@ -82,7 +82,7 @@ async fn security_changes_without_interruption() -> anyhow::Result<()> {
 
 async fn writes_continue(running: &RunningLoad) -> anyhow::Result<()> {
     let before = running.history.counts().acknowledged;
-    until("writes continue", TIMEOUT, async || {
+    until("writes continue", async || {
         ensure!(running.history.counts().acknowledged > before + 100, "there are too few writes");
         Ok(())
     })

@@ -1,7 +1,5 @@
 //! Users and grants that change in the middle of a request, unusual grants, and forged cursors.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use client::{Client, Error, PutOptions, ScanOptions, Table};
@@ -13,9 +11,6 @@ use proto::v1::{Cursor, DropUserRequest, Grant, Grants, PutUserRequest, grant::R
 
 use super::matrix::redis;
 
-/// How long a node may take to apply a change of a user.
-const TIMEOUT: Duration = Duration::from_secs(20);
-
 /// A node that requires security.
 struct Node {
     cluster: Cluster,
@@ -24,7 +19,7 @@ struct Node {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn edge_cases_give_no_access() -> anyhow::Result<()> {
-    let scenario = Scenario::start("security: edge cases").await?;
+    let scenario = Scenario::start("security: edge cases")?;
     let certificates = Certificates::create().await?;
     let arguments = certificates.arguments();
     let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };
@@ -72,8 +67,7 @@ async fn a_dropped_user_cannot_finish_requests(node: &Node, table: &Table) -> an
     ensure!(reply == Reply::Simple("QUEUED".to_owned()), "SET returned {reply:?}");
 
     node.run(&["user", "drop", "ann"]).await?;
-    until("the user has no access", TIMEOUT, async || is_denied(&client.table("default").get("k").await))
-        .await?;
+    until("the user has no access", async || is_denied(&client.table("default").get("k").await)).await?;
     let error = loop {
         match scan.next_page().await.context("the scan has returned all items")? {
             Ok(page) => items += page.items.len(),
@@ -122,7 +116,7 @@ async fn grants_name_tables_and_bytes(node: &Node, admin: &Client) -> anyhow::Re
     let orders = client.table("orders");
     for _ in 0..2 {
         node.run(&["table", "create", "orders"]).await?;
-        until("the user reads the prefix", TIMEOUT, async || Ok(orders.get("é").await?)).await?;
+        until("the user reads the prefix", async || Ok(orders.get("é").await?)).await?;
         is_denied(&orders.get("e").await)?;
         is_denied(&client.table("default").get("é").await)?;
         node.run(&["table", "drop", "orders", "--yes"]).await?;

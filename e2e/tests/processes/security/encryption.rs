@@ -1,15 +1,13 @@
 //! Searches all data folders for keys and values, with and without encryption.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use client::{Client, PutOptions};
 use e2e::index_model::index;
-use e2e::{Cluster, ClusterOptions, Scenario};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT};
 use proto::v1::{CreateTableRequest, IndexType};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 const TABLE: &str = "marked";
 const ITEMS: usize = 500;
 const KEY: &str = "marked-key-4b1c";
@@ -19,7 +17,7 @@ const SECOND: &str = "Zk4LwB9aXe2GvN8yPq6HsU1dJt7RmC3f";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn encrypted_data_folders_have_no_readable_data() -> anyhow::Result<()> {
-    let scenario = Scenario::start("encryption").await?;
+    let scenario = Scenario::start("encryption")?;
     let folder = tempfile::tempdir()?;
     let key = folder.path().join("key");
     std::fs::write(&key, FIRST)?;
@@ -66,7 +64,7 @@ async fn write_all_kinds_of_files(cluster: &mut Cluster, key: &Path) -> anyhow::
     cluster.start(1).await?;
     cluster.await_healthy().await?;
     cluster.add_node().await?;
-    cluster.drain("node-1", TIMEOUT).await
+    cluster.drain("node-1").await
 }
 
 /// The files with readable keys or values.

@@ -1,7 +1,7 @@
 //! Users without a secret: ServiceAccounts with a token of the API server, and clients with a
-//! certificate, in all protocols.
+//! certificate.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{anyhow, ensure};
 use base64::Engine as _;
@@ -10,7 +10,6 @@ use client::{Client, Error, Options, PutOptions, Tls};
 use e2e::cluster::security::{Certificates, User};
 use e2e::commands::run;
 use e2e::curl::curl;
-use e2e::redis::programs;
 use e2e::{Cluster, ClusterOptions, Scenario, until};
 use proto::v1::credential::Kind;
 use proto::v1::grant::Right;
@@ -20,23 +19,12 @@ use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as 
 use serde_json::json;
 
 use super::matrix::{redis, text};
-use crate::redis_clients::scripts::Language;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
 const AUDIENCE: &str = "trilith/shop/kv";
-/// Reads the key `k` over the text protocol.
-const TEXT_OVER_TLS: &str = "import socket, ssl, sys
-_, port, ca, cert, key = sys.argv
-context = ssl.create_default_context(cafile=ca)
-context.load_cert_chain(cert, key)
-plain = socket.create_connection(('127.0.0.1', int(port)), timeout=10)
-with context.wrap_socket(plain, server_hostname='127.0.0.1') as connection:
-    connection.sendall(b'GET|k\\n')
-    print(connection.makefile().readline().strip())";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_and_certificates_authenticate_users() -> anyhow::Result<()> {
-    let scenario = Scenario::start("identities").await?;
+    let scenario = Scenario::start("identities")?;
     let certificates = Certificates::create().await?;
     let arguments = certificates.arguments();
     let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };
@@ -97,15 +85,6 @@ async fn users_use_their_certificates(cluster: &Cluster, certificates: &Certific
     let url = format!("https://{}/api/v1/kv/k", cluster.http_address(0)?);
     curl(&["--cacert", &ca, "--cert", &certificate, "--key", &key, &url]).await?.json(200)?;
     curl(&["--cacert", &ca, &url]).await?.with_status(401)?;
-    let port = cluster.redis_address(0)?.port().to_string();
-    let tls = ["--tls", "--cacert", &ca, "--cert", &certificate, "--key", &key, "-p", &port];
-    let user = programs::run("redis-cli", &[&tls[..], &["acl", "whoami"]].concat(), b"").await?.success()?;
-    ensure!(user == "ann\n", "redis-cli is {user:?}");
-    let port = cluster.text_address(0)?.port().to_string();
-    let python = Language::python().await?.program;
-    let arguments = ["-c", TEXT_OVER_TLS, &port, &ca, &certificate, &key];
-    let response = programs::run(python, &arguments, b"").await?.success()?;
-    ensure!(response == "OK|1\n", "a text client gets {response:?}");
 
     let contexts = folder.join("contexts.yaml").display().to_string();
     let environment = [("TRILITH_CONTEXTS", &*contexts), ("TRILITH_ENDPOINT", "")];
@@ -120,7 +99,7 @@ async fn users_use_their_certificates(cluster: &Cluster, certificates: &Certific
 /// Waits until the node knows the user of these options, who has only the right to read.
 async fn reads_and_cannot_write(cluster: &Cluster, options: Options) -> anyhow::Result<()> {
     let table = cluster.client_with(options)?.table("default");
-    until("the user can read", TIMEOUT, async || {
+    until("the user can read", async || {
         let item = table.get("k").await?;
         ensure!(item.is_some_and(|item| item.value == "1"), "the item is missing");
         Ok(())

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
-use std::time::Duration;
 
 use anyhow::ensure;
 use bytes::Bytes;
@@ -18,11 +17,9 @@ use tonic::Code;
 use super::matrix::{grpc, redis, text};
 use crate::new_user::{NODES, interrupt, start_dev};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_local_cluster_can_require_security() -> anyhow::Result<()> {
-    let scenario = Scenario::start("secure local cluster").await?;
+    let scenario = Scenario::start("secure local cluster")?;
     let folder = tempfile::tempdir()?;
     let offset = network::free_port_offset(NODES)?;
     let address = |port: u16| SocketAddr::from(([127, 0, 0, 1], port + offset));
@@ -52,12 +49,11 @@ async fn a_local_cluster_can_require_security() -> anyhow::Result<()> {
     let secret = secret_in(&created)?;
     scenario.log("the owner of the nodes has access by their admin sockets");
 
-    until("the user can log in", TIMEOUT, async || {
+    until("the user can log in", async || {
         let mut login = Command::new(programs::find("trilith")?);
         login.args(["login", &address(7400).to_string(), "--ca", &ca, "--user", "ann"]);
         login.envs(environment);
-        let output =
-            run_to_end("trilith login", &mut login, format!("{secret}\n").as_bytes(), TIMEOUT).await?;
+        let output = run_to_end("trilith login", &mut login, format!("{secret}\n").as_bytes()).await?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(())
     })

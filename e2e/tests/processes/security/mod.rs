@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   matrix         every request of every protocol, with all kinds of users
-//!   access         revoked users, secrets in logs and files, the way back in, and other programs
+//!   access         revoked users, secrets in logs and files, and the way back in
+//!   programs       third-party programs with TLS and a user
 //!   sessions       the cookie of a browser
 //!   changes        new modes and certificates while clients use the cluster
 //!   edge_cases     users that are dropped during a request, unusual grants, forged cursors

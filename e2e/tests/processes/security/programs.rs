@@ -4,7 +4,7 @@ use anyhow::ensure;
 use e2e::cluster::security::{Certificates, User};
 use e2e::curl::curl;
 use e2e::redis::programs::run;
-use e2e::{Cluster, Scenario};
+use e2e::{Cluster, ClusterOptions, Scenario};
 
 use crate::redis_clients::scripts::Language;
 
@@ -12,9 +12,50 @@ const REDIS_PY: &str = "import redis, sys
 _, port, ca, name, secret = sys.argv
 client = redis.Redis(port=int(port), ssl=True, ssl_ca_certs=ca, username=name, password=secret)
 print(client.get('k').decode())";
+/// Reads the key `k` over the text protocol.
+const TEXT_OVER_TLS: &str = "import socket, ssl, sys
+_, port, ca, cert, key = sys.argv
+context = ssl.create_default_context(cafile=ca)
+context.load_cert_chain(cert, key)
+plain = socket.create_connection(('127.0.0.1', int(port)))
+with context.wrap_socket(plain, server_hostname='127.0.0.1') as connection:
+    connection.sendall(b'GET|k\\n')
+    print(connection.makefile().readline().strip())";
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-programs"]
+async fn other_programs_use_tls_and_authenticate() -> anyhow::Result<()> {
+    let scenario = Scenario::start("other programs")?;
+    let certificates = Certificates::create().await?;
+    let arguments = certificates.arguments();
+    let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };
+    let mut cluster = Cluster::form(options).await?;
+    let name = "spiffe://example.com/ann";
+    let create = ["user", "create", "ann", "--role", "reader", "--certificate", name];
+    cluster.trilith_as_owner(&create).await?.exited_with(0)?;
+    let bob = cluster.create_user("bob", &["--role", "reader"]).await?;
+    cluster.trilith_as_owner(&["put", "k", "1"]).await?.exited_with(0)?;
+    cluster.set_security("required").await?;
+    programs_use_a_secret(&scenario, &cluster, &certificates, &bob).await?;
+
+    let folder = certificates.create_user_certificate(name).await?;
+    let files = [certificates.client_ca(), folder.join("tls.crt"), folder.join("tls.key")];
+    let [ca, certificate, key] = files.map(|file| file.display().to_string());
+    let port = cluster.redis_address(0)?.port().to_string();
+    let tls = ["--tls", "--cacert", &ca, "--cert", &certificate, "--key", &key, "-p", &port];
+    let user = run("redis-cli", &[&tls[..], &["acl", "whoami"]].concat(), b"").await?.success()?;
+    ensure!(user == "ann\n", "redis-cli is {user:?}");
+    let port = cluster.text_address(0)?.port().to_string();
+    let python = Language::python().await?.program;
+    let arguments = ["-c", TEXT_OVER_TLS, &port, &ca, &certificate, &key];
+    let response = run(python, &arguments, b"").await?.success()?;
+    ensure!(response == "OK|1\n", "a text client gets {response:?}");
+    scenario.log("redis-cli and a text client authenticate with a certificate");
+    cluster.finish()
+}
 
 /// Reads the key `k` with the value 1 with each program.
-pub async fn other_programs_work(
+async fn programs_use_a_secret(
     scenario: &Scenario,
     cluster: &Cluster,
     certificates: &Certificates,
@@ -45,31 +86,19 @@ pub async fn other_programs_work(
     ensure!(value == "1\n", "Jedis printed {value:?}");
     scenario.log("curl, redis-cli, redis-py and Jedis use TLS and authenticate");
 
-    if is_installed("openssl") {
-        let address = cluster.endpoint(0)?;
-        let arguments = ["s_client", "-connect", &address, "-CAfile", &ca, "-verify_return_error"];
-        run("openssl", &arguments, b"").await?.exited_with(0)?;
-    } else {
-        scenario.log("skipped: openssl is not installed");
-    }
-    if is_installed("grpcurl") {
-        let header = format!("authorization: {}", user.authorization());
-        let address = cluster.endpoint(0)?;
-        // The key and the value are in base64.
-        let anonymous = ["-cacert", &ca, "-d", r#"{"key":"aw=="}"#, &address, "trilith.v1.KV/Get"];
-        let arguments = [&["-H", &header][..], &anonymous].concat();
-        let response = run("grpcurl", &arguments, b"").await?.success()?;
-        ensure!(response.contains("\"MQ==\""), "grpcurl printed {response}");
-        let response = run("grpcurl", &anonymous, b"").await?.success();
-        let is_refused = response.as_ref().is_err_and(|error| error.to_string().contains("Unauthenticated"));
-        ensure!(is_refused, "an anonymous grpcurl got {response:?}");
-        scenario.log("grpcurl uses TLS and authenticates");
-    } else {
-        scenario.log("skipped: grpcurl is not installed");
-    }
+    let address = cluster.endpoint(0)?;
+    let arguments = ["s_client", "-connect", &address, "-CAfile", &ca, "-verify_return_error"];
+    run("openssl", &arguments, b"").await?.exited_with(0)?;
+    let header = format!("authorization: {}", user.authorization());
+    let address = cluster.endpoint(0)?;
+    // The key and the value are in base64.
+    let anonymous = ["-cacert", &ca, "-d", r#"{"key":"aw=="}"#, &address, "trilith.v1.KV/Get"];
+    let arguments = [&["-H", &header][..], &anonymous].concat();
+    let response = run("grpcurl", &arguments, b"").await?.success()?;
+    ensure!(response.contains("\"MQ==\""), "grpcurl printed {response}");
+    let response = run("grpcurl", &anonymous, b"").await?.success();
+    let is_refused = response.as_ref().is_err_and(|error| error.to_string().contains("Unauthenticated"));
+    ensure!(is_refused, "an anonymous grpcurl got {response:?}");
+    scenario.log("grpcurl uses TLS and authenticates");
     Ok(())
-}
-
-fn is_installed(program: &str) -> bool {
-    std::process::Command::new(program).arg("version").output().is_ok()
 }

@@ -12,8 +12,6 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
 
-/// How long all operations may take after the last fault.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How many partitions the table has in the end.
 const PARTITIONS: u32 = 4;
@@ -47,7 +45,7 @@ impl AdminOperations<'_> {
 
     /// Undrains all nodes, sets the final number of partitions, and waits until all moves are done.
     pub async fn settle(&self) -> anyhow::Result<()> {
-        until_every("all operations are done", SETTLE_TIMEOUT, POLL_INTERVAL, async || {
+        until_every("all operations are done", POLL_INTERVAL, async || {
             for node in 0..self.nodes {
                 self.admin.undrain_node(request(node)).await?;
             }

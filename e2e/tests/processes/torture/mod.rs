@@ -21,7 +21,7 @@ use e2e::scenario::duration_or;
 use e2e::serializability::SerializabilityCheck;
 use e2e::ttl_check::TtlCheck;
 use e2e::workload::{Load, check_history};
-use e2e::{Cluster, ClusterOptions, Scenario, files, replicas, until};
+use e2e::{Cluster, ClusterOptions, Scenario, files, limit, replicas, until};
 use rand::RngExt as _;
 use tokio::time::Instant;
 
@@ -40,18 +40,17 @@ const TRANSACTIONS_TABLE: &str = "ledgers";
 /// The timeout of a call. Some faults last longer.
 const DEADLINE: Duration = Duration::from_secs(4);
 /// How long after the last fault writes may take to continue.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(40);
+const MAX_RECOVERY_TIME: Duration = Duration::from_secs(40);
 const DISK_MIB: u64 = 1_024;
 /// The configured memory limit of a node, which it must respect.
 const MEMORY_MIB: u64 = 512;
 /// The maximum size of a node's data at the end, when little of all written data is left.
 const DATA_MIB: u64 = 400;
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "run it with `make torture`"]
+#[ignore = "make test-torture"]
 async fn all_guarantees_hold_despite_faults() -> anyhow::Result<()> {
-    let scenario = Scenario::start_alone("torture").await?;
+    let scenario = Scenario::start("torture")?;
     let mut kinds = Kind::parse_list(&std::env::var("TRILITH_TORTURE_FAULTS").unwrap_or_default())?;
     let disk = Disk::mount(DISK_MIB).context("torture needs a file system of its own, and therefore root")?;
     let mut cluster = form(scenario.random(1).random_range(3..=5), &disk).await?;
@@ -121,7 +120,7 @@ async fn torture(injector: &mut FaultInjector<'_>, kinds: &[Kind]) -> anyhow::Re
     let admin_operations = AdminOperations { scenario, admin: &admin, table: TABLE, nodes };
     let await_writes = async || {
         let before = running.history.counts().acknowledged;
-        until("writes continue", RECOVERY_TIMEOUT, async || {
+        limit::until("writes continue", MAX_RECOVERY_TIME, async || {
             let more = running.history.counts().acknowledged - before;
             ensure!(more >= 200, "{more} writes");
             Ok(())
@@ -189,7 +188,7 @@ async fn torture(injector: &mut FaultInjector<'_>, kinds: &[Kind]) -> anyhow::Re
 /// Checks the memory and disk usage of all nodes, now that little data is left.
 async fn check_resource_usage(injector: &mut FaultInjector<'_>) -> anyhow::Result<()> {
     for node in 0..injector.cluster.node_count() {
-        let (memory, data) = until("the usage of a node is within its limits", CLEANUP_TIMEOUT, async || {
+        let (memory, data) = until("the usage of a node is within its limits", async || {
             let memory = injector.cluster.memory_of(node)? >> 20;
             let data = files::disk_bytes(injector.cluster.data(node)?) >> 20;
             ensure!(

@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tonic::transport::server::TcpIncoming;
 
 /// Longer than any step of these tests takes on a busy machine.
-const DEADLINE: Duration = Duration::from_secs(30);
+const DEADLINE: Duration = Duration::from_mins(4);
 
 /// Starts a node. Its advertised gRPC address differs from its listen address.
 async fn start(name: &str, folder: &TempDir) -> (Arc<Node>, String) {

@@ -150,7 +150,7 @@ mod tests {
         let target = ReplyTarget { stream: &mut stream, slot: &mut slot, input: &mut input, held_bytes: 0 };
         let mut out = ReplyWriter::new(&mut replies, target);
         let both = async { tokio::join!(out.flush(0), client) };
-        let (sent, received) = tokio::time::timeout(Duration::from_secs(10), both).await.unwrap();
+        let (sent, received) = tokio::time::timeout(Duration::from_mins(4), both).await.unwrap();
         assert!(sent.is_ok() && received.iter().all(|byte| *byte == b'r'));
         assert_eq!(input.len(), SENT, "the input received meanwhile is kept");
     }

@@ -240,7 +240,7 @@ async fn pipelined_lines_take_effect_in_order() {
     assert_eq!(connect(&store, rules()).exchange(input.as_bytes()).await, expected);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn commands_on_different_keys_run_concurrently() {
     let store = MemoryStore { latency: Duration::from_millis(100), ..MemoryStore::default() };
     let input: Vec<_> = (0..64).map(|key| format!("PUT|{key}|v\n")).collect();
@@ -357,7 +357,7 @@ async fn responses_to_invalid_lines_do_not_pile_up() {
     assert!(client.connections.reserved_bytes() < 1 << 20, "{}", client.connections.reserved_bytes());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idle_connection_is_closed_and_an_active_one_is_not() {
     let idle_timeout = Duration::from_millis(400);
     let rules = Limits { idle_timeout: Some(idle_timeout), ..rules() };
@@ -408,5 +408,5 @@ async fn lines_that_have_arrived_get_a_response_at_shutdown() {
         tokio::task::yield_now().await;
     }
     client.stop.cancel();
-    tokio::time::timeout(Duration::from_secs(5), client.served).await.unwrap().unwrap();
+    tokio::time::timeout(Duration::from_mins(4), client.served).await.unwrap().unwrap();
 }

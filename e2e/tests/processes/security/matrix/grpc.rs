@@ -1,9 +1,8 @@
 //! All gRPC methods except those between nodes.
 
-use std::time::Duration;
-
 use anyhow::Context as _;
 use bytes::{Buf as _, BufMut as _, Bytes};
+use e2e::TIMEOUT;
 use e2e::cluster::ask::channel;
 use e2e::cluster::security::User;
 use futures::{StreamExt as _, stream};
@@ -28,8 +27,6 @@ use tonic::{Code, Request, Status, Streaming};
 use super::{Answer, Expectation, Level, covering};
 
 const PACKAGE: &str = "/trilith.v1.";
-/// How long a method may take until its first response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The path of a method and its encoded request.
 pub type Call = (String, Bytes);
@@ -190,7 +187,7 @@ impl Connection {
     /// Calls a method, and returns how its first response begins.
     pub(super) async fn send(&self, user: Option<&User>, (method, request): &Call) -> anyhow::Result<Answer> {
         let first = async { self.call(user, method, request.clone()).await?.message().await };
-        let code = match timeout(RESPONSE_TIMEOUT, first).await.context("there is no response")? {
+        let code = match timeout(TIMEOUT, first).await.context("there is no response")? {
             // Each operation of this stream has its own result.
             Ok(Some(response)) if method.ends_with("/Stream") => {
                 let results = StreamResponse::decode(response)?.results;

@@ -50,7 +50,7 @@ struct Expectation<R> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_needs_its_right() -> anyhow::Result<()> {
-    let scenario = Scenario::start("rights").await?;
+    let scenario = Scenario::start("rights")?;
     let certificates = Certificates::create().await?;
     let arguments = certificates.arguments();
     let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };

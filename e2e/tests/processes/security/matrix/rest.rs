@@ -1,9 +1,9 @@
 //! All routes of the served OpenAPI document, and the other pages of the HTTP port.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use e2e::TIMEOUT;
 use e2e::cluster::security::User;
 use e2e::curl::curl;
 use serde_json::Value;
@@ -12,8 +12,6 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{Answer, Expectation, Level, covering};
-
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The routes with their bodies. Those below `/api/v1/tables/{table}/kv` are the same as below
 /// `/api/v1/kv`.
@@ -133,7 +131,7 @@ pub(super) async fn send(
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(request.as_bytes()).await?;
     let mut status = String::new();
-    timeout(RESPONSE_TIMEOUT, BufReader::new(stream).read_line(&mut status))
+    timeout(TIMEOUT, BufReader::new(stream).read_line(&mut status))
         .await
         .context("there is no response")??;
     match status.split(' ').nth(1) {

@@ -1,17 +1,15 @@
 //! All commands that the error for an unknown one lists.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use e2e::TIMEOUT;
 use e2e::cluster::security::User;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{Answer, Expectation, Level, covering};
-
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 const RIGHTS: &[(Level, &str)] = &[
     (Level::Inspect, "PING"),
@@ -74,7 +72,7 @@ impl Connection {
     pub async fn send(&mut self, line: &str) -> anyhow::Result<String> {
         self.0.write_all(format!("{line}\n").as_bytes()).await?;
         let mut response = String::new();
-        let read = timeout(RESPONSE_TIMEOUT, self.0.read_line(&mut response)).await;
+        let read = timeout(TIMEOUT, self.0.read_line(&mut response)).await;
         ensure!(read.context("there is no response")?? > 0, "the connection was closed");
         Ok(response.trim_end().to_owned())
     }

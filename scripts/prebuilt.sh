@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Downloads a program from conda-forge into the user's cache folder, once, and prints its path.
+#
+#     scripts/prebuilt.sh PROGRAM
+#
+# It fails if micromamba is not installed, or if there is no package. The caller then builds the program
+# from source, which takes minutes.
+set -euo pipefail
+
+case $1 in
+    cargo-deny | helm) packages=(cargo-deny=0.19.0 kubernetes-helm=3.19.0) ;;
+    kube* | etcd | coredns) packages=(kubernetes-{server,node,client}=1.34.3 etcd=3.4.16 coredns=1.8.4) ;;
+    grpcurl) packages=(grpcurl=1.9.3) ;;
+    *) exit 1 ;;
+esac
+tools=${XDG_CACHE_HOME:-$HOME/.cache}/trilith/tools
+folder=$tools/conda-$(sha256sum <<<"${packages[*]}" | cut -c 1-16)
+mkdir -p "$tools"
+exec 9>"$tools/conda.lock"
+flock 9
+if [ ! -e "$folder/complete" ]; then
+    command -v micromamba >/dev/null || exit 1
+    echo "Downloading ${packages[*]} into $tools." >&2
+    rm -rf "$folder"
+    micromamba create --quiet --yes --root-prefix "$tools/conda" --prefix "$folder" \
+        --override-channels --channel conda-forge "${packages[@]}" </dev/null >&2
+    touch "$folder/complete"
+fi
+echo "$folder/bin/$1"

@@ -1,0 +1,27 @@
+//! Simulates the first seeds. `make simulate` and `make soak` run more.
+
+use std::process::Command;
+
+use anyhow::ensure;
+
+/// Runs seeds from 1 on, and returns the logs of the nodes.
+fn simulate(arguments: &[&str]) -> anyhow::Result<String> {
+    let mut simulation = Command::new(env!("CARGO_BIN_EXE_trilith-simulation"));
+    let run = simulation.args(["--seed", "1"]).args(arguments).output()?;
+    ensure!(run.status.success(), "{}", String::from_utf8_lossy(&run.stdout));
+    Ok(String::from_utf8_lossy(&run.stderr).into_owned())
+}
+
+#[test]
+fn five_seeds_have_no_errors() -> anyhow::Result<()> {
+    simulate(&["--runs", "5", "--at-once", "1"]).map(drop)
+}
+
+#[test]
+#[ignore = "make test-simulation"]
+fn forty_seeds_have_no_errors_and_cover_hibernation_without_a_node() -> anyhow::Result<()> {
+    let log = simulate(&["--runs", "40", "--log", "storage_node::raft::hibernation=trace"])?;
+    let is_incomplete = |line: &str| line.contains("unresponsive: [") && !line.contains("unresponsive: []");
+    ensure!(log.lines().any(is_incomplete), "no group hibernated while a node did not respond");
+    Ok(())
+}
