@@ -56,7 +56,7 @@ shop: binaries ## Open the example shop on the cluster that `make run` started
 # dependencies would be built again. The packages of `make run` have the same features: see
 # scripts/deny.sh.
 .PHONY: binaries
-binaries: prerequisites console
+binaries: prerequisites console ## Build all programs into target/debug
 	@cargo build --locked --workspace --exclude fuzz --bins
 
 .PHONY: optimised

@@ -146,6 +146,7 @@ fi
 [ ${#problems[@]} -eq 0 ] || fail "$(printf '%s\n' "${problems[@]}" | awk '!seen[$0]++')"
 if [ ${#missing[@]} -gt 0 ]; then
     echo "Installing with apt: ${missing[*]}. No service is started or enabled." >&2
-    "${root[@]}" scripts/prerequisites.sh --install "${missing[@]}"
+    "${root[@]}" scripts/prerequisites.sh --install "${missing[@]}" ||
+        fail "The installation failed. Install these packages, and run this again: ${missing[*]}"
 fi
 scripts/build-cache.sh

@@ -82,7 +82,7 @@ fail() {
     exit 1
 }
 
-is_part() { grep -qE "^$1( |$)" <<<"$table"; }
+is_part() { [[ $1 =~ ^[a-z0-9]+$ ]] && grep -qE "^$1( |$)" <<<"$table"; }
 
 is_selected() {
     local filter
@@ -148,18 +148,21 @@ rust_tests() {
         "$program" --list >/dev/null || fail "$program cannot list its tests."
         for test in $(list_tests "$program" --ignored); do
             ignored[$test]=${declared[${test##*::}]:-unknown}
-            is_part "${ignored[$test]}" 2>/dev/null ||
+            is_part "${ignored[$test]}" ||
                 fail "The test $test is in no part. Mark it with #[ignore = \"make test-PART\"]."
         done
         for test in $(list_tests "$program"); do
-            is_selected "$name::$test" || continue
+            is_selected "${folder##*/}::$name::$test" || continue
             owner=${ignored[$test]:-fast}
             # The part `s3` repeats all scenarios that work with any backup store.
             if [[ $part::$name::$test = s3::processes::backup::* && ! $test =~ azure|documented|store_failures ]]; then
                 owner=s3
             fi
             if [ "$owner" != "$part" ]; then
-                [[ $part != fast || " ${parts[*]} " = *" $owner "* ]] || skipped+=("$owner")
+                # A user may expect these tests to run, so the summary names their part.
+                if [[ ($part = fast || ${#filters[@]} -gt 0) && " ${parts[*]} " != *" $owner "* ]]; then
+                    skipped+=("$owner")
+                fi
             elif [[ $part = fast && $name != processes && $name != runs ]]; then
                 shared+=("$test")
             else
@@ -175,7 +178,7 @@ rust_tests() {
 declare -A running=()
 start_job() {
     [ ${#running[@]} -lt "$max_jobs" ] || await_job
-    env --chdir="$2" timeout --verbose --kill-after=10 "$timeout" "${@:3}" </dev/null >"$logs/$1.log" 2>&1 &
+    env --chdir="$2" TMPDIR="$scratch" timeout --verbose --kill-after=10 "$timeout" "${@:3}" </dev/null >"$logs/$1.log" 2>&1 &
     running[$!]="$1 $SECONDS"
 }
 
@@ -234,6 +237,15 @@ summarize() {
     [ "$failed" -eq 0 ]
 }
 
+# A test that is interrupted leaves its folders and mounts. Its nodes exit shortly after it.
+clean_up() {
+    kill "${!running[@]}" 2>/dev/null || true
+    wait
+    timeout 20 bash -c 'while grep -qszxF "TMPDIR=$1" /proc/[0-9]*/environ; do sleep 0.1; done' - "$scratch" || true
+    awk -v folder="$scratch/" 'index($2, folder) == 1 { print $2 }' /proc/mounts | xargs -r umount --lazy || true
+    rm -rf "$scratch" || true
+}
+
 only_prepare=
 [ "${1:-}" != --prepare ] || { only_prepare=yes && shift; }
 mapfile -t all < <(awk 'NF && $1 != "benchmarks" { print $1 }' <<<"$table")
@@ -242,10 +254,16 @@ parts=("${@:-fast}")
 for part in "${parts[@]}"; do
     is_part "$part" || fail "There is no part $part. The parts are: ${all[*]}"
 done
+[[ $max_jobs =~ ^[1-9][0-9]*$ ]] || fail "JOBS is $max_jobs, but must be a positive number."
+[[ $E2E_SEED =~ ^[0-9]+$ ]] || fail "SEED is $E2E_SEED, but must be a number."
+[[ " ${filters[*]}" != *" -"* ]] || fail "ARGS selects tests by name, and takes no options."
 prepare "${parts[@]}"
 [ -z "$only_prepare" ] || exit 0
 
-trap 'kill "${!running[@]}" 2>/dev/null || true' EXIT
+# The name is short, because the paths of Unix sockets are limited. Some servers run as another user.
+scratch=$(mktemp --directory --tmpdir trilith-XXXX)
+chmod 755 "$scratch"
+trap clean_up EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 for part in "${parts[@]}"; do
