@@ -175,9 +175,10 @@ bench: optimised ## Compare Trilith with etcd and Redis; needs Go
 
 # The page names the commit, because the results are only valid for it.
 .PHONY: compare
-compare: bench-prerequisites optimised ## Compare Trilith with etcd, Redis, NATS and ZooKeeper, and write a page; ARGS=--quick is faster
-	@bench/etcd.sh >/dev/null
+compare: bench-prerequisites ## Compare Trilith with etcd, Redis, NATS and ZooKeeper, and write a page; ARGS=--quick is faster
 	@scripts/prerequisites.sh java
+	@$(MAKE) optimised
+	@bench/etcd.sh >/dev/null
 	@bench/nats.sh >/dev/null
 	@bench/zookeeper.sh >/dev/null
 	@'$(OPTIMISED)/trilith-bench' systems --commit "$$(git describe --always --dirty --exclude '*')" $(ARGS)
