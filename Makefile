@@ -148,6 +148,8 @@ CLONE := --cfg 'clone="$(CURDIR)"'
 
 .PHONY: lints
 lints: prerequisites console
+	@scripts/prerequisites.sh node
+	@npm --prefix console run --silent check
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' scripts/generated.sh
 	@cargo clippy --locked --workspace --all-targets -- --deny warnings $(CLONE)
 	@cargo clippy --locked --workspace --test kubernetes -- --deny warnings $(CLONE)
@@ -163,6 +165,7 @@ counts: console ## Compare the instruction counts of hot paths with the recorded
 fix: prerequisites ## Format the code and apply clippy's suggestions
 	@cargo fmt --all
 	@cargo clippy --fix --allow-dirty --allow-staged --workspace --all-targets
+	@cargo clippy --fix --allow-dirty --allow-staged --workspace --test kubernetes
 	@cargo fmt --all
 
 .PHONY: bench
