@@ -252,7 +252,8 @@ mod tests {
     use crate::grpc;
     use crate::node_for_tests::tls_without_certificates;
 
-    const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+    /// The timeout of a message would also free its memory, so a test must end earlier.
+    const TEST_TIMEOUT: Duration = MESSAGE_TIMEOUT.saturating_sub(Duration::from_secs(5));
 
     /// A message with this length in its prefix, of which only `arrived` bytes follow.
     fn message(length: u32, arrived: usize) -> Bytes {

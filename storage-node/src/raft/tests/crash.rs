@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use state_machine::memory::MemoryState;
+use tokio::time::timeout;
 
 use super::DEADLINE;
 use super::replica_node::{ReplicaNode, all_equal, dump, leader_of, members, write};
@@ -37,7 +38,7 @@ async fn a_leader_loses_its_tail() -> Outcome {
         acknowledged.push(format!("before-{number}"));
     }
     // The other two replicas are a quorum without this disk.
-    sites[leader].disk.hold_syncs();
+    sites[leader].stall_disk();
     for number in 0..30 {
         write(&sites[leader], &format!("tail-{number}"), "x").await;
         acknowledged.push(format!("tail-{number}"));
@@ -62,19 +63,19 @@ async fn a_leader_loses_its_tail() -> Outcome {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_leader_that_lost_its_tail_recovers_it() {
-    let outcome = a_leader_loses_its_tail().await;
+    let outcome = timeout(DEADLINE, a_leader_loses_its_tail()).await.expect("the group stopped responding");
     assert!(outcome.lost.is_empty(), "{:?}", outcome.lost);
     assert!(outcome.equal);
 }
 
 /// The reason why `enable_leader_restore` is off. Otherwise the leader would propose other entries
 /// with the ids of those that it lost.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_leader_that_continued_its_old_term_would_diverge() {
     simulation::disable_rule(Some(Rule::RestartedLeadersNeedElection));
-    let outcome = tokio::time::timeout(DEADLINE, a_leader_loses_its_tail()).await;
+    let outcome = timeout(DEADLINE, a_leader_loses_its_tail()).await;
     simulation::disable_rule(None);
     let outcome = outcome.expect("the group stopped responding");
     assert!(!outcome.lost.is_empty() || !outcome.equal, "the disabled rule caused no error");

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::replica_node::{ReplicaNode, TIMING, all_equal, leader_of, members, put, record, write};
-use super::{DEADLINE, eventually};
+use super::{DEADLINE, eventually, step_timeout};
 use crate::raft::network::tests::node::TestAddressBook;
 use crate::raft::network::vote_guard::VoteGuard;
 use crate::raft::type_config::{TypeConfig, Vote, log_id_of};
@@ -69,9 +69,9 @@ impl ThreeReplicas {
 
     /// Runs the periodic hibernation checks until a condition holds.
     async fn tick_until(&self, what: &str, mut holds: impl FnMut(&[ReplicaNode]) -> bool) {
-        let deadline = clock::now() + DEADLINE;
+        let deadline = clock::now() + step_timeout();
         while !holds(&self.sites) {
-            assert!(clock::now() < deadline, "{what} within {DEADLINE:?}");
+            assert!(clock::now() < deadline, "{what} within {:?}", step_timeout());
             for site in &self.sites {
                 site.group.hibernation().tick(1).await;
             }
@@ -171,9 +171,9 @@ async fn a_restarted_follower_hibernates_only_after_a_message_from_its_leader() 
     let follower = (leader + 1) % 3;
     let ask =
         async |three: &ThreeReplicas| three.sites[follower].group.endpoint().hibernate(vote, last).await;
-    let deadline = clock::now() + DEADLINE;
+    let deadline = clock::now() + step_timeout();
     while !ask(&three).await.unwrap() {
-        assert!(clock::now() < deadline, "no hibernation within {DEADLINE:?}");
+        assert!(clock::now() < deadline, "no hibernation within {:?}", step_timeout());
         tokio::time::sleep(TIMING.heartbeat_interval / 4).await;
     }
 

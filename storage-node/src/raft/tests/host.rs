@@ -1,7 +1,7 @@
 //! A node with in-memory disks that can lose unsynced data.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -35,7 +35,7 @@ impl Host {
         simulated::begin();
         let node = Node::start(number, book).await;
         let (disk, state) = (Arc::new(MemoryEngine::default()), MemoryState::new());
-        let log = open_log(&disk);
+        let log = open_log(&disk, Arc::default());
         let engine: Arc<dyn StateEngine> = Arc::clone(&state) as _;
         let groups = open_groups(&node, &log, &engine).await;
         *node.replicas.more_replicas.lock() = Some(Arc::clone(&groups) as _);
@@ -56,7 +56,7 @@ impl Host {
     }
 
     pub async fn start_again(&mut self) {
-        self.log = open_log(&self.disk);
+        self.log = open_log(&self.disk, Arc::default());
         let engine: Arc<dyn StateEngine> = Arc::clone(&self.state) as _;
         self.groups = open_groups(&self.node, &self.log, &engine).await;
         *self.node.replicas.more_replicas.lock() = Some(Arc::clone(&self.groups) as _);
@@ -73,10 +73,15 @@ impl Host {
     }
 }
 
-pub fn open_log(disk: &Arc<MemoryEngine>) -> Arc<Log> {
+/// In simulated time, a write to a stalled disk takes longer than any test.
+pub fn open_log(disk: &Arc<MemoryEngine>, is_stalled: Arc<AtomicBool>) -> Arc<Log> {
     let (engine, options) = (Arc::clone(disk) as _, LogOptions::default());
     if simulated::is_active() {
-        Log::simulated(engine, &options, Box::new(|| Duration::from_millis(1))).unwrap()
+        let latency = move || match is_stalled.load(Ordering::Relaxed) {
+            true => Duration::from_hours(24),
+            false => Duration::from_millis(1),
+        };
+        Log::simulated(engine, &options, Box::new(latency)).unwrap()
     } else {
         Log::with_engine(engine, &options).unwrap()
     }

@@ -23,16 +23,22 @@ mod suite;
 
 use std::time::Duration;
 
+use crate::raft::network::tests::simulated;
 use crate::seams::clock;
 
-/// Longer than any step takes on a busy machine.
+/// The limit of a step in simulated time.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
+
+/// The timeout of a step. In real time, it only ends hangs.
+fn step_timeout() -> Duration {
+    if simulated::is_active() { DEADLINE } else { Duration::from_mins(4) }
+}
 
 /// Waits until a condition holds.
 pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = clock::now() + DEADLINE;
+    let deadline = clock::now() + step_timeout();
     while !holds() {
-        assert!(clock::now() < deadline, "{what} within {DEADLINE:?}");
+        assert!(clock::now() < deadline, "{what} within {:?}", step_timeout());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -88,7 +89,8 @@ pub fn dump(group: &Group) -> BTreeMap<Bytes, Bytes> {
 pub struct ReplicaNode {
     pub number: u64,
     pub node: Node,
-    pub disk: Arc<MemoryEngine>,
+    disk: Arc<MemoryEngine>,
+    is_stalled: Arc<AtomicBool>,
     pub log: Arc<Log>,
     pub engine: Arc<dyn StateEngine>,
     pub group: Arc<Group>,
@@ -99,9 +101,10 @@ impl ReplicaNode {
         simulated::begin();
         let node = Node::start(number, book).await;
         let disk = Arc::new(MemoryEngine::default());
-        let log = open(&disk, number).await;
+        let is_stalled = Arc::default();
+        let log = open(&disk, &is_stalled, number).await;
         let group = start(&node, &log, &engine, number, VoteGuard::none()).await;
-        Self { number, node, disk, log, engine, group }
+        Self { number, node, disk, is_stalled, log, engine, group }
     }
 
     /// Pings the other nodes, and resumes the replication to those that respond again. Runs until it
@@ -117,16 +120,20 @@ impl ReplicaNode {
         }
     }
 
+    /// No later write of the log reaches the disk, until the next crash.
+    pub fn stall_disk(&self) {
+        self.is_stalled.store(true, Ordering::Relaxed);
+    }
+
     /// Stops the replica, loses unsynced data of the log and of the state, and restarts it.
     pub async fn crash(&mut self, lose_state: impl FnOnce(), guard: VoteGuard) {
         self.node.replicas.endpoints.lock().clear();
         self.group.stop().await;
         self.group.applied().ended().await;
-        let left = Arc::new(self.disk.crash());
-        self.disk.release_syncs();
+        self.disk = Arc::new(self.disk.crash());
+        self.is_stalled = Arc::default();
         lose_state();
-        self.disk = left;
-        self.log = open(&self.disk, self.number).await;
+        self.log = open(&self.disk, &self.is_stalled, self.number).await;
         self.group = start(&self.node, &self.log, &self.engine, self.number, guard).await;
     }
 
@@ -158,8 +165,8 @@ impl ReplicaNode {
     }
 }
 
-async fn open(disk: &Arc<MemoryEngine>, number: u64) -> Arc<Log> {
-    let log = open_log(disk);
+async fn open(disk: &Arc<MemoryEngine>, is_stalled: &Arc<AtomicBool>, number: u64) -> Arc<Log> {
+    let log = open_log(disk, Arc::clone(is_stalled));
     if log.replica_records().is_empty() {
         log.put_replica_record(record(number)).await.unwrap();
     }
@@ -214,7 +221,7 @@ pub async fn leader_of(sites: &[ReplicaNode]) -> usize {
 
 /// Retries a write until it is acknowledged. A new leader rejects writes for a moment.
 pub async fn write(site: &ReplicaNode, key: &str, value: &str) {
-    let deadline = clock::now() + super::DEADLINE;
+    let deadline = clock::now() + super::step_timeout();
     loop {
         match site.group.propose(put(key, value), None).await {
             Ok(CommandResult::Operation(_)) => return,

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 
 use super::host::{Host, entry};
 use super::replica_node::{dump, put};
-use super::{DEADLINE, eventually};
+use super::{eventually, step_timeout};
 use crate::raft::network::tests::node::{TestAddressBook, cluster, node_id};
 use crate::raft::{Group, GroupError, ReadOutcome};
 use crate::router::local::reads::while_owned;
@@ -102,7 +102,7 @@ impl TestCluster {
 
     /// Applies the current map until no work is left.
     pub(super) async fn settle(&self) {
-        let deadline = clock::now() + DEADLINE;
+        let deadline = clock::now() + step_timeout();
         loop {
             self.apply_map().await;
             if self.running_hosts().all(|host| !host.groups.has_pending_work()) {
@@ -133,7 +133,7 @@ impl TestCluster {
     }
 
     pub(super) async fn write(&self, group: PartitionId, key: &str, value: &str) {
-        let deadline = clock::now() + DEADLINE;
+        let deadline = clock::now() + step_timeout();
         loop {
             let leader = self.leader(group).await;
             match leader.propose(put(key, value), None).await {
@@ -483,7 +483,7 @@ async fn a_node_that_was_down_during_two_splits_receives_a_snapshot() {
     world.hosts[away].start_again().await;
     world.settle().await;
     let leader = world.leader(CHILD).await;
-    let deadline = clock::now() + DEADLINE;
+    let deadline = clock::now() + step_timeout();
     while world.hosts[away].applied(CHILD).is_none() {
         assert!(clock::now() < deadline, "the replica has received nothing");
         leader.maintain(TableSettings::default(), 0).await.unwrap();
