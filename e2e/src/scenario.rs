@@ -20,7 +20,7 @@ impl Scenario {
     pub fn start(name: &'static str) -> anyhow::Result<Self> {
         let seed = seed()?;
         let scenario = Self { name, seed, began: Instant::now() };
-        scenario.log(format_args!("seed {seed} (repeat with E2E_SEED={seed})"));
+        scenario.log(format_args!("seed {seed} (repeat with make and SEED={seed})"));
         Ok(scenario)
     }
 

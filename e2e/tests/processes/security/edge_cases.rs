@@ -5,7 +5,7 @@ use bytes::Bytes;
 use client::{Client, Error, PutOptions, ScanOptions, Table};
 use e2e::cluster::security::{Certificates, User};
 use e2e::redis::Reply;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, Scenario, until};
 use prost::Message as _;
 use proto::v1::{Cursor, DropUserRequest, Grant, Grants, PutUserRequest, grant::Right};
 
@@ -20,10 +20,7 @@ struct Node {
 #[tokio::test(flavor = "multi_thread")]
 async fn edge_cases_give_no_access() -> anyhow::Result<()> {
     let scenario = Scenario::start("security: edge cases")?;
-    let certificates = Certificates::create().await?;
-    let arguments = certificates.arguments();
-    let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };
-    let mut cluster = Cluster::form(options).await?;
+    let (mut cluster, certificates) = super::single_node_with_tls().await?;
     cluster.set_security("required").await?;
     let node = Node { cluster, certificates };
     let (_, admin) = node.user("root", &["--role", "admin"]).await?;

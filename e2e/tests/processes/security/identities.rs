@@ -10,7 +10,7 @@ use client::{Client, Error, Options, PutOptions, Tls};
 use e2e::cluster::security::{Certificates, User};
 use e2e::commands::run;
 use e2e::curl::curl;
-use e2e::{Cluster, ClusterOptions, Scenario, until};
+use e2e::{Cluster, Scenario, until};
 use proto::v1::credential::Kind;
 use proto::v1::grant::Right;
 use proto::v1::{Credential, Grant, Grants, Identities, PutTokenIssuerRequest, PutUserRequest, TokenIssuer};
@@ -25,10 +25,7 @@ const AUDIENCE: &str = "trilith/shop/kv";
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_and_certificates_authenticate_users() -> anyhow::Result<()> {
     let scenario = Scenario::start("identities")?;
-    let certificates = Certificates::create().await?;
-    let arguments = certificates.arguments();
-    let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };
-    let mut cluster = Cluster::form(options).await?;
+    let (mut cluster, certificates) = super::single_node_with_tls().await?;
     cluster.trilith_as_owner(&["put", "k", "1"]).await?.exited_with(0)?;
     cluster.set_security("required").await?;
     service_accounts_use_their_tokens(&cluster, &certificates).await?;

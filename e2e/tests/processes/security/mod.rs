@@ -21,3 +21,13 @@ mod local_cluster;
 mod matrix;
 mod programs;
 mod sessions;
+
+use e2e::cluster::security::Certificates;
+use e2e::{Cluster, ClusterOptions};
+
+async fn single_node_with_tls() -> anyhow::Result<(Cluster, Certificates)> {
+    let certificates = Certificates::create().await?;
+    let arguments = certificates.arguments();
+    let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };
+    Ok((Cluster::form(options).await?, certificates))
+}

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use e2e::cluster::security::{Certificates, User};
 use e2e::curl::curl;
 use e2e::redis::programs::run;
-use e2e::{Cluster, ClusterOptions, Scenario};
+use e2e::{Cluster, Scenario};
 
 use crate::redis_clients::scripts::Language;
 
@@ -26,10 +26,7 @@ with context.wrap_socket(plain, server_hostname='127.0.0.1') as connection:
 #[ignore = "make test-programs"]
 async fn other_programs_use_tls_and_authenticate() -> anyhow::Result<()> {
     let scenario = Scenario::start("other programs")?;
-    let certificates = Certificates::create().await?;
-    let arguments = certificates.arguments();
-    let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };
-    let mut cluster = Cluster::form(options).await?;
+    let (mut cluster, certificates) = super::single_node_with_tls().await?;
     let name = "spiffe://example.com/ann";
     let create = ["user", "create", "ann", "--role", "reader", "--certificate", name];
     cluster.trilith_as_owner(&create).await?.exited_with(0)?;

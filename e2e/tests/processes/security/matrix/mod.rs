@@ -8,8 +8,8 @@ pub mod text;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use e2e::cluster::security::{Certificates, User};
-use e2e::{Cluster, ClusterOptions, Scenario};
+use e2e::Scenario;
+use e2e::cluster::security::User;
 use prost::Message as _;
 use proto::v1::{
     Item, ListTablesRequest, ListUsersRequest, ScanRequest, ScanResponse, SettingsHistoryRequest,
@@ -51,10 +51,7 @@ struct Expectation<R> {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_needs_its_right() -> anyhow::Result<()> {
     let scenario = Scenario::start("rights")?;
-    let certificates = Certificates::create().await?;
-    let arguments = certificates.arguments();
-    let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };
-    let mut cluster = Cluster::form(options).await?;
+    let (mut cluster, _certificates) = super::single_node_with_tls().await?;
     let other = cluster.create_user("other", &["--grant", "other=read,write,alter"]).await?;
     let reader = cluster.create_user("reader", &["--role", "reader"]).await?;
     let writer = cluster.create_user("writer", &["--role", "writer"]).await?;
