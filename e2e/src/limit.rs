@@ -12,6 +12,9 @@ use anyhow::ensure;
 use crate::TIMEOUT;
 use crate::until::{POLL_INTERVAL, poll};
 
+/// A long operation may take this many times its limit before a test treats it as a hang.
+const SLOWDOWN: u32 = 4;
+
 static ENFORCED: AtomicBool = AtomicBool::new(false);
 
 /// Enforces all limits in this process. Simulated time does not depend on the machine.
@@ -26,7 +29,7 @@ pub fn is_enforced() -> bool {
 
 /// The timeout of an operation that has this limit.
 pub fn timeout(limit: Duration) -> Duration {
-    if is_enforced() { limit } else { limit.max(TIMEOUT) }
+    if is_enforced() { limit } else { TIMEOUT.max(SLOWDOWN * limit) }
 }
 
 /// Checks a measured duration.

@@ -70,7 +70,7 @@ impl WorkloadChecker {
 
     /// Counts the items that an index finds, and those that it should find.
     pub async fn count_by_index(&self, question: &IndexQuery) -> anyhow::Result<IndexCount> {
-        self.request(Method::POST, "count-by-index", serde_json::to_vec(question)?, REQUEST_TIMEOUT).await
+        self.request(Method::POST, "count-by-index", serde_json::to_vec(question)?, TIMEOUT).await
     }
 
     /// Waits for the first acknowledged write.

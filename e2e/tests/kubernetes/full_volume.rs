@@ -1,6 +1,7 @@
 //! Scenario 24. One volume of four fills up, and no request fails. First the operator enlarges the volumes.
 //! At their maximum size, the replicas move to the other nodes. They return when there is room again.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -12,20 +13,22 @@ use e2e::until::until_every;
 use rustix::fs::statvfs;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-const POD: &str = "orders-main-1";
 const BYTES: u64 = 1024 << 20;
 const MAX_BYTES: u64 = 1280 << 20;
-/// Each node has a quarter of the replicas of eight partitions.
-const REPLICAS: usize = 6;
+const NODES: usize = 4;
+const PARTITIONS: usize = 8;
+const REPLICAS: usize = 3;
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
-    let mut orders = samples::cluster("orders", 4);
+    let mut orders = samples::cluster("orders", NODES.try_into()?);
     let storage = &mut orders.spec.pools[0].storage;
     (storage.size, storage.max_size) = (ByteQuantity::from(BYTES), Some(ByteQuantity::from(MAX_BYTES)));
     storage.storage_class_name = Some("limited".to_owned());
     let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
-    await_replicas(&checker, REPLICAS).await?;
-    let (volume, pods) = (stage.volume_of(POD).await?, stage.pod_uids("orders").await?);
+    let (pod, share) =
+        until_every("all nodes have joined", POLL_INTERVAL, async || choose_node(&checker).await).await?;
+    await_replicas(&checker, &pod, share).await?;
+    let (volume, pods) = (stage.volume_of(&pod).await?, stage.pod_uids("orders").await?);
     let moves = async || {
         anyhow::Ok(checker.cluster().await?.moves.iter().filter(|order| order.moves_replica).count())
     };
@@ -45,15 +48,15 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 
     disk::fill(&volume, MAX_BYTES * 25 / 100)?;
     let began = Instant::now();
-    await_replicas(&checker, 0).await?;
+    await_replicas(&checker, &pod, 0).await?;
     stage.record_since("replicas moved after", began);
     disk::fill(&volume, MAX_BYTES / 10)?;
-    stage.await_reason::<KVCluster>("orders", ("Degraded", "True", "DiskNearlyFull", POD)).await?;
+    stage.await_reason::<KVCluster>("orders", ("Degraded", "True", "DiskNearlyFull", &pod)).await?;
     checker.await_more_writes(1_000).await?;
     stage.log("the volume is nearly full, and writes continue");
 
     disk::clear(&volume)?;
-    await_replicas(&checker, REPLICAS).await?;
+    await_replicas(&checker, &pod, share).await?;
     stage.await_settled("orders").await?;
     ensure!(stage.pod_uids("orders").await? == pods, "a pod was replaced");
     let verdict = checker.finish_without_failures().await?;
@@ -61,11 +64,26 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns a node that shares its zone, so that its replicas can move, and the number of replicas that
+/// it should have. With three zones, each zone has one replica of every partition.
+async fn choose_node(checker: &WorkloadChecker) -> anyhow::Result<(String, usize)> {
+    let nodes = checker.cluster().await?.nodes;
+    ensure!(nodes.len() == NODES, "there are {} nodes", nodes.len());
+    let mut zones: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for node in nodes {
+        zones.entry(node.zone).or_default().push(node.name);
+    }
+    let largest = zones.values().max_by_key(|names| names.len()).context("there is no node")?;
+    let share =
+        if zones.len() == REPLICAS { PARTITIONS / largest.len() } else { PARTITIONS * REPLICAS / NODES };
+    Ok((largest[0].clone(), share))
+}
+
 /// Waits until the node has this many replicas of the table.
-async fn await_replicas(checker: &WorkloadChecker, expected: usize) -> anyhow::Result<()> {
-    until_every(&format!("{POD} has {expected} replicas"), POLL_INTERVAL, async || {
+async fn await_replicas(checker: &WorkloadChecker, pod: &str, expected: usize) -> anyhow::Result<()> {
+    until_every(&format!("{pod} has {expected} replicas"), POLL_INTERVAL, async || {
         let cluster = checker.cluster().await?;
-        let id = &cluster.node(POD).context("the pod has no node")?.id;
+        let id = &cluster.node(pod).context("the pod has no node")?.id;
         let of_table = cluster.partitions.iter().filter(|partition| partition.id != 0);
         let held = of_table.filter(|partition| partition.nodes.contains(id)).count();
         ensure!(held == expected && cluster.under_replicated == 0, "it has {held}");
