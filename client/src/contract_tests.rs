@@ -34,6 +34,9 @@ fn attempt_failure(row: &Value) -> AttemptFailure {
 }
 
 fn name(error: &Error) -> String {
+    if let Error::RolledBack { cause, .. } = error {
+        return name(cause);
+    }
     format!("{error:?}").split(['(', ' ']).next().unwrap().to_owned()
 }
 
@@ -79,6 +82,7 @@ fn the_errors_are_those_of_the_contract() {
             Error::OverLimit { what, limit, actual } => {
                 fields["what"] == what.as_str() && fields["limit"] == *limit && fields["actual"] == *actual
             }
+            Error::RolledBack { operation, .. } => fields["operation"] == operation.as_str(),
             Error::UnknownTable(table) => fields["table"] == table.as_str(),
             Error::Compacted { partition, wanted, oldest } => {
                 fields["partition"] == *partition
@@ -94,5 +98,5 @@ fn the_errors_are_those_of_the_contract() {
         assert!(row["error"] == name(&error).as_str() && has_fields, "{row}: {error:?}");
         names.insert(name(&error));
     }
-    assert_eq!(names.len(), 20, "an error of the contract has no row: {names:?}");
+    assert_eq!(names.len(), 21, "an error of the contract has no row: {names:?}");
 }

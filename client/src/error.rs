@@ -90,6 +90,19 @@ pub enum Error {
     /// of the table.
     #[error("{0}")]
     Unsuitable(String),
+    /// An operation of a transaction failed, so the transaction changed nothing.
+    #[error("{message}")]
+    RolledBack {
+        /// The operation, such as `then[1]` or `otherwise[0]`.
+        operation: String,
+        /// Its error.
+        cause: Box<Error>,
+        /// The description of both.
+        message: String,
+    },
+    /// The condition of an operation does not hold. This is only the cause of [`Error::RolledBack`].
+    #[error("the condition does not hold")]
+    ConditionNotMet,
     /// The cluster's state does not allow the operation.
     #[error("{0}")]
     FailedPrecondition(String),
@@ -137,6 +150,16 @@ impl Error {
 
     /// Converts a protocol failure, without the history of the call.
     pub(crate) fn from_failure(failure: &Failure) -> Self {
+        let cause = Self::from_reason(failure);
+        let Some(operation) = failure.failed_operation() else { return cause };
+        Self::RolledBack {
+            operation: operation.to_owned(),
+            cause: Box::new(cause),
+            message: failure.message.clone(),
+        }
+    }
+
+    fn from_reason(failure: &Failure) -> Self {
         let message = failure.message.clone();
         match failure.reason() {
             Some(Detail::OverLimit(over)) => {
@@ -157,6 +180,7 @@ impl Error {
                 Self::Unavailable(message)
             }
             Some(Detail::Unsuitable(_)) => Self::Unsuitable(message),
+            Some(Detail::ConditionNotMet(_)) => Self::ConditionNotMet,
             Some(Detail::IndexNotReady(_)) => Self::FailedPrecondition(message),
             Some(Detail::UniqueViolation(clash)) => {
                 Self::UniqueViolation { index: clash.index.clone(), key: clash.key.clone() }

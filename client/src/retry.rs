@@ -158,6 +158,8 @@ impl AttemptFailure {
         let failure = match self {
             Self::NotSent(_) => return Verdict::Retryable(Delay::Backoff),
             Self::NoResponse(_) => return Verdict::Ambiguous,
+            // The partition gives this answer to every attempt.
+            Self::Rejected(failure) if failure.failed_operation().is_some() => return Verdict::Invalid,
             Self::Rejected(failure) => failure,
         };
         match failure.reason() {
@@ -180,6 +182,7 @@ impl AttemptFailure {
                 | Detail::AlreadyExists(_)
                 | Detail::WrongCluster(_)
                 | Detail::Unsuitable(_)
+                | Detail::ConditionNotMet(_)
                 | Detail::UniqueViolation(_)
                 | Detail::IndexNotReady(_)
                 | Detail::SnapshotExpired(_)

@@ -22,6 +22,9 @@ pub struct Compare {
 }
 
 /// A transaction, built step by step. All keys must be in one slot.
+///
+/// If an operation fails or its own condition does not hold, nothing is applied, and the error is
+/// [`Error::RolledBack`].
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Txn {
     compares: Vec<Compare>,
@@ -34,9 +37,8 @@ pub struct Txn {
 pub struct TxnOutcome {
     /// Whether all compares held, so that the first list was run.
     pub succeeded: bool,
-    /// The result of each operation in the list that was run. If a value does not fit into the
-    /// response, the transaction fails and nothing is applied.
-    pub results: Vec<Result<OperationResult, Error>>,
+    /// The result of each operation in the list that was run.
+    pub results: Vec<OperationResult>,
 }
 
 impl Compare {
@@ -79,8 +81,7 @@ impl Txn {
         self
     }
 
-    /// Adds an operation to run if all compares hold. The condition of an operation affects only
-    /// that operation. A condition for the whole transaction belongs into [`Txn::when`].
+    /// Adds an operation to run if all compares hold.
     #[must_use]
     pub fn then(mut self, operation: Operation) -> Self {
         self.then.push(operation);
@@ -115,6 +116,7 @@ impl Txn {
             then: list(&self.then),
             otherwise: list(&self.otherwise),
             retry,
+            continue_on_failure: false,
         }
     }
 }
@@ -137,5 +139,5 @@ pub(crate) async fn run(
     })
     .await?;
     let results = response.results.into_iter().map(|r| result_of(r).map_err(|f| Error::from_failure(&f)));
-    Ok(TxnOutcome { succeeded: response.succeeded, results: results.collect() })
+    Ok(TxnOutcome { succeeded: response.succeeded, results: results.collect::<Result<_, _>>()? })
 }

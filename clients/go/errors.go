@@ -34,6 +34,8 @@ const (
 	// Another key with the same {tag} has the same value in a unique index. See the fields Index and
 	// Key of [Error].
 	ErrUniqueViolation ErrorKind = "UniqueViolation"
+	// The condition of an operation in a transaction does not hold. See the field Operation of [Error].
+	ErrConditionNotMet ErrorKind = "ConditionNotMet"
 	// The cluster's state does not allow the operation.
 	ErrFailedPrecondition ErrorKind = "FailedPrecondition"
 	// The cluster is overloaded or out of space.
@@ -73,6 +75,8 @@ type Error struct {
 	Kind    ErrorKind
 	Message string
 
+	// The operation at which a transaction was rolled back, such as "then[1]" or "otherwise[0]".
+	Operation string
 	// The table of [ErrUnknownTable].
 	Table string
 	// The index of [ErrUniqueViolation], and the key that already has the value.
@@ -98,7 +102,7 @@ func (e *Error) Unwrap() error { return e.cause }
 
 // errorOf converts a failure, without the history of the call.
 func errorOf(failure *wire.Failure) *Error {
-	err := &Error{Message: failure.GetMessage()}
+	err := &Error{Message: failure.GetMessage(), Operation: failure.GetDetail().GetFailedOperation()}
 	switch detail := failure.GetDetail().GetDetail().(type) {
 	case *wire.ErrorDetail_OverLimit:
 		over := detail.OverLimit
@@ -125,6 +129,8 @@ func errorOf(failure *wire.Failure) *Error {
 		err.Kind = ErrOutcomeUnknown
 	case *wire.ErrorDetail_NotLeader, *wire.ErrorDetail_WrongEpoch, *wire.ErrorDetail_RetryAfter:
 		err.Kind = ErrUnavailable
+	case *wire.ErrorDetail_ConditionNotMet:
+		err.Kind = ErrConditionNotMet
 	case *wire.ErrorDetail_Unsuitable:
 		err.Kind = ErrUnsuitable
 	case *wire.ErrorDetail_UniqueViolation:

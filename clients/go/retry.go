@@ -121,6 +121,10 @@ func (f attemptFailure) verdict() (verdict, delay) {
 	case noResponse:
 		return ambiguous, delay{}
 	}
+	if f.GetDetail().GetFailedOperation() != "" {
+		// The partition gives this answer to every attempt.
+		return invalid, delay{}
+	}
 	switch detail := f.GetDetail().GetDetail().(type) {
 	case *wire.ErrorDetail_NotLeader:
 		hasLeader := detail.NotLeader.GetLeaderAddress() != "" || len(detail.NotLeader.GetLeaderNode()) > 0

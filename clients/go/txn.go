@@ -8,9 +8,12 @@ import (
 
 // Txn is a transaction: it compares keys, then runs one of two lists of operations, atomically. All
 // keys must be in one slot: see [Slot].
+//
+// If an operation fails or its own condition does not hold, nothing is applied, and the [Error] names
+// the operation.
 type Txn struct {
 	If []Compare
-	// Run if all compares hold. The condition of an operation affects only that operation.
+	// Run if all compares hold.
 	Then []Operation
 	// Run otherwise.
 	Else []Operation

@@ -90,7 +90,7 @@ def start(table: Any, call: dict[str, Any]) -> Any:
         case "txn":
             when = [(to_bytes(each["key"]), condition(each)) for each in call["if"]]
             lists = ([operation(each) for each in call.get(name, [])] for name in ("then", "else"))
-            return table.txn(when, *lists, return_exceptions=True)
+            return table.txn(when, *lists)
         case "scan":
             keys = {name: to_bytes(call[name]) for name in ("start", "end", "prefix") if name in call}
             return table.scan(**keys, **fields)

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Compare, Error, Operation, OperationResult, PutOptions, Table, Txn};
+use client::{Compare, Condition, Error, Operation, OperationResult, PutOptions, Table, Txn};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
@@ -157,14 +157,7 @@ impl Writer {
         next.balances[from] -= amount;
         next.balances[to] += amount;
 
-        let key = head_key(self.ledger);
-        let unchanged = match version {
-            Some(version) => Compare::version_equals(key.clone(), version),
-            None => Compare::absent(key.clone()),
-        };
-        let txn =
-            Txn::new().when(unchanged).then(Operation::put(key, next.id.clone(), PutOptions::default()));
-        let txn = [from, to].into_iter().fold(txn, |txn, account| {
+        let txn = [from, to].into_iter().fold(Txn::new(), |txn, account| {
             let key = account_key(self.ledger, account);
             // An account with balance 0 has no key.
             txn.then(match next.balances[account] {
@@ -172,16 +165,28 @@ impl Writer {
                 balance => Operation::put(key, balance.to_string(), PutOptions::default()),
             })
         });
+        let key = head_key(self.ledger);
+        let (compare, condition) = match version {
+            Some(version) => (Compare::version_equals(key.clone(), version), Condition::Version(version)),
+            None => (Compare::absent(key.clone()), Condition::Absent),
+        };
+        // Without the compare, the last operation finds a conflict, and the others must be rolled back.
+        let txn = if self.transfers.is_multiple_of(2) { txn.when(compare) } else { txn };
+        let options = PutOptions { condition: Some(condition), ..PutOptions::default() };
+        let txn = txn.then(Operation::put(key, next.id.clone(), options));
         let began = Instant::now();
-        let result = self.table.txn(txn).await;
+        let result = match self.table.txn(txn).await {
+            Err(Error::RolledBack { .. }) => Ok(false),
+            result => result.map(|done| done.succeeded),
+        };
         let outcome = match &result {
-            Ok(done) if done.succeeded => Outcome::Acknowledged(None),
-            Ok(_) => Outcome::NotApplied,
+            Ok(true) => Outcome::Acknowledged(None),
+            Ok(false) => Outcome::NotApplied,
             Err(error) => outcome_of(error),
         };
         let transfer = Transfer { previous_id: state.id, next, began, ended: Instant::now(), outcome };
         self.history.lock().transfers.push(transfer);
-        result.map(|done| done.succeeded)
+        result
     }
 }
 
@@ -203,8 +208,7 @@ async fn read_ledger(
     let keys = keys.chain((0..ACCOUNTS).map(|account| account_key(ledger, account)));
     let read = keys.fold(Txn::new(), |txn, key| txn.then(Operation::get(key)));
     let began = Instant::now();
-    let results: Vec<OperationResult> =
-        table.txn(read).await?.results.into_iter().collect::<Result<_, _>>()?;
+    let results = table.txn(read).await?.results;
     let items = results.into_iter().map(|result| match result {
         OperationResult::Get(Some(item)) => {
             Some((String::from_utf8_lossy(&item.value).into_owned(), item.version))

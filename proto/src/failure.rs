@@ -10,9 +10,9 @@ use placement::{Bucket, NodeId, PartitionId};
 
 use crate::code::Code;
 use crate::v1::{
-    BadCursor, BadToken, Compacted, CrossSlot, ErrorDetail, Failure, IndexNotReady, NotLeader,
-    OutcomeUnknown, OverLimit, RetryAfter, SnapshotExpired, UnknownIndex, UnknownTable, WrongEpoch,
-    error_detail::Detail,
+    BadCursor, BadToken, Compacted, ConditionNotMet, CrossSlot, ErrorDetail, Failure, IndexNotReady,
+    NotLeader, OutcomeUnknown, OverLimit, RetryAfter, SnapshotExpired, UnknownIndex, UnknownTable,
+    WrongEpoch, error_detail::Detail,
 };
 
 #[cfg(feature = "grpc")]
@@ -28,7 +28,7 @@ impl Failure {
         Self {
             code: code as i32,
             message: message.into(),
-            detail: detail.map(|detail| ErrorDetail { detail: Some(detail) }),
+            detail: detail.map(|detail| ErrorDetail { detail: Some(detail), ..ErrorDetail::default() }),
         }
     }
 
@@ -40,6 +40,21 @@ impl Failure {
     /// The typed reason, if there is one.
     pub fn reason(&self) -> Option<&Detail> {
         self.detail.as_ref()?.detail.as_ref()
+    }
+
+    /// Converts the failure of an operation, such as `then[1]`, to that of its transaction.
+    #[must_use]
+    pub fn in_transaction(mut self, operation: &str) -> Self {
+        self.message =
+            format!("the transaction changed nothing, because {operation} failed: {}", self.message);
+        operation.clone_into(&mut self.detail.get_or_insert_default().failed_operation);
+        self
+    }
+
+    /// The operation at which a transaction was rolled back. No attempt of that transaction is ever
+    /// applied.
+    pub fn failed_operation(&self) -> Option<&str> {
+        Some(self.detail.as_ref()?.failed_operation.as_str()).filter(|operation| !operation.is_empty())
     }
 
     /// Whether the operation may have been applied, or may still be applied.
@@ -89,6 +104,12 @@ pub fn invalid(message: impl Into<String>) -> Failure {
 /// The present state of the cluster does not allow the request. Nothing was done.
 pub fn rejected(why: impl Into<String>) -> Failure {
     Failure::new(Code::FailedPrecondition, why, None)
+}
+
+/// The condition of an operation in a transaction does not hold.
+pub fn condition_not_met() -> Failure {
+    let detail = Detail::ConditionNotMet(ConditionNotMet {});
+    Failure::new(Code::FailedPrecondition, "its condition does not hold", Some(detail))
 }
 
 /// A limit is exceeded. Clients recognise the limit by `what`.

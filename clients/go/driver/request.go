@@ -327,7 +327,7 @@ func describe(err error) object {
 	if !errors.As(err, &failed) {
 		panic(err)
 	}
-	fields := object{"error": failed.Kind}
+	fields := object{"error": failed.Kind, "operation": failed.Operation}
 	switch failed.Kind {
 	case trilith.ErrUnknownTable:
 		fields["table"] = failed.Table

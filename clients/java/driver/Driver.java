@@ -344,6 +344,7 @@ final class Driver {
     private static JsonElement error(JsonObject status) {
         TrilithException error = TrilithException.of(failure(status).error());
         JsonObject json = object("error", error.getClass().getSimpleName());
+        error.operation().ifPresent(operation -> json.addProperty("operation", operation));
         if (error instanceof TrilithException.OverLimit over) {
             json.addProperty("what", over.what());
             json.addProperty("limit", over.limit());

@@ -2,6 +2,8 @@
 export abstract class TrilithError extends Error {
   /** The name of the error, which is the same in all clients. */
   abstract readonly code: string;
+  /** The operation at which a transaction was rolled back: `then[1]`, or `otherwise[0]` for `else`. */
+  declare operation?: string;
 
   override get name(): string {
     return this.constructor.name;
@@ -73,6 +75,11 @@ export class UniqueViolationError extends TrilithError {
   ) {
     super(`key ${JSON.stringify(key.toString())} has the same value in the unique index ${index}`);
   }
+}
+
+/** The condition of an operation in a transaction does not hold. Nothing was done. */
+export class ConditionNotMetError extends TrilithError {
+  readonly code = 'ConditionNotMet';
 }
 
 /** The cluster's state does not allow the operation. */

@@ -5,6 +5,7 @@ import {
   BadCursorError,
   BadTokenError,
   CompactedError,
+  ConditionNotMetError,
   CrossSlotError,
   DeadlineExceededError,
   FailedPreconditionError,
@@ -27,7 +28,12 @@ import type { Failure } from './messages.js';
 
 /** Converts a failure, without the history of the call. */
 export function errorOf(failure: Failure): TrilithError {
-  const { code, message, detail } = failure;
+  const error = errorOfReason(failure);
+  const operation = failure.detail?.failed_operation;
+  return operation ? Object.assign(error, { operation, message: failure.message }) : error;
+}
+
+function errorOfReason({ code, message, detail }: Failure): TrilithError {
   switch (detail?.detail) {
     case 'over_limit': {
       const { what, limit, actual } = detail.over_limit!;
@@ -55,6 +61,8 @@ export function errorOf(failure: Failure): TrilithError {
     case 'wrong_epoch':
     case 'retry_after':
       return new UnavailableError(message);
+    case 'condition_not_met':
+      return new ConditionNotMetError(message);
     case 'unsuitable':
       return new UnsuitableError(message);
     case 'index_not_ready':

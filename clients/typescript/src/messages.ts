@@ -262,6 +262,7 @@ export interface Failure {
 /** `detail` is the name of the only other field that is set. */
 export interface ErrorDetail {
   detail?: string;
+  failed_operation?: string;
   not_leader?: { leader_node: Buffer; leader_address: string };
   over_limit?: { what: string; limit: Long; actual: Long };
   retry_after?: { milliseconds: Long };

@@ -55,9 +55,9 @@ export type ResultOf<O> = O extends { put: Bytes }
       ? Item | null
       : boolean;
 
-/** The results of a list of operations, in their order. */
-export type ResultsOf<O extends readonly Operation[]> = {
-  -readonly [I in keyof O]: ResultOf<O[I]> | TrilithError;
+/** The results of a list of operations, in their order. `Failed` is the result of one that failed. */
+export type ResultsOf<O extends readonly Operation[], Failed = TrilithError> = {
+  -readonly [I in keyof O]: ResultOf<O[I]> | Failed;
 };
 
 export function keyOf(operation: Operation): Buffer {

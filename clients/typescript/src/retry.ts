@@ -107,6 +107,8 @@ function verdictOf({ cause }: AttemptFailure): Verdict {
   if (cause === 'not_sent') return { kind: 'retryable', delay: 'backoff' };
   if (cause === 'no_response') return { kind: 'ambiguous' };
   const { code, detail } = cause;
+  // The partition gives this answer to every attempt.
+  if (detail?.failed_operation) return { kind: 'invalid' };
   switch (detail?.detail) {
     case undefined:
       break;

@@ -23,6 +23,7 @@ import {
   keyOf,
   operationMessage,
   putMessage,
+  resultOf,
   resultsOf,
 } from './operation.js';
 import type { CallOptions } from './options.js';
@@ -64,7 +65,8 @@ export interface Txn<Then extends readonly Operation[], Else extends readonly Op
 }
 
 export type TxnResult<Then extends readonly Operation[], Else extends readonly Operation[]> =
-  { succeeded: true; results: ResultsOf<Then> } | { succeeded: false; results: ResultsOf<Else> };
+  | { succeeded: true; results: ResultsOf<Then, never> }
+  | { succeeded: false; results: ResultsOf<Else, never> };
 
 export interface ScanOptions extends PageOptions {
   /** The first key. Default: the beginning of the table. */
@@ -189,7 +191,10 @@ export class Table {
     return { applied, results: resultsOf(results) };
   }
 
-  /** Compares keys, then runs one of two lists of operations, atomically. */
+  /**
+   * Compares keys, then runs one of two lists of operations. If an operation fails or its own condition does
+   * not hold, nothing is applied, and the error names the `operation`.
+   */
   async txn<const Then extends readonly Operation[] = [], const Else extends readonly Operation[] = []>(
     txn: Txn<Then, Else>,
     options: CallOptions = {},
@@ -207,9 +212,7 @@ export class Table {
         retry,
       }),
     );
-    return succeeded
-      ? { succeeded, results: resultsOf(results) }
-      : { succeeded, results: resultsOf(results) };
+    return { succeeded, results: results.map(resultOf) } as TxnResult<Then, Else>;
   }
 
   /** Reads items of the whole table in key order. */

@@ -241,7 +241,8 @@ impl Call {
                 let txn = operations(then)?.into_iter().fold(txn, Txn::then);
                 let txn = operations(r#else)?.into_iter().fold(txn, Txn::otherwise);
                 let txn = table.txn(txn).await?;
-                json!({ "succeeded": txn.succeeded, "results": results(txn.results) })
+                let results = results(txn.results.into_iter().map(Ok).collect());
+                json!({ "succeeded": txn.succeeded, "results": results })
             }
             Self::Scan { start, end, prefix, limit, reverse, keys_only, filter } => {
                 let (start, end, prefix) = (start.0, end.0, prefix.0);
@@ -378,6 +379,8 @@ fn name(error: &Error) -> &'static str {
         Error::NotGrpc { .. } | Error::Unreachable { .. } | Error::Unavailable(_) => "Unavailable",
         Error::OverLimit { .. } => "OverLimit",
         Error::UnknownTable(_) => "UnknownTable",
+        Error::RolledBack { cause, .. } => name(cause),
+        Error::ConditionNotMet => "ConditionNotMet",
         Error::CrossSlot => "CrossSlot",
         Error::BadCursor(_) => "BadCursor",
         Error::SnapshotExpired(_) => "SnapshotExpired",

@@ -283,6 +283,7 @@ async fn lists(three: &HttpApi) -> anyhow::Result<()> {
         r#"[{"op":"put","key":"{t}x","value":9},{"op":"put","key":"{t}y","value":9,"ifVersion":99999}]"#;
     let stopped = three.send("POST", "/api/v1/kv/batch?atomic=true", stopped, &[]).await?;
     let stopped = stopped.problem(412, "condition-not-met")?;
+    same(&stopped, "operation", 1)?;
     ensure!(member(&stopped, "results")?.to_string().contains("/problems/not-applied"), "{stopped}");
     same(&three.get("/api/v1/kv/%7Bt%7Dx").await?.json(200)?, "value", 1)?;
 

@@ -614,9 +614,8 @@ pub struct BatchRequest {
     pub table: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub operations: ::prost::alloc::vec::Vec<Operation>,
-    /// Run all operations or none. All keys must then be in one slot (have a common `{tag}`). If a
-    /// condition does not hold, nothing is applied. A `modify` with a condition is rejected: use a
-    /// transaction for it.
+    /// Run all operations or none. All keys must then be in one slot (have a common `{tag}`). If an
+    /// operation fails or its condition does not hold, nothing is applied.
     #[prost(bool, tag = "3")]
     pub atomic: bool,
     #[prost(message, optional, tag = "4")]
@@ -627,7 +626,8 @@ pub struct BatchResponse {
     /// One result for each operation, in their order.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<Result>,
-    /// False if the batch was atomic and a condition did not hold. Nothing was written then.
+    /// False if the batch was atomic, and an operation failed or its condition did not hold. Nothing
+    /// was written then, and the last result is that of this operation.
     #[prost(bool, tag = "2")]
     pub applied: bool,
 }
@@ -654,7 +654,8 @@ pub mod compare {
         ValueEquals(::prost::bytes::Bytes),
     }
 }
-/// If a value does not fit into the response, the transaction fails and nothing is applied.
+/// All or nothing: if an operation fails or its own condition does not hold, nothing is applied, and
+/// the call fails with a `failed_operation`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TxnRequest {
     #[prost(string, tag = "1")]
@@ -669,6 +670,10 @@ pub struct TxnRequest {
     pub otherwise: ::prost::alloc::vec::Vec<Operation>,
     #[prost(message, optional, tag = "5")]
     pub retry: ::core::option::Option<Retry>,
+    /// Set by nodes for Redis commands: the other operations are applied although one fails or its
+    /// condition does not hold. Only that of the outermost transaction counts.
+    #[prost(bool, tag = "6")]
+    pub continue_on_failure: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TxnResponse {
@@ -1016,9 +1021,13 @@ pub struct Failure {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ErrorDetail {
+    /// The operation at which a transaction was rolled back, such as `then\[1\]` or `otherwise\[0\]`. This
+    /// is final: no other attempt with the same `Retry` was applied or will be.
+    #[prost(string, tag = "30")]
+    pub failed_operation: ::prost::alloc::string::String,
     #[prost(
         oneof = "error_detail::Detail",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 20, 21, 22, 25, 26"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 20, 21, 22, 25, 26, 27"
     )]
     pub detail: ::core::option::Option<error_detail::Detail>,
 }
@@ -1062,8 +1071,13 @@ pub mod error_detail {
         SnapshotExpired(super::SnapshotExpired),
         #[prost(message, tag = "26")]
         SequenceReused(super::SequenceReused),
+        #[prost(message, tag = "27")]
+        ConditionNotMet(super::ConditionNotMet),
     }
 }
+/// The condition of an operation in a transaction does not hold. Nothing was done.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConditionNotMet {}
 /// Another write with the same client id and sequence number was applied, for example because two
 /// processes share a client. This request was not applied. If an earlier attempt had no response,
 /// that attempt may have been applied.

@@ -111,11 +111,6 @@ impl Limits {
             return Ok(());
         }
         self.check_list(&batch.operations, None)?;
-        if kind.inner().any(is_conditional_modify) {
-            return Err(failure::invalid(
-                "an atomic batch ignores the condition of a modify: use a transaction",
-            ));
-        }
         check_one_slot(kind)
     }
 
@@ -188,13 +183,6 @@ enum Inner {
     Transactions,
 }
 
-/// Whether an operation is a modify with a condition.
-fn is_conditional_modify(kind: &OperationKind) -> bool {
-    let OperationKind::Modify(modify) = kind else { return false };
-    let replaces_if = matches!(&modify.change, Some(Change::Replace(replace)) if replace.condition.is_some());
-    modify.condition.is_some() || replaces_if
-}
-
 fn has_ttl(renew: &Renew) -> bool {
     matches!(renew.lifetime.and_then(|lifetime| lifetime.lasts), Some(Lasts::TtlMs(1..)))
 }
@@ -230,7 +218,7 @@ fn check_one_slot(kind: &OperationKind) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::{Condition, GetRequest, ModifyRequest, PutRequest, condition::Is, error_detail::Detail};
+    use proto::v1::{GetRequest, PutRequest, error_detail::Detail};
 
     use super::*;
 
@@ -276,18 +264,6 @@ mod tests {
         let rejected = limits().check(&batch(true, crossing())).unwrap_err();
         assert!(matches!(rejected.reason(), Some(Detail::CrossSlot(_))));
         assert!(limits().check(&batch(true, vec![put("{t}a", ""), put("{t}b", "")])).is_ok());
-    }
-
-    #[test]
-    fn an_atomic_batch_with_a_conditional_modify_is_rejected() {
-        let condition = Some(Condition { is: Some(Is::Version(7)) });
-        let change = Some(Change::Append("v".into()));
-        let modify = ModifyRequest { key: "k".into(), change, condition, ..ModifyRequest::default() };
-        let plain = OperationKind::Modify(ModifyRequest { condition: None, ..modify.clone() });
-        let rejected = limits().check(&batch(true, vec![OperationKind::Modify(modify.clone())])).unwrap_err();
-        assert!(rejected.message.contains("use a transaction"), "{rejected:?}");
-        assert!(limits().check(&batch(true, vec![plain])).is_ok());
-        assert!(limits().check(&batch(false, vec![OperationKind::Modify(modify)])).is_ok());
     }
 
     #[test]

@@ -452,7 +452,7 @@ func (x Unsuitable_Why) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Unsuitable_Why.Descriptor instead.
 func (Unsuitable_Why) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56, 0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57, 0}
 }
 
 type TableSettings struct {
@@ -3076,14 +3076,15 @@ func (*Compare_VersionBelow) isCompare_That() {}
 func (*Compare_ValueEquals) isCompare_That() {}
 
 type TxnRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Compares      []*Compare             `protobuf:"bytes,2,rep,name=compares,proto3" json:"compares,omitempty"`
-	Then          []*Operation           `protobuf:"bytes,3,rep,name=then,proto3" json:"then,omitempty"`
-	Otherwise     []*Operation           `protobuf:"bytes,4,rep,name=otherwise,proto3" json:"otherwise,omitempty"`
-	Retry         *Retry                 `protobuf:"bytes,5,opt,name=retry,proto3" json:"retry,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Table             string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Compares          []*Compare             `protobuf:"bytes,2,rep,name=compares,proto3" json:"compares,omitempty"`
+	Then              []*Operation           `protobuf:"bytes,3,rep,name=then,proto3" json:"then,omitempty"`
+	Otherwise         []*Operation           `protobuf:"bytes,4,rep,name=otherwise,proto3" json:"otherwise,omitempty"`
+	Retry             *Retry                 `protobuf:"bytes,5,opt,name=retry,proto3" json:"retry,omitempty"`
+	ContinueOnFailure bool                   `protobuf:"varint,6,opt,name=continue_on_failure,json=continueOnFailure,proto3" json:"continue_on_failure,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *TxnRequest) Reset() {
@@ -3149,6 +3150,13 @@ func (x *TxnRequest) GetRetry() *Retry {
 		return x.Retry
 	}
 	return nil
+}
+
+func (x *TxnRequest) GetContinueOnFailure() bool {
+	if x != nil {
+		return x.ContinueOnFailure
+	}
+	return false
 }
 
 type TxnResponse struct {
@@ -4563,9 +4571,11 @@ type ErrorDetail struct {
 	//	*ErrorDetail_UnknownIndex
 	//	*ErrorDetail_SnapshotExpired
 	//	*ErrorDetail_SequenceReused
-	Detail        isErrorDetail_Detail `protobuf_oneof:"detail"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	//	*ErrorDetail_ConditionNotMet
+	Detail          isErrorDetail_Detail `protobuf_oneof:"detail"`
+	FailedOperation string               `protobuf:"bytes,30,opt,name=failed_operation,json=failedOperation,proto3" json:"failed_operation,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ErrorDetail) Reset() {
@@ -4767,6 +4777,22 @@ func (x *ErrorDetail) GetSequenceReused() *SequenceReused {
 	return nil
 }
 
+func (x *ErrorDetail) GetConditionNotMet() *ConditionNotMet {
+	if x != nil {
+		if x, ok := x.Detail.(*ErrorDetail_ConditionNotMet); ok {
+			return x.ConditionNotMet
+		}
+	}
+	return nil
+}
+
+func (x *ErrorDetail) GetFailedOperation() string {
+	if x != nil {
+		return x.FailedOperation
+	}
+	return ""
+}
+
 type isErrorDetail_Detail interface {
 	isErrorDetail_Detail()
 }
@@ -4843,6 +4869,10 @@ type ErrorDetail_SequenceReused struct {
 	SequenceReused *SequenceReused `protobuf:"bytes,26,opt,name=sequence_reused,json=sequenceReused,proto3,oneof"`
 }
 
+type ErrorDetail_ConditionNotMet struct {
+	ConditionNotMet *ConditionNotMet `protobuf:"bytes,27,opt,name=condition_not_met,json=conditionNotMet,proto3,oneof"`
+}
+
 func (*ErrorDetail_NotLeader) isErrorDetail_Detail() {}
 
 func (*ErrorDetail_WrongEpoch) isErrorDetail_Detail() {}
@@ -4879,6 +4909,44 @@ func (*ErrorDetail_SnapshotExpired) isErrorDetail_Detail() {}
 
 func (*ErrorDetail_SequenceReused) isErrorDetail_Detail() {}
 
+func (*ErrorDetail_ConditionNotMet) isErrorDetail_Detail() {}
+
+type ConditionNotMet struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConditionNotMet) Reset() {
+	*x = ConditionNotMet{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConditionNotMet) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConditionNotMet) ProtoMessage() {}
+
+func (x *ConditionNotMet) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConditionNotMet.ProtoReflect.Descriptor instead.
+func (*ConditionNotMet) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{49}
+}
+
 type SequenceReused struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -4887,7 +4955,7 @@ type SequenceReused struct {
 
 func (x *SequenceReused) Reset() {
 	*x = SequenceReused{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	mi := &file_trilith_v1_kv_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4899,7 +4967,7 @@ func (x *SequenceReused) String() string {
 func (*SequenceReused) ProtoMessage() {}
 
 func (x *SequenceReused) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	mi := &file_trilith_v1_kv_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4912,7 +4980,7 @@ func (x *SequenceReused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SequenceReused.ProtoReflect.Descriptor instead.
 func (*SequenceReused) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{49}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50}
 }
 
 type UniqueViolation struct {
@@ -4925,7 +4993,7 @@ type UniqueViolation struct {
 
 func (x *UniqueViolation) Reset() {
 	*x = UniqueViolation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
+	mi := &file_trilith_v1_kv_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4937,7 +5005,7 @@ func (x *UniqueViolation) String() string {
 func (*UniqueViolation) ProtoMessage() {}
 
 func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
+	mi := &file_trilith_v1_kv_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4950,7 +5018,7 @@ func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UniqueViolation.ProtoReflect.Descriptor instead.
 func (*UniqueViolation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *UniqueViolation) GetIndex() string {
@@ -4978,7 +5046,7 @@ type IndexNotReady struct {
 
 func (x *IndexNotReady) Reset() {
 	*x = IndexNotReady{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
+	mi := &file_trilith_v1_kv_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4990,7 +5058,7 @@ func (x *IndexNotReady) String() string {
 func (*IndexNotReady) ProtoMessage() {}
 
 func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
+	mi := &file_trilith_v1_kv_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5003,7 +5071,7 @@ func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexNotReady.ProtoReflect.Descriptor instead.
 func (*IndexNotReady) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{51}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *IndexNotReady) GetIndex() string {
@@ -5036,7 +5104,7 @@ type UnknownIndex struct {
 
 func (x *UnknownIndex) Reset() {
 	*x = UnknownIndex{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
+	mi := &file_trilith_v1_kv_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5048,7 +5116,7 @@ func (x *UnknownIndex) String() string {
 func (*UnknownIndex) ProtoMessage() {}
 
 func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
+	mi := &file_trilith_v1_kv_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5061,7 +5129,7 @@ func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownIndex.ProtoReflect.Descriptor instead.
 func (*UnknownIndex) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{52}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UnknownIndex) GetIndex() string {
@@ -5080,7 +5148,7 @@ type SnapshotExpired struct {
 
 func (x *SnapshotExpired) Reset() {
 	*x = SnapshotExpired{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
+	mi := &file_trilith_v1_kv_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5092,7 +5160,7 @@ func (x *SnapshotExpired) String() string {
 func (*SnapshotExpired) ProtoMessage() {}
 
 func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
+	mi := &file_trilith_v1_kv_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5105,7 +5173,7 @@ func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExpired.ProtoReflect.Descriptor instead.
 func (*SnapshotExpired) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{53}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SnapshotExpired) GetCoveredUpTo() uint32 {
@@ -5124,7 +5192,7 @@ type BadToken struct {
 
 func (x *BadToken) Reset() {
 	*x = BadToken{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
+	mi := &file_trilith_v1_kv_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5136,7 +5204,7 @@ func (x *BadToken) String() string {
 func (*BadToken) ProtoMessage() {}
 
 func (x *BadToken) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
+	mi := &file_trilith_v1_kv_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5149,7 +5217,7 @@ func (x *BadToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadToken.ProtoReflect.Descriptor instead.
 func (*BadToken) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{54}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *BadToken) GetWhy() string {
@@ -5170,7 +5238,7 @@ type Compacted struct {
 
 func (x *Compacted) Reset() {
 	*x = Compacted{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
+	mi := &file_trilith_v1_kv_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5182,7 +5250,7 @@ func (x *Compacted) String() string {
 func (*Compacted) ProtoMessage() {}
 
 func (x *Compacted) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
+	mi := &file_trilith_v1_kv_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5195,7 +5263,7 @@ func (x *Compacted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compacted.ProtoReflect.Descriptor instead.
 func (*Compacted) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{55}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Compacted) GetPartition() uint64 {
@@ -5228,7 +5296,7 @@ type Unsuitable struct {
 
 func (x *Unsuitable) Reset() {
 	*x = Unsuitable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
+	mi := &file_trilith_v1_kv_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5240,7 +5308,7 @@ func (x *Unsuitable) String() string {
 func (*Unsuitable) ProtoMessage() {}
 
 func (x *Unsuitable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
+	mi := &file_trilith_v1_kv_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5253,7 +5321,7 @@ func (x *Unsuitable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unsuitable.ProtoReflect.Descriptor instead.
 func (*Unsuitable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Unsuitable) GetWhy() Unsuitable_Why {
@@ -5274,7 +5342,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
+	mi := &file_trilith_v1_kv_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5286,7 +5354,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
+	mi := &file_trilith_v1_kv_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5299,7 +5367,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *NotLeader) GetPartition() uint64 {
@@ -5333,7 +5401,7 @@ type WrongEpoch struct {
 
 func (x *WrongEpoch) Reset() {
 	*x = WrongEpoch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
+	mi := &file_trilith_v1_kv_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5345,7 +5413,7 @@ func (x *WrongEpoch) String() string {
 func (*WrongEpoch) ProtoMessage() {}
 
 func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
+	mi := &file_trilith_v1_kv_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5358,7 +5426,7 @@ func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongEpoch.ProtoReflect.Descriptor instead.
 func (*WrongEpoch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *WrongEpoch) GetPartitions() []*PartitionEntry {
@@ -5386,7 +5454,7 @@ type OverLimit struct {
 
 func (x *OverLimit) Reset() {
 	*x = OverLimit{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
+	mi := &file_trilith_v1_kv_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5398,7 +5466,7 @@ func (x *OverLimit) String() string {
 func (*OverLimit) ProtoMessage() {}
 
 func (x *OverLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
+	mi := &file_trilith_v1_kv_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5411,7 +5479,7 @@ func (x *OverLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverLimit.ProtoReflect.Descriptor instead.
 func (*OverLimit) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *OverLimit) GetWhat() string {
@@ -5444,7 +5512,7 @@ type RetryAfter struct {
 
 func (x *RetryAfter) Reset() {
 	*x = RetryAfter{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5456,7 +5524,7 @@ func (x *RetryAfter) String() string {
 func (*RetryAfter) ProtoMessage() {}
 
 func (x *RetryAfter) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5469,7 +5537,7 @@ func (x *RetryAfter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryAfter.ProtoReflect.Descriptor instead.
 func (*RetryAfter) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RetryAfter) GetMilliseconds() uint64 {
@@ -5488,7 +5556,7 @@ type OutcomeUnknown struct {
 
 func (x *OutcomeUnknown) Reset() {
 	*x = OutcomeUnknown{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5500,7 +5568,7 @@ func (x *OutcomeUnknown) String() string {
 func (*OutcomeUnknown) ProtoMessage() {}
 
 func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5513,7 +5581,7 @@ func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeUnknown.ProtoReflect.Descriptor instead.
 func (*OutcomeUnknown) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *OutcomeUnknown) GetWhy() string {
@@ -5531,7 +5599,7 @@ type CrossSlot struct {
 
 func (x *CrossSlot) Reset() {
 	*x = CrossSlot{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5543,7 +5611,7 @@ func (x *CrossSlot) String() string {
 func (*CrossSlot) ProtoMessage() {}
 
 func (x *CrossSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5556,7 +5624,7 @@ func (x *CrossSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CrossSlot.ProtoReflect.Descriptor instead.
 func (*CrossSlot) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
 }
 
 type UnknownTable struct {
@@ -5568,7 +5636,7 @@ type UnknownTable struct {
 
 func (x *UnknownTable) Reset() {
 	*x = UnknownTable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5580,7 +5648,7 @@ func (x *UnknownTable) String() string {
 func (*UnknownTable) ProtoMessage() {}
 
 func (x *UnknownTable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5593,7 +5661,7 @@ func (x *UnknownTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownTable.ProtoReflect.Descriptor instead.
 func (*UnknownTable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *UnknownTable) GetTable() string {
@@ -5612,7 +5680,7 @@ type BadCursor struct {
 
 func (x *BadCursor) Reset() {
 	*x = BadCursor{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5624,7 +5692,7 @@ func (x *BadCursor) String() string {
 func (*BadCursor) ProtoMessage() {}
 
 func (x *BadCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5637,7 +5705,7 @@ func (x *BadCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadCursor.ProtoReflect.Descriptor instead.
 func (*BadCursor) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *BadCursor) GetWhy() string {
@@ -5656,7 +5724,7 @@ type AlreadyExists struct {
 
 func (x *AlreadyExists) Reset() {
 	*x = AlreadyExists{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5668,7 +5736,7 @@ func (x *AlreadyExists) String() string {
 func (*AlreadyExists) ProtoMessage() {}
 
 func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5681,7 +5749,7 @@ func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlreadyExists.ProtoReflect.Descriptor instead.
 func (*AlreadyExists) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *AlreadyExists) GetWhat() string {
@@ -5701,7 +5769,7 @@ type WrongCluster struct {
 
 func (x *WrongCluster) Reset() {
 	*x = WrongCluster{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5713,7 +5781,7 @@ func (x *WrongCluster) String() string {
 func (*WrongCluster) ProtoMessage() {}
 
 func (x *WrongCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5726,7 +5794,7 @@ func (x *WrongCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongCluster.ProtoReflect.Descriptor instead.
 func (*WrongCluster) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *WrongCluster) GetExpected() []byte {
@@ -5754,7 +5822,7 @@ type ReplicaEntry struct {
 
 func (x *ReplicaEntry) Reset() {
 	*x = ReplicaEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5766,7 +5834,7 @@ func (x *ReplicaEntry) String() string {
 func (*ReplicaEntry) ProtoMessage() {}
 
 func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5779,7 +5847,7 @@ func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaEntry.ProtoReflect.Descriptor instead.
 func (*ReplicaEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ReplicaEntry) GetReplica() uint64 {
@@ -5818,7 +5886,7 @@ type PartitionEntry struct {
 
 func (x *PartitionEntry) Reset() {
 	*x = PartitionEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5830,7 +5898,7 @@ func (x *PartitionEntry) String() string {
 func (*PartitionEntry) ProtoMessage() {}
 
 func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5843,7 +5911,7 @@ func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionEntry.ProtoReflect.Descriptor instead.
 func (*PartitionEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *PartitionEntry) GetPartition() uint64 {
@@ -6113,14 +6181,15 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x0eversion_equals\x18\x04 \x01(\x04H\x00R\rversionEquals\x12%\n" +
 	"\rversion_below\x18\x05 \x01(\x04H\x00R\fversionBelow\x12#\n" +
 	"\fvalue_equals\x18\x06 \x01(\fH\x00R\vvalueEqualsB\x06\n" +
-	"\x04that\"\xdc\x01\n" +
+	"\x04that\"\x8c\x02\n" +
 	"\n" +
 	"TxnRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12/\n" +
 	"\bcompares\x18\x02 \x03(\v2\x13.trilith.v1.CompareR\bcompares\x12)\n" +
 	"\x04then\x18\x03 \x03(\v2\x15.trilith.v1.OperationR\x04then\x123\n" +
 	"\totherwise\x18\x04 \x03(\v2\x15.trilith.v1.OperationR\totherwise\x12'\n" +
-	"\x05retry\x18\x05 \x01(\v2\x11.trilith.v1.RetryR\x05retry\"Y\n" +
+	"\x05retry\x18\x05 \x01(\v2\x11.trilith.v1.RetryR\x05retry\x12.\n" +
+	"\x13continue_on_failure\x18\x06 \x01(\bR\x11continueOnFailure\"Y\n" +
 	"\vTxnResponse\x12\x1c\n" +
 	"\tsucceeded\x18\x01 \x01(\bR\tsucceeded\x12,\n" +
 	"\aresults\x18\x02 \x03(\v2\x12.trilith.v1.ResultR\aresults\"\xad\x02\n" +
@@ -6247,7 +6316,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\aFailure\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12/\n" +
-	"\x06detail\x18\x03 \x01(\v2\x17.trilith.v1.ErrorDetailR\x06detail\"\x81\t\n" +
+	"\x06detail\x18\x03 \x01(\v2\x17.trilith.v1.ErrorDetailR\x06detail\"\xf7\t\n" +
 	"\vErrorDetail\x126\n" +
 	"\n" +
 	"not_leader\x18\x01 \x01(\v2\x15.trilith.v1.NotLeaderH\x00R\tnotLeader\x129\n" +
@@ -6275,8 +6344,11 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x0findex_not_ready\x18\x15 \x01(\v2\x19.trilith.v1.IndexNotReadyH\x00R\rindexNotReady\x12?\n" +
 	"\runknown_index\x18\x16 \x01(\v2\x18.trilith.v1.UnknownIndexH\x00R\funknownIndex\x12H\n" +
 	"\x10snapshot_expired\x18\x19 \x01(\v2\x1b.trilith.v1.SnapshotExpiredH\x00R\x0fsnapshotExpired\x12E\n" +
-	"\x0fsequence_reused\x18\x1a \x01(\v2\x1a.trilith.v1.SequenceReusedH\x00R\x0esequenceReusedB\b\n" +
-	"\x06detail\"\x10\n" +
+	"\x0fsequence_reused\x18\x1a \x01(\v2\x1a.trilith.v1.SequenceReusedH\x00R\x0esequenceReused\x12I\n" +
+	"\x11condition_not_met\x18\x1b \x01(\v2\x1b.trilith.v1.ConditionNotMetH\x00R\x0fconditionNotMet\x12)\n" +
+	"\x10failed_operation\x18\x1e \x01(\tR\x0ffailedOperationB\b\n" +
+	"\x06detail\"\x11\n" +
+	"\x0fConditionNotMet\"\x10\n" +
 	"\x0eSequenceReused\"9\n" +
 	"\x0fUniqueViolation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\tR\x05index\x12\x10\n" +
@@ -6386,7 +6458,7 @@ func file_trilith_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_trilith_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
+var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 70)
 var file_trilith_v1_kv_proto_goTypes = []any{
 	(IndexType)(0),                // 0: trilith.v1.IndexType
 	(ContentKind)(0),              // 1: trilith.v1.ContentKind
@@ -6445,26 +6517,27 @@ var file_trilith_v1_kv_proto_goTypes = []any{
 	(*StreamResponse)(nil),        // 54: trilith.v1.StreamResponse
 	(*Failure)(nil),               // 55: trilith.v1.Failure
 	(*ErrorDetail)(nil),           // 56: trilith.v1.ErrorDetail
-	(*SequenceReused)(nil),        // 57: trilith.v1.SequenceReused
-	(*UniqueViolation)(nil),       // 58: trilith.v1.UniqueViolation
-	(*IndexNotReady)(nil),         // 59: trilith.v1.IndexNotReady
-	(*UnknownIndex)(nil),          // 60: trilith.v1.UnknownIndex
-	(*SnapshotExpired)(nil),       // 61: trilith.v1.SnapshotExpired
-	(*BadToken)(nil),              // 62: trilith.v1.BadToken
-	(*Compacted)(nil),             // 63: trilith.v1.Compacted
-	(*Unsuitable)(nil),            // 64: trilith.v1.Unsuitable
-	(*NotLeader)(nil),             // 65: trilith.v1.NotLeader
-	(*WrongEpoch)(nil),            // 66: trilith.v1.WrongEpoch
-	(*OverLimit)(nil),             // 67: trilith.v1.OverLimit
-	(*RetryAfter)(nil),            // 68: trilith.v1.RetryAfter
-	(*OutcomeUnknown)(nil),        // 69: trilith.v1.OutcomeUnknown
-	(*CrossSlot)(nil),             // 70: trilith.v1.CrossSlot
-	(*UnknownTable)(nil),          // 71: trilith.v1.UnknownTable
-	(*BadCursor)(nil),             // 72: trilith.v1.BadCursor
-	(*AlreadyExists)(nil),         // 73: trilith.v1.AlreadyExists
-	(*WrongCluster)(nil),          // 74: trilith.v1.WrongCluster
-	(*ReplicaEntry)(nil),          // 75: trilith.v1.ReplicaEntry
-	(*PartitionEntry)(nil),        // 76: trilith.v1.PartitionEntry
+	(*ConditionNotMet)(nil),       // 57: trilith.v1.ConditionNotMet
+	(*SequenceReused)(nil),        // 58: trilith.v1.SequenceReused
+	(*UniqueViolation)(nil),       // 59: trilith.v1.UniqueViolation
+	(*IndexNotReady)(nil),         // 60: trilith.v1.IndexNotReady
+	(*UnknownIndex)(nil),          // 61: trilith.v1.UnknownIndex
+	(*SnapshotExpired)(nil),       // 62: trilith.v1.SnapshotExpired
+	(*BadToken)(nil),              // 63: trilith.v1.BadToken
+	(*Compacted)(nil),             // 64: trilith.v1.Compacted
+	(*Unsuitable)(nil),            // 65: trilith.v1.Unsuitable
+	(*NotLeader)(nil),             // 66: trilith.v1.NotLeader
+	(*WrongEpoch)(nil),            // 67: trilith.v1.WrongEpoch
+	(*OverLimit)(nil),             // 68: trilith.v1.OverLimit
+	(*RetryAfter)(nil),            // 69: trilith.v1.RetryAfter
+	(*OutcomeUnknown)(nil),        // 70: trilith.v1.OutcomeUnknown
+	(*CrossSlot)(nil),             // 71: trilith.v1.CrossSlot
+	(*UnknownTable)(nil),          // 72: trilith.v1.UnknownTable
+	(*BadCursor)(nil),             // 73: trilith.v1.BadCursor
+	(*AlreadyExists)(nil),         // 74: trilith.v1.AlreadyExists
+	(*WrongCluster)(nil),          // 75: trilith.v1.WrongCluster
+	(*ReplicaEntry)(nil),          // 76: trilith.v1.ReplicaEntry
+	(*PartitionEntry)(nil),        // 77: trilith.v1.PartitionEntry
 }
 var file_trilith_v1_kv_proto_depIdxs = []int32{
 	11, // 0: trilith.v1.TableSettings.history:type_name -> trilith.v1.HistorySettings
@@ -6536,33 +6609,34 @@ var file_trilith_v1_kv_proto_depIdxs = []int32{
 	33, // 66: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
 	34, // 67: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
 	56, // 68: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
-	65, // 69: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
-	66, // 70: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
-	67, // 71: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
-	68, // 72: trilith.v1.ErrorDetail.retry_after:type_name -> trilith.v1.RetryAfter
-	69, // 73: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
-	70, // 74: trilith.v1.ErrorDetail.cross_slot:type_name -> trilith.v1.CrossSlot
-	71, // 75: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
-	72, // 76: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
-	73, // 77: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
-	74, // 78: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
-	64, // 79: trilith.v1.ErrorDetail.unsuitable:type_name -> trilith.v1.Unsuitable
-	63, // 80: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
-	62, // 81: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
-	58, // 82: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
-	59, // 83: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
-	60, // 84: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
-	61, // 85: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
-	57, // 86: trilith.v1.ErrorDetail.sequence_reused:type_name -> trilith.v1.SequenceReused
-	7,  // 87: trilith.v1.Unsuitable.why:type_name -> trilith.v1.Unsuitable.Why
-	76, // 88: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
-	2,  // 89: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
-	75, // 90: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
-	91, // [91:91] is the sub-list for method output_type
-	91, // [91:91] is the sub-list for method input_type
-	91, // [91:91] is the sub-list for extension type_name
-	91, // [91:91] is the sub-list for extension extendee
-	0,  // [0:91] is the sub-list for field type_name
+	66, // 69: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
+	67, // 70: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
+	68, // 71: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
+	69, // 72: trilith.v1.ErrorDetail.retry_after:type_name -> trilith.v1.RetryAfter
+	70, // 73: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
+	71, // 74: trilith.v1.ErrorDetail.cross_slot:type_name -> trilith.v1.CrossSlot
+	72, // 75: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
+	73, // 76: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
+	74, // 77: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
+	75, // 78: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
+	65, // 79: trilith.v1.ErrorDetail.unsuitable:type_name -> trilith.v1.Unsuitable
+	64, // 80: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
+	63, // 81: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
+	59, // 82: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
+	60, // 83: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
+	61, // 84: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
+	62, // 85: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
+	58, // 86: trilith.v1.ErrorDetail.sequence_reused:type_name -> trilith.v1.SequenceReused
+	57, // 87: trilith.v1.ErrorDetail.condition_not_met:type_name -> trilith.v1.ConditionNotMet
+	7,  // 88: trilith.v1.Unsuitable.why:type_name -> trilith.v1.Unsuitable.Why
+	77, // 89: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
+	2,  // 90: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
+	76, // 91: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
+	92, // [92:92] is the sub-list for method output_type
+	92, // [92:92] is the sub-list for method input_type
+	92, // [92:92] is the sub-list for extension type_name
+	92, // [92:92] is the sub-list for extension extendee
+	0,  // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_trilith_v1_kv_proto_init() }
@@ -6660,15 +6734,16 @@ func file_trilith_v1_kv_proto_init() {
 		(*ErrorDetail_UnknownIndex)(nil),
 		(*ErrorDetail_SnapshotExpired)(nil),
 		(*ErrorDetail_SequenceReused)(nil),
+		(*ErrorDetail_ConditionNotMet)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[53].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[54].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trilith_v1_kv_proto_rawDesc), len(file_trilith_v1_kv_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   69,
+			NumMessages:   70,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from . import _wire, errors
 from ._core import BATCH, TXN, Attempts, Core, Steps
@@ -49,9 +49,6 @@ class TxnResult:
 
     def __bool__(self) -> bool:
         return self.succeeded
-
-
-AnyResult = TypeVar("AnyResult", BatchResult, TxnResult)
 
 
 def batch(core: Core, table: str, operations: Operations, deadline: float) -> Steps[BatchResult]:
@@ -104,7 +101,7 @@ def txn(
     return TxnResult(response.succeeded, list(_results(run, response, History())))
 
 
-def checked(result: AnyResult) -> AnyResult:
+def checked(result: BatchResult) -> BatchResult:
     """Raises the first error among the results."""
     for each in result.results:
         if isinstance(each, errors.Error):

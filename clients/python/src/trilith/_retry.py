@@ -83,6 +83,7 @@ _REASONS: dict[str, type[errors.Error]] = {
     "cross_slot": errors.CrossSlot,
     "snapshot_expired": errors.SnapshotExpired,
     "already_exists": errors.AlreadyExists,
+    "condition_not_met": errors.ConditionNotMet,
     "unsuitable": errors.Unsuitable,
     "index_not_ready": errors.FailedPrecondition,
     "unknown_index": errors.NotFound,
@@ -108,16 +109,21 @@ class Failure:
     # The name and the fields of the typed reason.
     reason: str | None = None
     detail: Any = None
+    # The operation at which a transaction was rolled back.
+    operation: str | None = None
 
     @classmethod
     def rejected(cls, code: int, message: str, detail: Any = None) -> "Failure":
         """An error from a node. `detail` is an `ErrorDetail`."""
-        reason = detail.WhichOneof("detail") if detail is not None else None
-        return cls("rejected", message, code, reason, getattr(detail, reason) if reason else None)
+        if detail is None:
+            return cls("rejected", message, code)
+        reason = detail.WhichOneof("detail")
+        fields = getattr(detail, reason) if reason else None
+        return cls("rejected", message, code, reason, fields, detail.failed_operation or None)
 
     @classmethod
     def from_wire(cls, failure: Any) -> "Failure":
-        """The failure of an operation in a batch or a transaction."""
+        """The failure of an operation in a batch."""
         detail = failure.detail if failure.HasField("detail") else None
         return cls.rejected(failure.code, failure.message, detail)
 
@@ -146,6 +152,11 @@ class Failure:
 
     def error(self) -> errors.Error:
         """The error, without the history of the call."""
+        error = self._error_of_reason()
+        error.operation = self.operation
+        return error
+
+    def _error_of_reason(self) -> errors.Error:
         message, detail = self.message, self.detail
         if self.kind != "rejected":
             return errors.Unavailable(message)
@@ -166,6 +177,9 @@ class Failure:
             return _Verdict.RETRYABLE
         if self.kind == "no_response":
             return _Verdict.AMBIGUOUS
+        if self.operation is not None:
+            # The partition gives this answer to every attempt.
+            return _Verdict.INVALID
         if self.reason is not None:
             return _VERDICTS.get(self.reason, _Verdict.REJECTED)
         return _CODES.get(self.code, _INTERNAL)[0]

@@ -139,18 +139,9 @@ class Table:
         result = await self._io.run(run(self._io.core, self.name, operations, self._deadline))
         return result if return_exceptions else _lists.checked(result)
 
-    async def txn(
-        self,
-        when: Conditions,
-        then: Operations = (),
-        otherwise: Operations = (),
-        *,
-        return_exceptions: bool = False,
-    ) -> TxnResult:
+    async def txn(self, when: Conditions, then: Operations = (), otherwise: Operations = ()) -> TxnResult:
         """Runs `then` if all conditions hold, else `otherwise`, atomically."""
-        steps = _lists.txn(self._io.core, self.name, when, then, otherwise, self._deadline)
-        result = await self._io.run(steps)
-        return result if return_exceptions else _lists.checked(result)
+        return await self._io.run(_lists.txn(self._io.core, self.name, when, then, otherwise, self._deadline))
 
     def scan(
         self,

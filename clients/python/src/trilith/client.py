@@ -138,23 +138,14 @@ class Table:
         result = self._io.run(run(self._io.core, self.name, operations, self._deadline))
         return result if return_exceptions else _lists.checked(result)
 
-    def txn(
-        self,
-        when: Conditions,
-        then: Operations = (),
-        otherwise: Operations = (),
-        *,
-        return_exceptions: bool = False,
-    ) -> TxnResult:
+    def txn(self, when: Conditions, then: Operations = (), otherwise: Operations = ()) -> TxnResult:
         """Runs `then` if all conditions hold, else `otherwise`, atomically.
 
         All keys must be in one slot. A condition is a pair of a key and `"absent"`, `"exists"`, a
-        version, or the value as bytes. If an operation fails, its error is raised, although the
-        others were applied. With `return_exceptions`, errors are results.
+        version, or the value as bytes. If an operation fails or its own condition does not hold,
+        nothing is applied, and the error names the `operation`.
         """
-        steps = _lists.txn(self._io.core, self.name, when, then, otherwise, self._deadline)
-        result = self._io.run(steps)
-        return result if return_exceptions else _lists.checked(result)
+        return self._io.run(_lists.txn(self._io.core, self.name, when, then, otherwise, self._deadline))
 
     def scan(
         self,

@@ -7,6 +7,9 @@ Results such as "no such key" or "the condition did not hold" are values, not er
 class Error(Exception):
     """The base class of all errors of this package."""
 
+    # The operation at which a transaction was rolled back, such as `then[1]` or `otherwise[0]`.
+    operation: str | None = None
+
     def __str__(self) -> str:
         return str(self.args[0]) if self.args else ""
 
@@ -53,6 +56,10 @@ class UniqueViolation(Error):
     def __init__(self, message: str, index: str, key: bytes) -> None:
         super().__init__(message, index, key)
         self.index, self.key = index, key
+
+
+class ConditionNotMet(Error):
+    """The condition of an operation in a transaction does not hold. Nothing was done."""
 
 
 class FailedPrecondition(Error):

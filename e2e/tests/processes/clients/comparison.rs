@@ -42,6 +42,7 @@ pub async fn run(scenario: &Scenario, cluster: &Cluster, languages: &[Language])
     compare(&clients, &events(&mut watches).await?, "the watch with items")?;
     scenario.log(format_args!("{CALLS} calls and two watches have the same results in all languages"));
 
+    try_join_all(clients.iter().map(Client::fail_transactions)).await?;
     try_join_all(clients.iter().map(Client::transfer_large_value)).await?;
     try_join_all(clients.iter().map(|client| client.driver.finish())).await?;
     Ok(())
@@ -179,6 +180,29 @@ impl<'a> Client<'a> {
         if let Some(ttl) = result.get_mut("ttl_ms") {
             *ttl = true.into();
         }
+    }
+
+    /// A transaction whose second operation fails must name it, and must not apply the first one.
+    async fn fail_transactions(&self) -> anyhow::Result<()> {
+        let (name, table, value) = (self.name, &self.table, r#"{"m":"same"}"#);
+        let first = json!({ "op": "put", "key": "{t}1", "value": value });
+        for (second, expected) in [
+            (
+                json!({ "op": "put", "key": "{t}2", "value": "1", "if": { "exists": true } }),
+                "ConditionNotMet",
+            ),
+            (json!({ "op": "put", "key": "{t}2", "value": value }), "UniqueViolation"),
+        ] {
+            let txn = json!({ "op": "txn", "table": table, "if": [], "then": [first, second] });
+            let result = self.driver.call(txn).await?;
+            let is_named = result
+                .as_ref()
+                .is_err_and(|error| error.name == expected && error.message.contains("then[1]"));
+            ensure!(is_named, "{name}: {result:?}");
+            let exists = self.driver.call(json!({ "op": "exists", "table": table, "key": "{t}1" })).await??;
+            ensure!(exists == false, "{name}: a part of the transaction was applied");
+        }
+        Ok(())
     }
 
     async fn transfer_large_value(&self) -> anyhow::Result<()> {

@@ -107,7 +107,13 @@ pub async fn execute(
     if compares.is_empty() && then.is_empty() {
         return Ok(Some(Vec::new()));
     }
-    let txn = TxnRequest { table: table.to_owned(), compares, then, ..TxnRequest::default() };
+    let txn = TxnRequest {
+        table: table.to_owned(),
+        compares,
+        then,
+        continue_on_failure: true,
+        ..TxnRequest::default()
+    };
     let txn = operations.run(&operations.context(OPERATION_TIMEOUT), txn).await;
     let txn = txn.map_err(|failure| errors::from_failure(&failure))?;
     if !txn.succeeded {

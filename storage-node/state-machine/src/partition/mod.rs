@@ -31,6 +31,7 @@ pub mod selection;
 pub mod sessions;
 pub mod split;
 pub mod state;
+mod transaction;
 pub mod value_constraint;
 
 pub use command_result::CommandResult;

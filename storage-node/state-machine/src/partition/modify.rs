@@ -34,6 +34,7 @@ impl Evaluation<'_> {
             _ => None,
         };
         let met = condition.as_ref().is_none_or(|condition| holds(condition, current.as_ref()));
+        self.require(met);
         let changed = match change {
             Some(change) if met => self.apply_change(key, change, current, max_bytes, default_ttl_ms)?,
             Some(_) => Ok(unchanged(current.as_ref())),
@@ -106,16 +107,17 @@ impl Evaluation<'_> {
     /// Copies or renames an item within the partition.
     pub(super) fn copy(&mut self, copy: CopyRequest) -> StateResult<CopyResponse> {
         let Some(item) = self.item(&copy.from)? else {
+            self.require(false);
             return Ok(CopyResponse { source_absent: true, ..CopyResponse::default() });
         };
         if copy.from == copy.to {
             return Ok(CopyResponse {
-                applied: copy.replace,
+                applied: self.require(copy.replace),
                 version: item.version,
                 ..CopyResponse::default()
             });
         }
-        if !copy.replace && self.item(&copy.to)?.is_some() {
+        if !self.require(copy.replace || self.item(&copy.to)?.is_none()) {
             return Ok(CopyResponse::default());
         }
         if copy.remove_source {
@@ -133,7 +135,7 @@ impl Evaluation<'_> {
         replace: Replace,
         current: Option<&StoredItem>,
     ) -> StateResult<ModifyResult> {
-        if replace.condition.as_ref().is_some_and(|condition| !holds(condition, current)) {
+        if !self.require(replace.condition.as_ref().is_none_or(|condition| holds(condition, current))) {
             return Ok(Ok(unchanged(current)));
         }
         let content = replace.content();
@@ -159,6 +161,7 @@ impl Evaluation<'_> {
         renew: &Renew,
         current: Option<StoredItem>,
     ) -> StateResult<ModifyResponse> {
+        self.require(current.is_some());
         let Some(item) = current else { return Ok(ModifyResponse::default()) };
         let lifetime = renew.lifetime.unwrap_or_default();
         let expires_at_ms = self.deadline(&lifetime, item.expires_at_ms);
@@ -171,7 +174,7 @@ impl Evaluation<'_> {
             Only::IfEarlier => or_never(expires_at_ms) < or_never(item.expires_at_ms),
             Only::IfTtlAndEarlier => item.expires_at_ms > 0 && or_never(expires_at_ms) < item.expires_at_ms,
         };
-        if !applies {
+        if !self.require(applies) {
             return Ok(unchanged(Some(&item)));
         }
         if renew.keep_version {

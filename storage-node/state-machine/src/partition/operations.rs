@@ -4,10 +4,9 @@ use bytes::Bytes;
 use placement::{Bucket, BucketRange};
 use proto::failure::VALUES_READ;
 use proto::v1::{
-    BatchRequest, BatchResponse, ClearRequest, ClearResponse, Compare, Condition, DeleteRequest,
-    DeleteResponse, ExistsResponse, Failure, GetRequest, GetResponse, OverLimit, PutRequest, PutResponse,
-    Result as OperationResult, RetryAfter, TxnRequest, TxnResponse, WrongEpoch, compare::That, condition::Is,
-    error_detail::Detail,
+    ClearRequest, ClearResponse, Condition, DeleteRequest, DeleteResponse, ExistsResponse, Failure,
+    GetRequest, GetResponse, OverLimit, PutRequest, PutResponse, Result as OperationResult, RetryAfter,
+    WrongEpoch, condition::Is, error_detail::Detail,
 };
 use proto::{Code, OperationKind, ResultKind};
 
@@ -46,16 +45,12 @@ pub struct Evaluation<'a> {
     pub indexes: &'a mut Indexes,
     /// Why an index rejects the operation.
     pub rejection: Option<Failure>,
+    /// Whether the condition of an operation did not hold.
+    pub has_unmet_condition: bool,
     /// How many bytes of values this operation may still read.
     pub read_budget: usize,
     /// How many bytes of values the entry's operations may still read.
     pub entry_read_budget: &'a mut usize,
-}
-
-/// Why an atomic batch stops at one of its operations.
-enum Stop {
-    /// A condition did not hold, or the operation failed. This is its result.
-    Condition(OperationResult),
 }
 
 impl Evaluation<'_> {
@@ -66,60 +61,16 @@ impl Evaluation<'_> {
         }
         match operation {
             OperationKind::Batch(batch) => self.atomic_batch(batch),
-            OperationKind::Txn(txn) => match self.constraint.check_txn(&txn) {
-                Ok(()) => self.run_or_roll_back(|this| {
-                    let result = this.transaction(txn)?;
-                    if this.rejection.is_none() {
-                        this.rejection = find_read_limit_failure(&result).map(transaction_read_failure);
-                    }
-                    Ok(result)
-                }),
-                Err(refused) => Ok(refused.into()),
-            },
+            OperationKind::Txn(txn) => self.transaction(txn),
             OperationKind::Clear(clear) => Ok(self.clear(&clear)),
             // Only an index can reject a single operation.
             single if !self.indexes.has_active() => self.single(single),
-            single => self.run_or_roll_back(|this| this.single(single)),
+            single => self.single_or_roll_back(single),
         }
     }
 
-    /// Evaluates an operation and rolls it back if it is rejected.
-    fn run_or_roll_back(
-        &mut self,
-        operate: impl FnOnce(&mut Self) -> StateResult<OperationResult>,
-    ) -> StateResult<OperationResult> {
-        let (began, room, room_of_entry) = (self.begin(), self.read_budget, *self.entry_read_budget);
-        let result = operate(self)?;
-        let Some(refused) = self.rejection.take() else {
-            self.commit();
-            return Ok(result);
-        };
-        self.roll_back(began);
-        (self.read_budget, *self.entry_read_budget) = (room, room_of_entry);
-        Ok(refused.into())
-    }
-
-    /// Begins changes that can be rolled back together. Returns the counter and the number of
-    /// recorded changes.
-    fn begin(&mut self) -> (u64, usize) {
-        self.overlay.begin();
-        self.indexes.begin();
-        (self.progress.counter, self.history.recorded())
-    }
-
-    fn commit(&mut self) {
-        self.overlay.commit();
-        self.indexes.commit();
-    }
-
-    fn roll_back(&mut self, (counter, noted): (u64, usize)) {
-        self.overlay.roll_back();
-        self.indexes.roll_back();
-        self.history.truncate(noted);
-        self.progress.counter = counter;
-    }
-
-    fn single(&mut self, operation: OperationKind) -> StateResult<OperationResult> {
+    /// Evaluates an operation that contains no others.
+    pub(super) fn single(&mut self, operation: OperationKind) -> StateResult<OperationResult> {
         Ok(match operation {
             OperationKind::Put(put) => self.put(put)?.into(),
             OperationKind::Delete(delete) => self.delete(delete)?.into(),
@@ -199,7 +150,7 @@ impl Evaluation<'_> {
     fn put(&mut self, put: PutRequest) -> StateResult<ResultKind> {
         if let Some(condition) = &put.condition {
             let current = self.item(&put.key)?;
-            if !holds(condition, current.as_ref()) {
+            if !self.require(holds(condition, current.as_ref())) {
                 let version = version_of(current.as_ref());
                 return Ok(PutResponse { applied: false, version }.into());
             }
@@ -220,7 +171,7 @@ impl Evaluation<'_> {
     fn delete(&mut self, delete: DeleteRequest) -> StateResult<DeleteResponse> {
         let current = self.item(&delete.key)?;
         let meant = delete.condition.as_ref().is_none_or(|condition| holds(condition, current.as_ref()));
-        if !meant || current.is_none() {
+        if !self.require(meant) || current.is_none() {
             return Ok(DeleteResponse { deleted: false, version: version_of(current.as_ref()) });
         }
         // A delete takes a version too, although no item carries it: a key that is put again must
@@ -230,66 +181,10 @@ impl Evaluation<'_> {
         Ok(DeleteResponse { deleted: true, version: 0 })
     }
 
-    fn atomic_batch(&mut self, batch: BatchRequest) -> StateResult<OperationResult> {
-        let began = self.begin();
-        let mut results = Vec::with_capacity(batch.operations.len());
-        let mut applied = true;
-        for operation in batch.operations {
-            let Some(kind) = operation.operation else { continue };
-            match self.batch_operation(kind)? {
-                Ok(result) => results.push(result),
-                Err(Stop::Condition(result)) => {
-                    results.push(result);
-                    applied = false;
-                    break;
-                }
-            }
-        }
-        if applied {
-            self.commit();
-        } else {
-            self.roll_back(began);
-        }
-        Ok(BatchResponse { results, applied }.into())
-    }
-
-    /// One operation of an atomic batch.
-    fn batch_operation(&mut self, operation: OperationKind) -> StateResult<Result<OperationResult, Stop>> {
-        let conditional = match &operation {
-            OperationKind::Put(put) => put.condition.is_some(),
-            OperationKind::Delete(delete) => delete.condition.is_some(),
-            _ => false,
-        };
-        let result = self.single(operation)?;
-        if let Some(refused) = self.rejection.take() {
-            return Ok(Err(Stop::Condition(refused.into())));
-        }
-        let stopped = match &result.result {
-            Some(ResultKind::Put(put)) => conditional && !put.applied,
-            Some(ResultKind::Delete(delete)) => conditional && !delete.deleted,
-            Some(ResultKind::Failure(_)) => true,
-            _ => false,
-        };
-        Ok(if stopped { Err(Stop::Condition(result)) } else { Ok(result) })
-    }
-
-    fn transaction(&mut self, txn: TxnRequest) -> StateResult<OperationResult> {
-        let mut succeeded = true;
-        for compare in &txn.compares {
-            let current = self.item(&compare.key)?;
-            succeeded &= compares(compare, current.as_ref());
-        }
-        let chosen = if succeeded { txn.then } else { txn.otherwise };
-        let mut results = Vec::with_capacity(chosen.len());
-        for operation in chosen {
-            match operation.operation {
-                // Requests are limited to one level of nesting.
-                Some(OperationKind::Txn(inner)) => results.push(self.transaction(inner)?),
-                Some(kind) => results.push(self.single(kind)?),
-                None => {}
-            }
-        }
-        Ok(TxnResponse { succeeded, results }.into())
+    /// Records whether a condition of the current operation holds, and returns that.
+    pub(super) fn require(&mut self, holds: bool) -> bool {
+        self.has_unmet_condition |= !holds;
+        holds
     }
 
     /// The item of a key, unless it has expired.
@@ -399,40 +294,11 @@ pub fn is_read_limit_failure(failure: &Failure) -> bool {
     }
 }
 
-/// The failure of a transaction that exceeds a read budget. If only the entry's budget is used up,
-/// the client can retry.
-fn transaction_read_failure(read: &Failure) -> Failure {
-    match read.reason() {
-        Some(Detail::RetryAfter(_)) => Failure { code: Code::Unavailable as i32, ..read.clone() },
-        _ => read.clone(),
-    }
-}
-
-/// The first failure in a result, or in a nested one, of a read that exceeds a read budget.
-fn find_read_limit_failure(result: &OperationResult) -> Option<&Failure> {
-    match &result.result {
-        Some(ResultKind::Failure(failure)) => Some(failure).filter(|failure| is_read_limit_failure(failure)),
-        Some(ResultKind::Txn(txn)) => txn.results.iter().find_map(find_read_limit_failure),
-        _ => None,
-    }
-}
-
 pub(super) fn holds(condition: &Condition, current: Option<&StoredItem>) -> bool {
     match condition.is {
         Some(Is::Absent(_)) => current.is_none(),
         Some(Is::Exists(_)) => current.is_some(),
         Some(Is::Version(version)) => current.is_some_and(|item| item.version == version),
-        None => true,
-    }
-}
-
-fn compares(compare: &Compare, current: Option<&StoredItem>) -> bool {
-    match &compare.that {
-        Some(That::Absent(_)) => current.is_none(),
-        Some(That::Exists(_)) => current.is_some(),
-        Some(That::VersionEquals(version)) => current.is_some_and(|item| item.version == *version),
-        Some(That::VersionBelow(version)) => current.is_some_and(|item| item.version < *version),
-        Some(That::ValueEquals(value)) => current.is_some_and(|item| item.value == *value),
         None => true,
     }
 }

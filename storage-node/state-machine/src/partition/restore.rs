@@ -17,14 +17,12 @@ use proto::v1::{Item, TableRestore};
 use super::descriptor::Descriptor;
 use super::progress::Progress;
 use super::split::first_records;
+use super::versions::version_floor;
 use crate::engine::{StateError, StateResult, StateView};
 use crate::item::{StoredItem, is_due};
 use crate::keys::{self, GroupRecord};
 
 const FORMAT: u8 = 1;
-/// Added to the greatest revision of the backup. A client may have seen later versions, which must not
-/// be used again.
-const REVISION_GAP: u64 = 1 << 32;
 
 /// The records of a restored item.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,7 +84,7 @@ pub fn restored_group(
     revision: u64,
     restore: &TableRestore,
 ) -> [(Bytes, Bytes); 3] {
-    let counter = revision.saturating_add(REVISION_GAP);
+    let counter = version_floor(revision, restore.started_ms);
     let progress = Progress {
         clock_ms: restore.started_ms,
         counter,
@@ -123,7 +121,7 @@ impl RestoreMarker {
         let owned = self.owned.encode();
         let mut out = BytesMut::new();
         out.put_u8(FORMAT);
-        // At most 7 integers of 11 bytes.
+        // At most 8 integers of 11 bytes.
         out.put_u8(owned.len() as u8);
         out.put_slice(&owned);
         out.put_u16(self.bucket.0);

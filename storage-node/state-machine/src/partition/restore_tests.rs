@@ -21,7 +21,15 @@ const STARTED_MS: u64 = 50_000;
 fn owned() -> Descriptor {
     let bucket_count = BucketCount::new(4).unwrap();
     let buckets = BucketRange { first: Bucket(0), last: Bucket(3) };
-    Descriptor { table: TableId(9), bucket_count, buckets, epoch: Epoch(1), reshaped_at: 0, frozen_for: None }
+    Descriptor {
+        table: TableId(9),
+        bucket_count,
+        buckets,
+        epoch: Epoch(1),
+        reshaped_at: 0,
+        frozen_for: None,
+        version_floor: 0,
+    }
 }
 
 fn restore(start: &'static str, end: &'static str) -> TableRestore {
@@ -115,7 +123,7 @@ fn a_restored_partition_serves_reads_and_removes_expired_items() {
     engine.write(changes).unwrap();
 
     let mut partition = PartitionState::load(GROUP, owned, &*engine).unwrap();
-    let counter = 70 + (1 << 32);
+    let counter = STARTED_MS * 1_000;
     let expected = Progress {
         applied: Some(LogPosition::new(0, 0)),
         clock_ms: STARTED_MS,

@@ -160,7 +160,7 @@ impl Sessions {
         let kept = if answer.encoded_len() <= MAX_RESPONSE_BYTES {
             answer.encode_to_vec()
         } else {
-            unknown("it was applied, but its response was too large to store").encode_to_vec()
+            unknown("its response was too large to store").encode_to_vec()
         };
         session.responses.insert((retry.sequence, retry.batch_index), (retry.fingerprint, kept.into()));
         session.enforce_limits();

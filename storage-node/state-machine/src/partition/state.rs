@@ -359,8 +359,13 @@ impl PartitionState {
             Verdict::Reused => Ok(sessions::reused()),
             Verdict::Apply => {
                 let answer = self.evaluate(kind, state, room)?;
-                // A failed write changed nothing, and may still be applied by another partition.
-                if !matches!(answer.result, Some(ResultKind::Failure(_)) | None) {
+                // A failed write changed nothing, and may still be applied by another partition. But
+                // the rollback of a transaction is final.
+                let is_final = match &answer.result {
+                    Some(ResultKind::Failure(failure)) => failure.failed_operation().is_some(),
+                    result => result.is_some(),
+                };
+                if is_final {
                     self.sessions.remember(&retry, &answer, self.progress.clock_ms);
                 }
                 Ok(answer)
@@ -406,6 +411,7 @@ impl PartitionState {
             history: &mut self.history,
             indexes: &mut self.indexes,
             rejection: None,
+            has_unmet_condition: false,
             read_budget: *room,
             entry_read_budget: &mut self.entry_read_budget,
         };

@@ -62,7 +62,7 @@ impl ValueConstraint {
         })
     }
 
-    /// Rejects a transaction as a whole if any value in it violates the constraint, in whichever
+    /// Rejects a Redis transaction as a whole if any value in it violates the constraint, in whichever
     /// list of operations. Writes that a client makes together must not be applied in part.
     pub fn check_txn(&self, txn: &TxnRequest) -> Result<(), Failure> {
         if matches!(self, Self::Any) {

@@ -299,6 +299,7 @@ fn rollback_problem(
         },
         Problem::from,
     );
+    let problem = problem.with("operation", stopped);
     match serde_json::to_string(&results) {
         Ok(results) => problem.with_serialized("results", results),
         Err(_) => problem,

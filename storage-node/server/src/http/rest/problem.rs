@@ -185,6 +185,7 @@ impl From<Failure> for Problem {
             Some(Detail::UnknownIndex(index)) => plain(Kind::NoSuchIndex).with("index", index.index.clone()),
             Some(Detail::Unsuitable(unsuitable)) => plain(kind_of_why(unsuitable.why())),
             Some(Detail::SequenceReused(_)) => plain(Kind::IdempotencyKeyReused),
+            Some(Detail::ConditionNotMet(_)) => plain(Kind::ConditionNotMet),
             Some(Detail::WrongCluster(_)) => plain(Kind::FailedPrecondition),
             None => plain(kind_of_code(code)),
         }

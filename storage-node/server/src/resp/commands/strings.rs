@@ -185,7 +185,8 @@ pub(super) fn msetnx(words: &[Bytes]) -> ParseResult {
     let compares =
         pairs.iter().map(|(key, _)| Compare { key: key.clone(), that: Some(That::Absent(true)) }).collect();
     let puts = pairs.into_iter().map(|(key, value)| Operation::from(put(key, value, None, 0)));
-    let txn = TxnRequest { compares, then: puts.collect(), ..TxnRequest::default() };
+    let txn =
+        TxnRequest { compares, then: puts.collect(), continue_on_failure: true, ..TxnRequest::default() };
     Ok(Plan::one(txn, Shape::Succeeded))
 }
 

@@ -69,6 +69,10 @@ final class RetryPolicy {
             if (kind != FailureKind.REJECTED) {
                 return kind == FailureKind.NOT_SENT ? Verdict.BUSY : Verdict.AMBIGUOUS;
             }
+            if (!error.getDetail().getFailedOperation().isEmpty()) {
+                // The partition gives this answer to every attempt.
+                return Verdict.INVALID;
+            }
             return switch (error.getDetail().getDetailCase()) {
                 case NOT_LEADER -> {
                     Kv.NotLeader hint = error.getDetail().getNotLeader();

@@ -1,6 +1,7 @@
 package dev.trilith;
 
 import io.grpc.Status;
+import java.util.Optional;
 import trilith.v1.Kv;
 
 /**
@@ -10,8 +11,15 @@ import trilith.v1.Kv;
  * <p>Results such as "no such key" or "the condition did not hold" are values, not errors.
  */
 public abstract class TrilithException extends RuntimeException {
+    private String operation = "";
+
     private TrilithException(String message) {
         super(message);
+    }
+
+    /** The operation at which a transaction was rolled back, such as {@code then[1]}. */
+    public Optional<String> operation() {
+        return operation.isEmpty() ? Optional.empty() : Optional.of(operation);
     }
 
     /** The request or an option is invalid. */
@@ -106,6 +114,13 @@ public abstract class TrilithException extends RuntimeException {
         /** The other key. */
         public byte[] key() {
             return detail.getKey().toByteArray();
+        }
+    }
+
+    /** The condition of an operation in a transaction does not hold. */
+    public static final class ConditionNotMet extends TrilithException {
+        ConditionNotMet(String message) {
+            super(message);
         }
     }
 
@@ -216,6 +231,12 @@ public abstract class TrilithException extends RuntimeException {
 
     /** Converts the error of a node, without the history of the call. */
     static TrilithException of(Kv.Failure failure) {
+        TrilithException error = ofReason(failure);
+        error.operation = failure.getDetail().getFailedOperation();
+        return error;
+    }
+
+    private static TrilithException ofReason(Kv.Failure failure) {
         String message = failure.getMessage();
         Kv.ErrorDetail detail = failure.getDetail();
         return switch (detail.getDetailCase()) {
@@ -229,6 +250,7 @@ public abstract class TrilithException extends RuntimeException {
             case ALREADY_EXISTS -> new AlreadyExists(message);
             case OUTCOME_UNKNOWN -> new OutcomeUnknown(detail.getOutcomeUnknown().getWhy());
             case NOT_LEADER, WRONG_EPOCH, RETRY_AFTER -> new Unavailable(message);
+            case CONDITION_NOT_MET -> new ConditionNotMet(message);
             case UNSUITABLE -> new Unsuitable(message);
             case WRONG_CLUSTER, INDEX_NOT_READY -> new FailedPrecondition(message);
             case UNIQUE_VIOLATION -> new UniqueViolation(message, detail.getUniqueViolation());

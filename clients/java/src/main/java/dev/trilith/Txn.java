@@ -9,6 +9,9 @@ import trilith.v1.Kv;
 /**
  * A transaction, built step by step: if all conditions hold, one list of operations is run, otherwise
  * another one. All keys must be in one slot, so give them a common {@code {tag}}.
+ *
+ * <p>If an operation fails or its own condition does not hold, nothing is applied, and
+ * {@link TrilithException#operation} names it.
  */
 public final class Txn {
     private final List<Kv.Compare> compares = new ArrayList<>();

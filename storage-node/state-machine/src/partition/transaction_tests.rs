@@ -1,0 +1,146 @@
+use proto::v1::modify_request::Change;
+use proto::v1::{
+    Condition, Configure, CopyRequest, DeleteRequest, IndexSettings, ModifyRequest, Operation, PutRequest,
+    PutResponse, Renew, Replace, Retry, TableSettings, command, condition::Is, renew::Only,
+};
+
+use super::*;
+use crate::keys;
+use crate::partition::state::tests::{Fixture, fixture};
+
+const EXISTS: Option<Condition> = Some(Condition { is: Some(Is::Exists(true)) });
+const ABSENT: Option<Condition> = Some(Condition { is: Some(Is::Absent(true)) });
+
+fn put(key: &'static str, value: &'static str) -> PutRequest {
+    PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }
+}
+
+fn modify(key: &'static str, change: Change) -> ModifyRequest {
+    ModifyRequest { key: key.into(), change: Some(change), max_bytes: 100, ..ModifyRequest::default() }
+}
+
+fn delete(key: &'static str, condition: Option<Condition>) -> Operation {
+    DeleteRequest { key: key.into(), condition, ..DeleteRequest::default() }.into()
+}
+
+/// Two accounts, in a partition with history and a unique index.
+fn bank() -> Fixture {
+    let mut it = fixture();
+    let index = IndexSettings {
+        id: 1,
+        name: "m".into(),
+        path: "$.m".into(),
+        unique: true,
+        ..IndexSettings::default()
+    };
+    let settings = Some(TableSettings { version: 1, indexes: vec![index], ..TableSettings::default() });
+    it.entry(1, vec![command::Command::Configure(Configure { settings })]);
+    it.run(1, put("{b}a", "100"));
+    it.run(1, put("{b}b", "12.50"));
+    it
+}
+
+/// A debit, an indexed item, and this operation.
+fn transfer(last: impl Into<Operation>) -> TxnRequest {
+    let then =
+        vec![modify("{b}a", Change::Add(-10)).into(), put("{b}new", r#"{"m":"x"}"#).into(), last.into()];
+    TxnRequest { then, ..TxnRequest::default() }
+}
+
+/// The counter, and all stored items, index entries and changes.
+fn contents(it: &Fixture) -> (u64, Vec<[Vec<u8>; 2]>) {
+    let owned = it.partition().descriptor;
+    let mut iterator = it.engine().iterate(&keys::data_of(owned.table, owned.buckets), false).unwrap();
+    let mut records = Vec::new();
+    while let Some((key, value)) = iterator.current() {
+        records.push([key.to_vec(), value.to_vec()]);
+        iterator.advance().unwrap();
+    }
+    (it.partition().progress.counter, records)
+}
+
+fn failure_of(result: ResultKind) -> Failure {
+    let ResultKind::Failure(failure) = result else { panic!("{result:?}") };
+    failure
+}
+
+#[test]
+fn a_failed_operation_or_condition_changes_nothing_and_is_named() {
+    let copy =
+        |from: &'static str| CopyRequest { from: from.into(), to: "{b}b".into(), ..CopyRequest::default() };
+    let renew = Change::Renew(Renew { only: Only::IfTtl.into(), ..Renew::default() });
+    let replace = Change::Replace(Replace { condition: ABSENT, ..Replace::default() });
+    let cases: [(Operation, &str); 10] = [
+        (modify("{b}b", Change::Add(10)).into(), "integer"),
+        (put("{b}twin", r#"{"m":"x"}"#).into(), "unique"),
+        (ModifyRequest { condition: EXISTS, ..modify("{b}gone", Change::Add(10)) }.into(), "condition"),
+        (PutRequest { condition: ABSENT, ..put("{b}b", "1") }.into(), "condition"),
+        (delete("{b}gone", EXISTS), "condition"),
+        (modify("{b}b", replace).into(), "condition"),
+        (modify("{b}b", renew.clone()).into(), "condition"),
+        (modify("{b}gone", renew).into(), "condition"),
+        (copy("{b}a").into(), "condition"),
+        (copy("{b}gone").into(), "condition"),
+    ];
+    let mut it = bank();
+    let before = contents(&it);
+    for (operation, reason) in cases {
+        let txn = transfer(operation);
+        let failure = failure_of(it.run(1, txn.clone()));
+        assert_eq!(failure.failed_operation(), Some("then[2]"));
+        assert!(failure.message.contains("then[2]") && failure.message.contains(reason), "{failure:?}");
+
+        let batch = BatchRequest { operations: txn.then, atomic: true, ..BatchRequest::default() };
+        let ResultKind::Batch(batch) = it.run(1, batch) else { panic!() };
+        assert_eq!((batch.applied, batch.results.len()), (false, 3));
+        assert_eq!(batch.results[..2], [ModifyResponse::default().into(), PutResponse::default().into()]);
+        assert_eq!(contents(&it), before, "{failure:?}");
+    }
+}
+
+#[test]
+fn a_failure_in_a_nested_transaction_rolls_back_the_outer_one() {
+    let mut it = bank();
+    let before = contents(&it);
+    let inner = TxnRequest {
+        compares: vec![Compare { key: "{b}a".into(), that: Some(That::Absent(true)) }],
+        otherwise: vec![delete("{b}gone", EXISTS)],
+        continue_on_failure: true,
+        ..TxnRequest::default()
+    };
+    assert_eq!(failure_of(it.run(1, transfer(inner))).failed_operation(), Some("then[2].otherwise[0]"));
+    assert_eq!(contents(&it), before);
+}
+
+#[test]
+fn deleting_a_missing_key_is_no_failure() {
+    for condition in [None, ABSENT] {
+        let mut it = bank();
+        it.run(1, transfer(delete("{b}gone", condition)));
+        assert_eq!(it.value(b"{b}a").unwrap(), "90");
+    }
+}
+
+#[test]
+fn a_retry_gets_the_same_failure_although_it_could_succeed_now() {
+    let mut it = bank();
+    let attempt = |attempt| TxnRequest {
+        retry: Some(Retry { client: vec![7; 16].into(), sequence: 1, attempt, ..Retry::default() }),
+        ..transfer(modify("{b}b", Change::Add(10)))
+    };
+    let first = failure_of(it.run(1, attempt(0)));
+    it.run(1, put("{b}b", "12"));
+    it.reload();
+    assert_eq!(failure_of(it.run(2, attempt(1))), first);
+    assert_eq!(it.value(b"{b}a").unwrap(), "100");
+}
+
+#[test]
+fn a_redis_transaction_continues_after_a_failure() {
+    for last in [modify("{b}b", Change::Add(10)).into(), delete("{b}gone", EXISTS)] {
+        let mut it = bank();
+        let result = it.run(1, TxnRequest { continue_on_failure: true, ..transfer(last) });
+        assert!(matches!(result, ResultKind::Txn(txn) if txn.results.len() == 3));
+        assert_eq!(it.value(b"{b}a").unwrap(), "90");
+    }
+}
