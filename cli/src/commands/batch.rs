@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use anyhow::{Context as _, ensure};
 use clap::Args;
 use client::{Error, Operation, OperationResult, Table};
 use serde::Serialize;
@@ -32,7 +33,8 @@ const EXAMPLES: &str = r#"Each line is one operation:
   {"op":"delete","key":"k"}
 A value is text or any other JSON. "if" is "absent", "exists" or a version.
 Bytes that are not text: a value in base64 with "encoding":"base64", a key in base64url as "key64".
-Errors go to standard error with their line numbers. The other lines are still run.
+Errors go to standard error with their line numbers. The other lines are still run,
+except with --atomic.
 
 Examples:
   trilith batch operations.jsonl
@@ -45,6 +47,9 @@ pub struct Batch {
     /// The file; - for standard input.
     #[arg(default_value = "-")]
     file: PathBuf,
+    /// Apply all lines or none. The keys need a common {tag}.
+    #[arg(long)]
+    atomic: bool,
 }
 
 /// The result of a line.
@@ -99,7 +104,7 @@ impl Batch {
                 match parse_line(text.trim_ascii()) {
                     Ok(None) => {}
                     Ok(Some(operation)) => {
-                        if matches!(operation, Operation::Get { .. }) {
+                        if matches!(operation, Operation::Get { .. }) && !self.atomic {
                             bytes += ESTIMATED_VALUE_BYTES;
                         }
                         chunk.push((number, operation));
@@ -115,6 +120,11 @@ impl Batch {
                     ended = false;
                     break;
                 }
+            }
+            if self.atomic {
+                ensure!(tally.failed == 0, "nothing was changed, because a line is invalid");
+                ensure!(ended, "nothing was changed, because the input is too large for an atomic batch");
+                return run_atomically(&table, chunk, out).await;
             }
             let shown = run_chunk(&table, chunk, &mut tally, out).await.and_then(|()| out.flush());
             // A closed pipe is not a failure if all operations were run, as with `| head`.
@@ -134,6 +144,27 @@ impl Batch {
         note(&tally);
         Ok(tally.exit())
     }
+}
+
+/// Runs all lines or none.
+async fn run_atomically(
+    table: &Table,
+    lines: Vec<(u64, Operation)>,
+    out: &mut Output,
+) -> anyhow::Result<Exit> {
+    let outcome = table.batch_atomic(lines.iter().map(|(_, operation)| operation.clone()).collect()).await?;
+    let mut results = lines.iter().zip(outcome.results);
+    if !outcome.applied {
+        let ((number, _), result) = results.next_back().context("nothing was changed")?;
+        result.with_context(|| format!("nothing was changed, because line {number} failed"))?;
+        note(format_args!("nothing was changed, because the condition of line {number} is not met"));
+        return Ok(Exit::NotMet);
+    }
+    for ((number, operation), result) in results {
+        show(*number, operation.key(), &result?, out)?;
+    }
+    note(format_args!("{} done", lines.len()));
+    Ok(Exit::Done)
 }
 
 /// Runs a chunk. Errors are counted and reported even if the results can no longer be printed.

@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use anyhow::ensure;
-use e2e::commands::trilith;
+use e2e::commands::{CommandResult, trilith};
 use e2e::curl::curl;
 use e2e::{Cluster, ClusterOptions, Scenario, programs};
 use serde_json::Value;
@@ -29,7 +29,23 @@ async fn commands_work_with_pipes_files_and_a_terminal() -> anyhow::Result<()> {
     scenario.log("scan accepts a prefix like watch, and -t also filters partitions");
     dropping_a_table_requires_its_name(&endpoints).await?;
     scenario.log("dropping a table in a terminal requires its name");
+    an_atomic_batch_is_all_or_nothing(&endpoints).await?;
+    scenario.log("an atomic batch applies all lines or none");
     cluster.finish()
+}
+
+async fn an_atomic_batch_is_all_or_nothing(endpoints: &str) -> anyhow::Result<()> {
+    for (second, status, message) in [
+        (r#"{"op":"put","key":"{t}b","value":"1","if":"exists"}"#, 3, "line 2"),
+        (r#"{"op":"put","key":"{t}b","value":"1","tll":"5s"}"#, 1, "line 2"),
+        (r#"{"op":"put","key":"{t}b","value":"1"}"#, 0, "2 done"),
+    ] {
+        let input = [r#"{"op":"put","key":"{t}a","value":"1"}"#, second].join("\n");
+        let output = run_with_input(endpoints, &["batch", "--atomic"], input.as_bytes()).await?;
+        CommandResult::from_output(input, &output).failed_with(status, message)?;
+        trilith(endpoints, &["get", "{t}a"]).await?.exited_with(if status == 0 { 0 } else { 3 })?;
+    }
+    Ok(())
 }
 
 async fn values_are_read_and_printed_exactly(endpoints: &str) -> anyhow::Result<()> {
