@@ -52,7 +52,15 @@ pub fn run(bytes: &[u8]) {
 fn initial_descriptor() -> Descriptor {
     let bucket_count = BucketCount::new(4).expect("a power of two");
     let buckets = BucketRange { first: Bucket(0), last: Bucket(3) };
-    Descriptor { table: TableId(1), bucket_count, buckets, epoch: Epoch(1), reshaped_at: 0, frozen_for: None }
+    Descriptor {
+        table: TableId(1),
+        bucket_count,
+        buckets,
+        epoch: Epoch(1),
+        reshaped_at: 0,
+        frozen_for: None,
+        version_floor: 0,
+    }
 }
 
 impl Replica {

@@ -212,7 +212,15 @@ fn frame_in() {
 fn owned() -> Descriptor {
     let bucket_count = BucketCount::new(64).expect("a power of two");
     let buckets = BucketRange { first: Bucket(0), last: Bucket(63) };
-    Descriptor { table: TableId(1), bucket_count, buckets, epoch: Epoch(1), reshaped_at: 0, frozen_for: None }
+    Descriptor {
+        table: TableId(1),
+        bucket_count,
+        buckets,
+        epoch: Epoch(1),
+        reshaped_at: 0,
+        frozen_for: None,
+        version_floor: 0,
+    }
 }
 
 /// An empty partition.

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::PutOptions;
+use client::{Condition, PutOptions};
 use e2e::commands::{CommandResult, trilith};
 use e2e::until::until_every;
-use e2e::{Cluster, ClusterOptions, Scenario, replicas, until};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, replicas, until};
+use proto::v1::CreateTableRequest;
 use serde_json::Value;
 
 const KEYS: u32 = 200;
+const DOCUMENT: &str = include_str!("../../../docs/recovery.md");
 
 /// A cluster with some items, which all replicas have.
 async fn cluster_with_items(nodes: usize, partitions: u32) -> anyhow::Result<Cluster> {
@@ -55,17 +57,107 @@ async fn recover_at_last(cluster: &Cluster, node: usize, arguments: &[&str]) -> 
     until("the recovery is complete", async || recover(cluster, node, arguments).await?.success()).await
 }
 
+async fn await_metadata(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
+    until("three nodes vote on the metadata", async || {
+        let meta = cluster.group_at(node, 0).await?.context("the node has no metadata")?;
+        let nodes = cluster.status_of(node).await?.nodes;
+        let holders = nodes.iter().filter(|node| node.has_meta_replica).count();
+        ensure!(meta.voters.len() == 3 && !meta.joint && holders == 3, "{meta:?} {nodes:?}");
+        Ok(())
+    })
+    .await
+}
+
+/// The commands in a part of the document.
+fn commands_in(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().filter_map(|line| line.strip_prefix("    trilith "))
+}
+
+/// Only the address and the plan differ from the document.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_documented_commands_recover_a_cluster_and_reuse_no_version() -> anyhow::Result<()> {
+    let scenario = Scenario::start("documented recovery")?;
+    let mut cluster = cluster_with_items(3, 1).await?;
+    await_metadata(&cluster, 2).await?;
+    cluster.kill9(2)?;
+    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
+    let lost = table.put("k", "lost", PutOptions::default()).await?.version;
+    cluster.kill9_all()?;
+    cluster.start(2).await?;
+
+    let (partitions, metadata) =
+        DOCUMENT.split_once("## Recover the metadata first").context("a section is missing")?;
+    let (endpoint, mut plan) = (cluster.endpoint(2)?, String::new());
+    for command in commands_in(metadata).chain(commands_in(partitions)) {
+        if command.starts_with("rebalance") {
+            for _ in 0..2 {
+                let node = cluster.start_node(None, &[]).await?;
+                cluster.join(node, 2).await?;
+            }
+        }
+        let command = command.replace("10.0.0.3:7400", &endpoint).replace("7d1e90a2", &plan);
+        let words: Vec<&str> = command.split(' ').collect();
+        // A recovery is refused for some seconds after the loss.
+        let output = until(&command, async || trilith(&endpoint, &words).await?.success()).await?;
+        if let Some(shown) = output.split_whitespace().skip_while(|word| *word != "--plan").nth(1) {
+            shown.clone_into(&mut plan);
+        }
+        scenario.log(format_args!("trilith {command}\n{output}"));
+    }
+    cluster.await_health(3).await?;
+
+    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
+    ensure!(table.get("k").await?.is_none(), "the survivor had the write");
+    let other = table.put("k", "other", PutOptions::default()).await?.version;
+    let stale = PutOptions { condition: Some(Condition::Version(lost)), ..PutOptions::default() };
+    ensure!(other > lost && !table.put("k", "stale", stale).await?.applied, "version {other} follows {lost}");
+    check_items(&cluster).await?;
+    replicas::check_equal(&cluster, "default").await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
+async fn a_partition_that_begins_empty_twice_reuses_no_version() -> anyhow::Result<()> {
+    let scenario = Scenario::start("recovery of an empty partition")?;
+    let mut cluster =
+        Cluster::form(ClusterOptions { nodes: 5, partitions: 1, ..ClusterOptions::default() }).await?;
+    let single = CreateTableRequest {
+        name: "single".into(),
+        replicas: 1,
+        partitions: 1,
+        wait: true,
+        ..CreateTableRequest::default()
+    };
+    let client = cluster.client()?;
+    client.admin().with_deadline(TIMEOUT).create_table(single).await?;
+    let (table, partition) =
+        (client.table("single").with_deadline(TIMEOUT), cluster.partition_of("single", b"k").await?);
+    let mut version = table.put("k", "v", PutOptions::default()).await?.version;
+    for alive in [5, 4] {
+        cluster.await_health(alive).await?;
+        let holder = cluster.leader_of(partition).await?;
+        cluster.kill9(holder)?;
+        let (lost, survivor) =
+            (format!("node-{}", holder + 1), cluster.running().next().context("no node is left")?);
+        let plan = plan(&cluster, survivor, &lost).await?;
+        let command = ["--lost", &lost, "--plan", &plan, "--accept-data-loss", "--accept-empty"];
+        recover_at_last(&cluster, survivor, &command).await?;
+        let absent = PutOptions { condition: Some(Condition::Absent), ..PutOptions::default() };
+        let put = table.put("k", "v", absent).await?;
+        ensure!(put.applied && put.version > version, "{put:?} follows version {version}");
+        version = put.version;
+        scenario.log(format_args!("without {lost}, versions continue at {version}"));
+    }
+    cluster.finish()
+}
+
 /// The metadata and all partitions lose their majority. So this covers both commands.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_continues_from_its_last_node() -> anyhow::Result<()> {
     let scenario = Scenario::start("recovery from one node")?;
     let mut cluster = cluster_with_items(3, 8).await?;
-    until("every node has the metadata", async || {
-        let nodes = cluster.status_of(2).await?.nodes;
-        ensure!(nodes.iter().all(|node| node.has_meta_replica), "{nodes:?}");
-        Ok(())
-    })
-    .await?;
+    await_metadata(&cluster, 2).await?;
     let metadata = ["--metadata", "--lost", "node-1,node-2", "--accept-data-loss"];
     recover(&cluster, 2, &metadata).await?.exited_with(1)?;
     cluster.kill9(0)?;

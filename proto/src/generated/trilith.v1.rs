@@ -8190,6 +8190,9 @@ pub struct PartitionBootstrap {
     /// The surviving replica that is becoming the only voter. 0: none.
     #[prost(uint64, tag = "21")]
     pub recovery: u64,
+    /// See Descriptor. Only set if a recovery has created the partition again.
+    #[prost(uint64, tag = "22")]
+    pub version_floor: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PendingMerge {
@@ -8645,7 +8648,7 @@ pub struct CommandBatch {
 pub struct Command {
     #[prost(
         oneof = "command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 12, 13, 14, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
     pub command: ::core::option::Option<command::Command>,
 }
@@ -8697,7 +8700,16 @@ pub mod command {
         /// group accepts it too. Needs cluster version 5.
         #[prost(message, tag = "15")]
         Digest(super::Digest),
+        /// Skips the versions that lost replicas may have used.
+        #[prost(message, tag = "16")]
+        SkipVersions(super::SkipVersions),
     }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SkipVersions {
+    /// The time of the recovery, in milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub time_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Digest {
@@ -8915,6 +8927,9 @@ pub struct Descriptor {
     /// The partition that will absorb this one while it is frozen. 0: it is not frozen.
     #[prost(uint64, tag = "7")]
     pub frozen_for: u64,
+    /// New versions are greater than this one. A recovery raises it.
+    #[prost(uint64, tag = "8")]
+    pub version_floor: u64,
 }
 /// The start of the history for each range of buckets, if it is not the same for the whole
 /// partition.

@@ -30,7 +30,8 @@ impl ClusterAdmin {
         check_responses(&state, &view, &lost)?;
         self.check_moves(&state, &view, &lost).await?;
 
-        let mut partitions = plan_recovery(&state, &lost, survivors(&view));
+        let policy = view.observed().policy(state.map());
+        let mut partitions = plan_recovery(&state, &lost, &policy, survivors(&view));
         let ids = partitions.iter().map(|plan| PartitionId(plan.partition));
         let revision = state.last_change(ids);
         let is_started = partitions.is_empty() && lost.iter().all(|node| is_removed(&state, *node));

@@ -145,7 +145,7 @@ impl Reporter {
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (operations, write_queue_full) = recent.update(&self.metrics, clock::now());
         let led = reports.iter().filter(|group| group.is_leader && group.partition != PartitionId::META.0);
-        let executed = led.map(|group| group.versions + group.reads).sum();
+        let executed = led.map(|group| group.versions + group.reads).fold(0, u64::saturating_add);
         let (processor_used_ms, processor_free_ms) = processor.measure(executed);
         let load = NodeLoad {
             replicas: groups.iter().filter(|group| group.group != PartitionId::META).count() as u64,

@@ -678,6 +678,7 @@ pub fn first_descriptor(map: &MapCache, partition: PartitionId) -> Option<Descri
         epoch: birth.epoch,
         reshaped_at: birth.reshaped_at,
         frozen_for: None,
+        version_floor: birth.version_floor,
     })
 }
 

@@ -15,7 +15,7 @@ use state_machine::LogPosition;
 use tokio::sync::oneshot;
 
 use super::type_config::{
-    Entry, LogId, Membership, ReplicaLocation, TypeConfig, Vote, log_id_of, position_of,
+    Entry, EntryData, LogId, Membership, ReplicaLocation, TypeConfig, Vote, log_id_of, position_of,
 };
 use crate::raft::log::Log;
 use crate::raft::log::error::LogError;
@@ -99,6 +99,7 @@ impl LogStore {
     }
 
     /// Appends a configuration in which this replica is the only voter. The replica must be stopped.
+    /// `commands` come before it, so they are applied before any new write, also after a crash.
     ///
     /// The entry has a new term, so no other leader can have an entry with the same id. A vote for
     /// this replica in that term is stored first. After a crash in between, the replica only has a
@@ -108,6 +109,7 @@ impl LogStore {
         replica: ReplicaId,
         location: ReplicaLocation,
         applied: Option<LogId>,
+        commands: Option<EntryData>,
     ) -> Result<(), LogError> {
         self.drop_overruled(applied)?;
         // After a snapshot, the log may still end before the state.
@@ -119,10 +121,13 @@ impl LogStore {
         let voted = positions.vote.map_or(0, |vote| vote.leader_id().term);
         let term = voted.max(last.map_or(0, |last| last.term)) + 1;
         synced(|done| self.log.save_vote(Vote::new(term, replica.0), done)).await?;
-        let position = LogPosition::new(term, last.map_or(0, |last| last.index + 1));
+        let ids =
+            (last.map_or(0, |last| last.index + 1)..).map(|index| log_id_of(LogPosition::new(term, index)));
         let membership = Membership::from(BTreeMap::from([(replica.0, location)]));
-        let entry = Entry::new(log_id_of(position), EntryPayload::Membership(membership));
-        synced(|done| self.log.append(vec![entry], done)).await
+        let payloads =
+            commands.map(EntryPayload::Normal).into_iter().chain([EntryPayload::Membership(membership)]);
+        let entries = ids.zip(payloads).map(|(id, payload)| Entry::new(id, payload)).collect();
+        synced(|done| self.log.append(entries, done)).await
     }
 }
 

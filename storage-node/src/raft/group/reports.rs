@@ -36,6 +36,7 @@ impl Group {
         } else {
             Vec::new()
         };
+        let (counter, owned) = (self.applied.progress().counter, self.applied.descriptor());
         GroupReport {
             partition: self.group.0,
             replica: self.replica.0,
@@ -50,8 +51,9 @@ impl Group {
             joint: configs.len() > 1 || metrics.membership_config.log_id() != membership.log_id(),
             last_index: metrics.last_log_index.unwrap_or(0),
             indexes: if leads { self.applied.indexes() } else { Vec::new() },
-            descriptor: self.applied.descriptor().map(|owned| owned.to_message()),
-            versions: self.applied.progress().counter,
+            descriptor: owned.map(|owned| owned.to_message()),
+            // The versions that a recovery skips are no load.
+            versions: counter.saturating_sub(owned.map_or(0, |owned| owned.version_floor)),
             entry_bytes: self.applied.entry_bytes(),
             last_term: last_log.map_or(0, |id| position_of(&id).term),
             clock_ms: self.applied.progress().clock_ms,

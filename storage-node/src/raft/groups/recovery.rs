@@ -1,7 +1,7 @@
 //! A surviving replica that continues without the majority of its group.
 //!
 //! ```text
-//!   stop ─▶ append a membership with this replica only ─▶ start ─▶ elected by its own vote
+//!   stop ─▶ append `SkipVersions`, and a membership with this replica only ─▶ start ─▶ elect itself
 //! ```
 //!
 //! The new leader then commits its whole log, as Raft always does. So a write that was acknowledged,
@@ -14,8 +14,11 @@
 use std::sync::Arc;
 
 use placement::{PartitionId, Revision};
+use prost::Message as _;
 use proto::failure::{self, rejected};
-use proto::v1::{BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, Failure};
+use proto::v1::{
+    BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, Command, CommandBatch, Failure, SkipVersions, command,
+};
 
 use super::split::CreationGuard;
 use super::{Groups, GroupsError};
@@ -24,7 +27,7 @@ use crate::raft::log::engine::ReplicaRecord;
 use crate::raft::log::error::LogError;
 use crate::raft::log_store::LogStore;
 use crate::raft::raft_state_machine;
-use crate::raft::type_config::ReplicaLocation;
+use crate::raft::type_config::{EntryData, ReplicaLocation};
 use crate::seams::fatal;
 
 impl Groups {
@@ -111,7 +114,14 @@ impl Groups {
         group.applied().ended().await;
         let applied = raft_state_machine::applied_in(group.group, &*self.parts.engine)?;
         let location = ReplicaLocation { node: self.parts.node };
-        log.append_only_voter(group.replica, location, applied).await?;
+        let commands = (group.group != PartitionId::META).then(|| skip_versions((self.parts.stamp)()));
+        log.append_only_voter(group.replica, location, applied, commands).await?;
         self.start(record, self.restart_guard(self.parts.process_began)).await
     }
+}
+
+/// The entry after which a partition uses no version of a lost write.
+fn skip_versions(time_ms: u64) -> EntryData {
+    let command = Some(command::Command::SkipVersions(SkipVersions { time_ms }));
+    EntryData(CommandBatch { clock_ms: 0, commands: vec![Command { command }] }.encode_to_vec().into())
 }

@@ -169,7 +169,7 @@ async fn a_recovery_can_be_repeated_after_a_crash_at_each_step() {
             match step {
                 Step::Nothing => {}
                 Step::Vote => log.save_vote(&Vote::new(1_000, replica.0)).await.unwrap(),
-                Step::Configuration => log.append_only_voter(replica, location, None).await.unwrap(),
+                Step::Configuration => log.append_only_voter(replica, location, None, None).await.unwrap(),
             }
         }
         host.crash().await;

@@ -47,6 +47,7 @@ pub fn descriptor() -> Descriptor {
         epoch: Epoch(1),
         reshaped_at: 0,
         frozen_for: None,
+        version_floor: 0,
     }
 }
 

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{
-    Epoch, NodeId, NodeState, Partition, PartitionId, Replica, ReplicaId, Revision, Role, TableId,
+    Epoch, NodeId, NodeState, Partition, PartitionId, Policy, Replica, ReplicaId, Revision, Role, TableId,
     place_table,
 };
 use proto::convert;
@@ -24,6 +24,7 @@ use proto::v1::{MoveStage, PartitionRecovery, RecordRecovery, StartRecovery};
 use super::records::RecordKey;
 use super::rejection::Rejection;
 use super::state::{BootstrapData, CommandOutcome, MetaState, MoveId, MoveRecord};
+use crate::partition::versions::version_floor;
 
 /// The last log position and the clock of a surviving replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -249,6 +250,7 @@ impl MetaState {
                 split: None,
                 merge: None,
                 recovery: None,
+                version_floor: version_floor(birth.version_floor, self.command_ms),
             };
         }
     }
@@ -258,6 +260,7 @@ impl MetaState {
 pub fn plan_recovery(
     state: &MetaState,
     lost: &BTreeSet<NodeId>,
+    policy: &Policy,
     survivors: impl Fn(&Partition) -> Vec<Survivor>,
 ) -> Vec<PartitionRecovery> {
     let affected: Vec<&Partition> = state.without_majority(lost).collect();
@@ -265,8 +268,11 @@ pub fn plan_recovery(
         let found = survivors(partition).into_iter();
         found.filter(|survivor| !state.is_lost(survivor.node, lost)).collect::<Vec<_>>()
     };
-    let best =
-        affected.iter().filter_map(|partition| Some((partition.id, usable(partition).into_iter().max()?)));
+    // The longest log comes first, because it loses the fewest writes.
+    let rank = |it: &Survivor| (it.last_term, it.last_index, !policy.full.contains(&it.node), *it);
+    let best = affected
+        .iter()
+        .filter_map(|partition| Some((partition.id, usable(partition).into_iter().max_by_key(rank)?)));
     let mut chosen: BTreeMap<PartitionId, Survivor> = best.collect();
     // The surviving partition of a merge may have absorbed the other one already.
     for (upper, merge) in state.active_merges().filter(|(_, merge)| merge.stage != Stage::Gathering) {
@@ -279,8 +285,10 @@ pub fn plan_recovery(
     for partition in affected.iter().filter(|partition| !chosen.contains_key(&partition.id)) {
         *empty.entry(partition.table).or_default() += 1;
     }
-    let mut places: BTreeMap<TableId, Vec<Vec<NodeId>>> =
-        empty.into_iter().map(|(table, count)| (table, new_places(state, lost, table, count))).collect();
+    let mut places: BTreeMap<TableId, Vec<Vec<NodeId>>> = empty
+        .into_iter()
+        .map(|(table, count)| (table, new_places(state, lost, policy, table, count)))
+        .collect();
     let plan = affected.into_iter().map(|partition| {
         let table = state.map.tables.get(&partition.table);
         let table = table.map(|table| table.name.to_string()).unwrap_or_default();
@@ -304,15 +312,26 @@ pub fn plan_recovery(
     plan.collect()
 }
 
-/// The nodes for new replicas of some partitions of a table. With too few nodes, they get fewer
-/// replicas.
-fn new_places(state: &MetaState, lost: &BTreeSet<NodeId>, table: TableId, count: usize) -> Vec<Vec<NodeId>> {
+/// The nodes for new replicas of some partitions of a table. With too few nodes that respond and have room,
+/// they get fewer replicas: one replica on a full disk would make a partition reject writes.
+fn new_places(
+    state: &MetaState,
+    lost: &BTreeSet<NodeId>,
+    policy: &Policy,
+    table: TableId,
+    count: usize,
+) -> Vec<Vec<NodeId>> {
+    let mut usable = &state.serving_nodes().collect::<BTreeSet<_>>() - lost;
+    for avoided in [&policy.unreachable, &policy.full] {
+        if !usable.is_subset(avoided) {
+            usable = &usable - avoided;
+        }
+    }
     let mut map = state.map.clone();
-    for node in map.nodes.values_mut().filter(|node| lost.contains(&node.id)) {
+    for node in map.nodes.values_mut().filter(|node| !usable.contains(&node.id)) {
         node.state = NodeState::Removed;
     }
-    let serving = map.nodes.values().filter(|node| node.state == NodeState::Serving).count();
-    let odd = serving.saturating_sub(1) / 2 * 2 + 1;
+    let odd = usable.len().saturating_sub(1) / 2 * 2 + 1;
     let wanted = map.tables.get(&table).map_or(1, |table| table.replicas);
     let replicas = wanted.min(u8::try_from(odd).unwrap_or(u8::MAX));
     place_table(&map, u16::try_from(count).unwrap_or(u16::MAX), replicas).unwrap_or_default()

@@ -103,6 +103,7 @@ impl MetaState {
             split: None,
             merge: None,
             recovery,
+            version_floor: 0,
         };
         self.bootstraps.insert(child, born);
         // If two entries claim a bucket, the one with the greater epoch wins.

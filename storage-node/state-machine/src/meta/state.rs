@@ -134,6 +134,8 @@ pub struct BootstrapData {
     pub merge: Option<PendingMerge>,
     /// The surviving replica that is becoming the only voter.
     pub recovery: Option<ReplicaId>,
+    /// The versions of a partition that a recovery has created again begin after this one.
+    pub version_floor: u64,
 }
 
 /// An active merge, in the data of the absorbed partition.
@@ -582,6 +584,7 @@ impl BootstrapData {
             // Epoch 1 is encoded as 0, as in records from before splits existed.
             epoch: self.epoch.0,
             reshaped_at: self.reshaped_at,
+            version_floor: self.version_floor,
             has_initial_state: self.has_initial_state,
             split: self.split.as_ref().map(Into::into),
             merge: self
@@ -636,6 +639,7 @@ impl TryFrom<&PartitionBootstrap> for BootstrapData {
             replicas: birth.replicas.iter().map(Replica::try_from).collect::<Result<_, _>>()?,
             epoch: Epoch(birth.epoch),
             reshaped_at: birth.reshaped_at,
+            version_floor: birth.version_floor,
             has_initial_state: birth.has_initial_state,
             split: birth.split.as_ref().map(PendingSplit::try_from).transpose()?,
             merge: birth.merge.as_ref().map(PendingMerge::try_from).transpose()?,

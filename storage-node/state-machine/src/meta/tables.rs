@@ -125,6 +125,7 @@ impl MetaState {
                 split: None,
                 merge: None,
                 recovery: None,
+                version_floor: 0,
             };
             self.bootstraps.insert(partition, birth);
             let entry = Partition { id: partition, table: id, buckets: range, epoch: Epoch(1), replicas };

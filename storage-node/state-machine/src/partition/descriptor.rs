@@ -22,6 +22,8 @@ pub struct Descriptor {
     /// The partition that will absorb this one. While it is set, this partition is frozen: it
     /// rejects reads and writes.
     pub frozen_for: Option<PartitionId>,
+    /// New versions are greater than this one. A recovery raises it.
+    pub version_floor: u64,
 }
 
 impl Descriptor {
@@ -40,6 +42,7 @@ impl Descriptor {
             epoch: self.epoch.0,
             reshaped_at: self.reshaped_at,
             frozen_for: self.frozen_for.map_or(0, |into| into.0),
+            version_floor: self.version_floor,
         }
     }
 
@@ -61,6 +64,7 @@ impl Descriptor {
             epoch: Epoch(wire.epoch),
             reshaped_at: wire.reshaped_at,
             frozen_for: Some(PartitionId(wire.frozen_for)).filter(|into| into.0 != 0),
+            version_floor: wire.version_floor,
         })
     }
 

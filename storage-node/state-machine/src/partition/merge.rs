@@ -63,6 +63,10 @@ impl PartitionState {
             command::Command::Thaw(thaw) => CommandResult::Reshaped(self.thaw(thaw, entry)),
             command::Command::Split(_) | command::Command::Absorb(_) => CommandResult::Reshaped(false),
             command::Command::Expire(_) => CommandResult::Expired(ExpireResult::default()),
+            command::Command::SkipVersions(skip) => {
+                self.raise_version_floor(skip.time_ms);
+                CommandResult::Done
+            }
             command::Command::Tick(_)
             | command::Command::Digest(_)
             | command::Command::Configure(_)

@@ -36,6 +36,7 @@ fn owned(first: u16, last: u16) -> Descriptor {
         epoch: Epoch(1),
         reshaped_at: 0,
         frozen_for: None,
+        version_floor: 0,
     }
 }
 

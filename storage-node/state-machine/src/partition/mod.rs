@@ -33,6 +33,7 @@ pub mod split;
 pub mod state;
 mod transaction;
 pub mod value_constraint;
+pub mod versions;
 
 pub use command_result::CommandResult;
 pub use descriptor::Descriptor;

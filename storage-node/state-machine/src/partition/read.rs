@@ -261,6 +261,7 @@ mod tests {
             epoch: Epoch(1),
             reshaped_at: 0,
             frozen_for: None,
+            version_floor: 0,
         };
         let state = MemoryState::new();
         let mut changes = Changes::default();

@@ -23,7 +23,15 @@ const CHILD: PartitionId = PartitionId(9);
 fn whole() -> Descriptor {
     let bucket_count = placement::BucketCount::new(4).unwrap();
     let buckets = BucketRange { first: Bucket(0), last: Bucket(3) };
-    Descriptor { table: TableId(1), bucket_count, buckets, epoch: Epoch(1), reshaped_at: 0, frozen_for: None }
+    Descriptor {
+        table: TableId(1),
+        bucket_count,
+        buckets,
+        epoch: Epoch(1),
+        reshaped_at: 0,
+        frozen_for: None,
+        version_floor: 0,
+    }
 }
 
 fn split() -> Split {

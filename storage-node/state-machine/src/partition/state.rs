@@ -174,6 +174,7 @@ impl PartitionState {
         // Advance the clock first: keys expire by the time of the entry.
         self.progress.clock_ms = self.progress.clock_ms.max(batch.clock_ms);
         self.sessions.expire(self.progress.clock_ms);
+        self.skip_to_version_floor();
         if let Some(expire) = &expire {
             expired = Some(self.expire(expire, state)?);
         }
@@ -203,6 +204,7 @@ impl PartitionState {
             answers.push(answer.ok_or_else(|| unknown("no known field is set".to_owned()))?);
         }
         self.history.end_entry(&self.descriptor, &mut self.progress, &mut self.direct);
+        self.skip_to_version_floor();
         self.progress.session_watermark_ms = self.sessions.watermark_ms;
         self.progress.applied = Some(id);
         for (position, command) in reshaping {
@@ -252,6 +254,10 @@ impl PartitionState {
             }
             Some(command::Command::EnableHistory(_)) => {
                 self.enable_history();
+                Some(CommandResult::Done)
+            }
+            Some(command::Command::SkipVersions(skip)) => {
+                self.raise_version_floor(skip.time_ms);
                 Some(CommandResult::Done)
             }
             Some(command::Command::TrimSessions(trim)) => {

@@ -23,7 +23,15 @@ pub(in crate::partition) struct Fixture {
 fn descriptor() -> Descriptor {
     let bucket_count = BucketCount::new(4).unwrap();
     let buckets = BucketRange { first: Bucket(0), last: Bucket(3) };
-    Descriptor { table: TableId(1), bucket_count, buckets, epoch: Epoch(1), reshaped_at: 0, frozen_for: None }
+    Descriptor {
+        table: TableId(1),
+        bucket_count,
+        buckets,
+        epoch: Epoch(1),
+        reshaped_at: 0,
+        frozen_for: None,
+        version_floor: 0,
+    }
 }
 
 pub(in crate::partition) fn fixture() -> Fixture {

@@ -15,7 +15,7 @@ fn lost(numbers: &[u8]) -> BTreeSet<NodeId> {
 
 /// Every replica has survived, except those on lost nodes. The one on the last node has the longest log.
 fn plan(state: &MetaState, numbers: &[u8]) -> Vec<PartitionRecovery> {
-    plan_recovery(state, &lost(numbers), |partition| {
+    plan_recovery(state, &lost(numbers), &Policy::default(), |partition| {
         let survivor = |replica: &Replica| Survivor {
             last_term: 5,
             last_index: u64::from(replica.node.to_bytes()[0]),
@@ -117,6 +117,36 @@ fn a_partition_without_a_survivor_begins_empty_with_new_replicas() {
     assert_eq!((after.buckets, &birth.replicas), (before.buckets, &after.replicas));
     assert_eq!(after.replicas.len(), 1, "two nodes are left");
     assert!(after.epoch > before.epoch && !birth.has_initial_state);
+}
+
+#[test]
+fn new_replicas_avoid_full_disks_and_unreachable_nodes() {
+    let mut state = cluster(8);
+    must(&mut state, table("orders", &[&[1, 2, 3]]));
+    let places = |full: &[u8]| {
+        let policy = Policy { full: lost(full), unreachable: lost(&[4]), ..Policy::default() };
+        let plan = plan_recovery(&state, &lost(&[1, 2, 3]), &policy, |_| Vec::new());
+        plan[0].new_nodes.iter().map(|node| convert::node_id(node).unwrap()).collect::<BTreeSet<_>>()
+    };
+    assert_eq!(places(&[5]), lost(&[6, 7, 8]));
+    assert_eq!(places(&[5, 6, 8]), lost(&[7]));
+    assert_eq!(places(&[5, 6, 7, 8]).len(), 3, "without a choice, the recovery is still possible");
+}
+
+#[test]
+fn a_survivor_on_a_full_disk_continues_only_with_a_longer_log() {
+    let mut state = cluster(5);
+    must(&mut state, table("orders", &[&[1, 2, 3, 4, 5]]));
+    let policy = Policy { full: lost(&[5]), ..Policy::default() };
+    for (lead, expected) in [(0, 4), (1, 5)] {
+        let survivor = |replica: &Replica| {
+            let last_index = if replica.node == node(5) { 9 + lead } else { 9 };
+            Survivor { last_term: 1, last_index, clock_ms: 0, replica: replica.id, node: replica.node }
+        };
+        let survivors = |partition: &Partition| partition.replicas.iter().map(survivor).collect();
+        let plan = plan_recovery(&state, &lost(&[1, 2, 3]), &policy, survivors);
+        assert_eq!(plan[0].node, convert::node_bytes(node(expected)));
+    }
 }
 
 #[test]
