@@ -6,8 +6,10 @@
 //!              ─▶ default ports
 //! ```
 //!
-//! With both flags, the user of the context calls the given endpoints.
+//! With both flags, the user of the context calls the given endpoints. Without a context, the user is
+//! that in `TRILITH_USER_FOLDER`.
 
+use std::ffi::OsString;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
@@ -29,24 +31,15 @@ pub const DEV_FOLDER: &str = ".trilith";
 impl Global {
     /// Selects the cluster. Has no effect the second time.
     pub fn select_cluster(&mut self) -> anyhow::Result<()> {
-        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         if self.context.is_none() {
-            if !self.endpoint.is_empty() {
-                return Ok(());
-            }
-            if let Some(endpoints) = variable("TRILITH_ENDPOINT") {
+            if self.endpoint.is_empty()
+                && let Some(endpoints) = variable("TRILITH_ENDPOINT")
+            {
                 self.endpoint = endpoints.to_string_lossy().split(',').map(str::to_owned).collect();
-                // In a pod, the Secret of a KVUser is mounted to this folder.
-                let Options { credentials, tls, .. } = match variable("TRILITH_USER_FOLDER") {
-                    Some(folder) => {
-                        let folder = PathBuf::from(folder);
-                        Options::from_secret(&folder)
-                            .with_context(|| format!("cannot read the user in {}", folder.display()))?
-                    }
-                    None => Options::default(),
-                };
-                self.access = Access { source: "TRILITH_ENDPOINT".to_owned(), credentials, tls };
-                return Ok(());
+                "TRILITH_ENDPOINT".clone_into(&mut self.access.source);
+            }
+            if !self.endpoint.is_empty() {
+                return self.use_user_folder();
             }
         }
         let contexts = match Contexts::path() {
@@ -61,6 +54,19 @@ impl Global {
         // The image of the node sets this variable, so `kubectl exec POD -- trilith` needs no user.
         let node = variable("TRILITH_DATA").and_then(|data| running_socket(Path::new(&data)));
         self.endpoint = node.map_or_else(|| local_endpoints(Path::new(DEV_FOLDER)), |socket| vec![socket]);
+        self.use_user_folder()
+    }
+
+    /// Selects the user whose `KVUser` Secret is mounted to `TRILITH_USER_FOLDER`, unless there is one
+    /// already. The tunnel of the kubectl plugin needs none.
+    fn use_user_folder(&mut self) -> anyhow::Result<()> {
+        let has_access =
+            self.access.credentials.is_some() || self.access.tls.is_some() || self.endpoints_only;
+        if !has_access && let Some(folder) = variable("TRILITH_USER_FOLDER").map(PathBuf::from) {
+            let user = Options::from_secret(&folder)
+                .with_context(|| format!("cannot read the user in {}", folder.display()))?;
+            (self.access.credentials, self.access.tls) = (user.credentials, user.tls);
+        }
         Ok(())
     }
 
@@ -78,6 +84,10 @@ impl Global {
         };
         self.access = Access { source: format!("context {name}"), credentials, tls };
     }
+}
+
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
 /// The nodes on this machine. Those of `trilith dev --security` are called over their admin sockets,

@@ -106,7 +106,7 @@ pub fn runs_as_plugin() -> bool {
 
 /// Runs the plugin.
 pub async fn run() -> Exit {
-    let plugin = Plugin::parse();
+    let plugin = Plugin::try_parse().unwrap_or_else(|error| crate::commands::without_secrets(error).exit());
     exit::report(&plugin.run().await, Format::Text)
 }
 

@@ -107,7 +107,7 @@ impl Output {
 
 /// Prints a message to standard error. Write errors are ignored.
 pub fn note(text: impl std::fmt::Display) {
-    let mut text = text.to_string();
+    let mut text = proto::redact::redact(&text.to_string()).into_owned();
     if io::stderr().is_terminal() {
         text = escape(text.as_bytes());
     }

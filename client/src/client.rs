@@ -68,6 +68,16 @@ impl Client {
         Self { sequences: Sequences::new_client(), ..self.clone() }
     }
 
+    /// Rejects endpoints that may contain a secret. Errors and logs can then show all others. A password
+    /// with a comma spans several endpoints, so this check comes before that of any single one.
+    pub fn check_no_secret(endpoints: &[String]) -> Result<(), Error> {
+        if endpoints.iter().any(|endpoint| socket_path(endpoint).is_none() && endpoint.contains(['@', '?'])) {
+            let why = "it must not have a user, a password or options".to_owned();
+            return Err(Error::BadEndpoint { endpoint: proto::redact::HIDDEN.to_owned(), why });
+        }
+        Ok(())
+    }
+
     pub(crate) fn sequences(&self) -> &Sequences {
         &self.sequences
     }
@@ -77,6 +87,7 @@ impl Client {
     }
 
     fn core(endpoints: Vec<String>, mut options: Options) -> Result<Arc<Core>, Error> {
+        Self::check_no_secret(&endpoints)?;
         let uses_socket = endpoints.iter().any(|endpoint| socket_path(endpoint).is_some());
         options.watch_map &= !uses_socket && !options.is_local_only();
         let endpoints = endpoints.into_iter().map(Address::from).collect();

@@ -9,6 +9,7 @@ use std::time::Duration;
 use placement::{Bucket, NodeId, PartitionId};
 
 use crate::code::Code;
+use crate::redact::redact;
 use crate::v1::{
     BadCursor, BadToken, Compacted, ConditionNotMet, CrossSlot, ErrorDetail, Failure, IndexNotReady,
     NotLeader, OutcomeUnknown, OverLimit, RetryAfter, SnapshotExpired, UnknownIndex, UnknownTable,
@@ -27,7 +28,7 @@ impl Failure {
     pub fn new(code: Code, message: impl Into<String>, detail: Option<Detail>) -> Self {
         Self {
             code: code as i32,
-            message: message.into(),
+            message: redact(&message.into()).into_owned(),
             detail: detail.map(|detail| ErrorDetail { detail: Some(detail), ..ErrorDetail::default() }),
         }
     }

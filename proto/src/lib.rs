@@ -20,6 +20,7 @@ pub mod failure;
 pub mod json;
 pub mod latencies;
 pub mod operation;
+pub mod redact;
 
 pub use code::Code;
 pub use operation::{OperationKind, ResultKind, Right, TypedOperation};

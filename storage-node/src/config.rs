@@ -11,6 +11,7 @@
 //! Each setting is one field of [`Settings`]. Its flag, variable, name in the file and help text
 //! are derived from that field. The rest of the node uses only [`NodeConfig`].
 
+use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -381,6 +382,16 @@ pub enum ConfigError {
     Unprintable(serde_yaml::Error),
 }
 
+/// Hides the secrets in the arguments that an error quotes.
+fn without_secrets(error: clap::Error) -> clap::Error {
+    match proto::redact::redact(&error.to_string()) {
+        Cow::Owned(text) if error.use_stderr() => {
+            clap::Error::raw(error.kind(), text.trim_start_matches("error: "))
+        }
+        _ => error,
+    }
+}
+
 impl CommandLine {
     /// Parses the command line and the environment variables of this process. Exits the process for
     /// `--help`, `--version` and usage errors.
@@ -389,7 +400,7 @@ impl CommandLine {
         if let Err(error) = renamed::check(&arguments, |name| std::env::var_os(name).is_some()) {
             command().error(clap::error::ErrorKind::UnknownArgument, error).exit();
         }
-        let matches = command().get_matches();
+        let matches = command().try_get_matches().unwrap_or_else(|error| without_secrets(error).exit());
         let mut line = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
         let socket = line.settings.redis_socket.take();
         line.settings.redis_socket =

@@ -1,5 +1,6 @@
 //! The commands. Each has a file with its arguments and a `run` function.
 
+use std::borrow::Cow;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
@@ -145,10 +146,20 @@ impl Arguments {
         mut command: clap::Command,
         words: impl IntoIterator<Item = OsString>,
     ) -> Result<(Self, ArgMatches), clap::Error> {
-        let matches = command.try_get_matches_from_mut(words).map_err(with_tip)?;
+        let matches = command.try_get_matches_from_mut(words).map_err(with_tip).map_err(without_secrets)?;
         let mut arguments = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
         arguments.global.table_is_given = matches.value_source("table") == Some(ValueSource::CommandLine);
         Ok((arguments, matches))
+    }
+}
+
+/// Hides the secrets in the arguments that an error quotes.
+pub(crate) fn without_secrets(error: clap::Error) -> clap::Error {
+    match proto::redact::redact(&error.to_string()) {
+        Cow::Owned(text) if error.use_stderr() => {
+            clap::Error::raw(error.kind(), text.trim_start_matches("error: "))
+        }
+        _ => error,
     }
 }
 
@@ -182,6 +193,7 @@ pub async fn run(arguments: Arguments) -> anyhow::Result<Exit> {
     let mut global = arguments.global;
     if arguments.command.uses_cluster() {
         global.select_cluster()?;
+        client::Client::check_no_secret(&global.endpoint)?;
     }
     let mut out = Output::new(global.output);
     let exit = match arguments.command {

@@ -52,7 +52,7 @@ fn main() -> ExitCode {
     match start() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("trilith-node: {error:#}");
+            eprintln!("trilith-node: {}", proto::redact::redact(&format!("{error:#}")));
             ExitCode::FAILURE
         }
     }

@@ -1,10 +1,10 @@
 //! Logging to standard error: readable text on a terminal, JSON for log collectors.
 
 use std::fmt;
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal};
 
+use proto::redact::redact;
 use tracing::Subscriber;
-use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::{EnvFilter, reload};
 
 use crate::config::{LogFormat, Logging};
@@ -41,6 +41,20 @@ impl Levels {
     }
 }
 
+/// Hides the secrets of URLs. Each write is a whole line of the log.
+struct RedactingWriter<W>(W);
+
+impl<W: io::Write> io::Write for RedactingWriter<W> {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.0.write_all(redact(&String::from_utf8_lossy(line)).as_bytes())?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 /// Sets up logging. Can be called once per process.
 pub fn start(logging: &Logging) -> Result<Levels, LoggingError> {
     let terminal = std::io::stderr().is_terminal();
@@ -50,20 +64,18 @@ pub fn start(logging: &Logging) -> Result<Levels, LoggingError> {
 }
 
 /// Creates a subscriber that writes to `writer`. Colours are only used on a terminal.
-fn subscriber<W>(
+fn subscriber<W: io::Write + 'static>(
     logging: &Logging,
     terminal: bool,
-    writer: W,
-) -> Result<(Box<dyn Subscriber + Send + Sync>, Levels), LoggingError>
-where
-    W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
-{
+    writer: impl Fn() -> W + Send + Sync + 'static,
+) -> Result<(Box<dyn Subscriber + Send + Sync>, Levels), LoggingError> {
     let filter = EnvFilter::builder().parse(&logging.filter)?;
     let json = match logging.format {
         LogFormat::Json => true,
         LogFormat::Human => false,
         LogFormat::Auto => !terminal,
     };
+    let writer = move || RedactingWriter(writer());
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(terminal).with_writer(writer);
     Ok(if json {
         let lines = lines.json().flatten_event(true).with_filter_reloading();
@@ -86,7 +98,6 @@ fn levels<S: 'static>(handle: reload::Handle<EnvFilter, S>) -> Levels {
 
 #[cfg(test)]
 mod tests {
-    use std::io;
     use std::sync::Arc;
 
     use parking_lot::Mutex;
@@ -112,7 +123,7 @@ mod tests {
         let logging = Logging { format, filter: "info".to_owned() };
         let (subscriber, levels) = subscriber(&logging, terminal, move || writer.clone()).unwrap();
         tracing::subscriber::with_default(subscriber, || {
-            tracing::info!(partition = 7, "visible");
+            tracing::info!(partition = 7, store = "s3://ann:marked@bucket", "visible");
             tracing::debug!("below the level");
             levels.set("warn");
             tracing::info!("below the new level");
@@ -129,6 +140,13 @@ mod tests {
         }
         for plain in [logged(LogFormat::Auto, true), logged(LogFormat::Human, false)] {
             assert!(!plain.starts_with('{') && plain.contains("visible"), "{plain}");
+        }
+    }
+
+    #[test]
+    fn passwords_in_urls_are_not_logged() {
+        for format in [LogFormat::Json, LogFormat::Human] {
+            assert!(logged(format, false).contains("s3://***@bucket"));
         }
     }
 

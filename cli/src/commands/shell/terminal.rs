@@ -103,6 +103,10 @@ impl Lines for Terminal {
 
     fn remember(&mut self, statement: &[u8]) {
         let statement = String::from_utf8_lossy(statement);
+        // The file must not contain the password of a URL.
+        if proto::redact::redact(&statement) != statement {
+            return;
+        }
         // The shell works without a history too.
         let _ = self.editor.add_history_entry(statement.as_ref());
         if let Some(history) = &self.history {

@@ -6,6 +6,7 @@
 //!   programs       third-party programs with TLS and a user
 //!   sessions       the cookie of a browser
 //!   changes        new modes and certificates while clients use the cluster
+//!   command_line   the folder of a user, and passwords in URLs
 //!   edge_cases     users that are dropped during a request, unusual grants, forged cursors
 //!   encryption     data files that contain no readable keys and values
 //!   identities     users with a ServiceAccount or a certificate instead of a secret
@@ -14,6 +15,7 @@
 
 mod access;
 mod changes;
+mod command_line;
 mod edge_cases;
 mod encryption;
 mod identities;

@@ -49,7 +49,8 @@ impl RedisConnection {
         let database = match url.path().trim_matches('/') {
             "" => "0",
             number if number.bytes().all(|byte| byte.is_ascii_digit()) => number,
-            other => return Err(UsageError(format!("{other:?} is not the number of a database")).into()),
+            // The path can be the rest of a password with a slash.
+            _ => return Err(UsageError("the path of the URL is not the number of a database".into()).into()),
         };
         let open = || {
             let stream = connect(&url)?;
@@ -121,10 +122,13 @@ impl RedisConnection {
         let (user, password): (Vec<u8>, Vec<u8>) =
             (percent_decode_str(url.username()).collect(), percent_decode_str(password).collect());
         // Before version 6, Redis had no users.
-        match user.is_empty() {
+        let result = match user.is_empty() {
             true => self.call(&[b"AUTH", &password]),
             false => self.call(&[b"AUTH", &user, &password]),
-        }
+        };
+        // A server that does not know the command quotes its arguments.
+        let quoted = format!("'{}'", String::from_utf8_lossy(&password));
+        result.map_err(|error| io::Error::other(error.to_string().replace(&quoted, proto::redact::HIDDEN)))
     }
 
     /// Sends a command whose reply is only a status.
@@ -219,7 +223,7 @@ mod tests {
     fn invalid_urls_are_rejected() {
         for (url, part) in [
             ("http://localhost", "unknown scheme http"),
-            ("redis://localhost/orders", "\"orders\" is not the number"),
+            ("redis://localhost/orders", "the path of the URL is not the number"),
             ("redis://localhost:port", "invalid URL"),
         ] {
             let error = RedisConnection::open(url).err().unwrap();
