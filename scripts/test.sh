@@ -53,6 +53,10 @@ run_part() {
         clients)
             max_jobs=1 rust_tests
             ! is_selected go || suite go go -C clients/go test -count=1 .
+            for language in java python typescript; do
+                ! is_selected "$language" ||
+                    suite "$language" "${CARGO_TARGET_DIR:-target}/clients/$language/test"
+            done
             ;;
         # Installation, writes, and scaling in both directions.
         operator) build && suite operator scripts/e2e.sh 1 2 ;;

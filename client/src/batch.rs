@@ -32,7 +32,7 @@ const MAX_CONCURRENT_REQUESTS: usize = 16;
 pub struct BatchOutcome {
     /// One result for each operation, in their order.
     pub results: Vec<Result<OperationResult, Error>>,
-    /// False if the batch was atomic and a condition did not hold. Nothing was written then.
+    /// False if an operation is invalid, or if an atomic batch was rolled back. Nothing was written then.
     pub applied: bool,
 }
 
@@ -52,6 +52,9 @@ pub(crate) async fn independent(
     deadline: Duration,
 ) -> BatchOutcome {
     let total = operations.len();
+    if let Err(error) = operations.iter().try_for_each(Operation::check) {
+        return BatchOutcome { results: vec![Err(error); total], applied: false };
+    }
     let map = client.shared().map();
     // Requests for one partition run in sequence, so that operations on one key keep their order.
     // Partitions run in parallel.
@@ -85,6 +88,7 @@ pub(crate) async fn atomic(
     operations: Vec<Operation>,
     deadline: Duration,
 ) -> Result<BatchOutcome, Error> {
+    operations.iter().try_for_each(Operation::check)?;
     let attempts = Attempts::new(client, target(table, &operations), effect(&operations), deadline);
     let answer = unary(attempts, |attempt| {
         let operations = operations.iter().map(|operation| operation.to_wire("", None)).collect();

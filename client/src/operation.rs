@@ -9,6 +9,8 @@ use proto::v1::condition::Is;
 use proto::v1::modify_request::Change;
 use proto::v1::{self, ContentKind, DeleteResponse, Item, PutResponse, Retry};
 
+use crate::error::Error;
+
 /// The condition of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
@@ -43,7 +45,7 @@ pub enum Patch {
 /// The options of a put.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PutOptions {
-    /// The TTL of the item, at least one millisecond. None: the table's default.
+    /// The TTL of the item, greater than zero. None: the table's default.
     pub ttl: Option<Duration>,
     /// The condition of the write.
     pub condition: Option<Condition>,
@@ -95,6 +97,16 @@ pub enum OperationResult {
     Exists(bool),
 }
 
+impl PutOptions {
+    /// Rejects a TTL of zero. Other stores take it for "never", but the item would expire at once.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        match self.ttl {
+            Some(Duration::ZERO) => Err(Error::InvalidArgument("a TTL must be greater than zero".to_owned())),
+            _ => Ok(()),
+        }
+    }
+}
+
 impl Operation {
     /// Reads a key.
     pub fn get(key: impl Into<Bytes>) -> Self {
@@ -135,6 +147,11 @@ impl Operation {
         const OVERHEAD_BYTES: usize = 64;
         let value = if let Self::Put { value, .. } = self { value.len() } else { 0 };
         self.key().len() + value + OVERHEAD_BYTES
+    }
+
+    /// Rejects invalid options.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if let Self::Put { options, .. } = self { options.check() } else { Ok(()) }
     }
 
     /// Converts to the protocol message. In a batch or a transaction, `table` and `retry` belong to

@@ -73,6 +73,7 @@ impl Client {
 impl Pipeline {
     /// Submits an operation. Waits while too many operations are in flight.
     pub async fn submit(&self, operation: Operation) -> Result<Pending, Error> {
+        operation.check()?;
         let shared = Arc::clone(&self.shared);
         // The semaphore is never closed, so this never fails.
         let permit = Arc::clone(&shared.permits).acquire_owned().await.ok();

@@ -166,6 +166,7 @@ impl Table {
     }
 
     async fn put_bytes(&self, key: Bytes, value: Bytes, options: PutOptions) -> Result<PutResponse, Error> {
+        options.check()?;
         unary(self.attempts(&key, Effect::Sequenced), |attempt| {
             let retry = attempt.retry.clone();
             let message = put_request(self.name.to_string(), key.clone(), value.clone(), &options, retry);

@@ -128,6 +128,7 @@ pub(crate) async fn run(
     txn: &Txn,
     deadline: Duration,
 ) -> Result<TxnOutcome, Error> {
+    txn.then.iter().chain(&txn.otherwise).try_for_each(Operation::check)?;
     let effect = if txn.writes() { Effect::Sequenced } else { Effect::ReadOnly };
     let place = match txn.first_key() {
         Some(key) => Target::Key { table: Arc::clone(table), key: key.clone() },

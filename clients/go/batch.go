@@ -30,6 +30,8 @@ type Operation struct {
 	isWrite bool
 	size    int
 	wire    *wire.Operation
+	// Why the operation is invalid.
+	err error
 }
 
 // Result is the result of one operation of a batch or transaction.
@@ -52,13 +54,19 @@ func Get(key string) Operation {
 
 // Put writes a key.
 func Put(key string, value []byte, options ...PutOption) Operation {
-	request := putRequest("", key, value, options)
+	request, err := putRequest("", key, value, options)
+	if err != nil {
+		return Operation{err: err}
+	}
 	return newOperation(key, true, len(value), &wire.Operation{Operation: &wire.Operation_Put{Put: request}})
 }
 
 // Delete deletes a key.
 func Delete(key string, conditions ...Condition) Operation {
-	request := deleteRequest("", key, conditions)
+	request, err := deleteRequest("", key, conditions)
+	if err != nil {
+		return Operation{err: err}
+	}
 	return newOperation(key, true, 0, &wire.Operation{Operation: &wire.Operation_Delete{Delete: request}})
 }
 
@@ -77,6 +85,9 @@ func newOperation(key string, isWrite bool, bytes int, operation *wire.Operation
 //
 // There is a result for each operation. The error is that of the first operation that failed.
 func (t *Table) Batch(ctx context.Context, operations ...Operation) ([]Result, error) {
+	if err := checkOperations(operations); err != nil {
+		return slices.Repeat([]Result{{Err: err}}, len(operations)), err
+	}
 	results := make([]Result, 0, len(operations))
 	for len(operations) > 0 {
 		count, size := 0, 0
@@ -200,6 +211,9 @@ func (t *Table) runOperations(
 	ctx context.Context, operations []Operation, method string, request proto.Message, retry **wire.Retry,
 	response proto.Message,
 ) (attemptHistory, error) {
+	if err := checkOperations(operations); err != nil {
+		return attemptHistory{}, err
+	}
 	call := call{core: t.core, table: t.name}
 	if len(operations) > 0 {
 		call.key, call.hasKey = operations[0].key, true
@@ -211,6 +225,16 @@ func (t *Table) runOperations(
 	}
 	err := call.run(ctx, method, request, response)
 	return call.history, err
+}
+
+// checkOperations returns the error of the first invalid operation.
+func checkOperations(operations []Operation) error {
+	for _, operation := range operations {
+		if operation.err != nil {
+			return operation.err
+		}
+	}
+	return nil
 }
 
 // withHistory returns the error of a write in a batch, after earlier attempts at the whole batch.

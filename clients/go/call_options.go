@@ -1,16 +1,19 @@
 package trilith
 
 import (
+	"errors"
 	"time"
 
 	"trilith.dev/client/internal/wire"
 )
 
+var errSeveralConditions = errors.New("a write has at most one condition")
+
 // GetOption is an option of [Table.Get]: [Stale] or [Paths].
 type GetOption interface{ get(*wire.GetRequest) }
 
 // PutOption is an option of [Table.Put]: a [TTL], a [Content] or a [Condition].
-type PutOption interface{ put(*wire.PutRequest) }
+type PutOption interface{ put(*wire.PutRequest) error }
 
 // ScanOption is an option of [Table.Scan]: [Start], [End], [Prefix], [Limit], [Filter], [Reverse],
 // [KeysOnly] or [Stale].
@@ -24,7 +27,7 @@ type QueryOption interface{ query(*wire.QueryRequest) }
 type Patch interface{ change(*wire.ModifyRequest) }
 
 type (
-	// TTL is the time to live of an item, in milliseconds. Without it the table's default applies.
+	// TTL is the time to live of an item, at least a millisecond. Without it the table's default applies.
 	TTL time.Duration
 	// Paths are the JSON paths to read instead of the whole value, such as Paths{"$.name"}.
 	Paths []string
@@ -76,7 +79,7 @@ const (
 )
 
 // Condition is the condition of a write. If it does not hold, nothing is written, and the result
-// says so. A write has one condition: of several, the last one applies.
+// says so. A write has at most one condition.
 type Condition struct{ is *wire.Condition }
 
 // IfAbsent writes only if the key does not exist.
@@ -97,9 +100,30 @@ func IfVersion(version uint64) Condition {
 func (s stale) get(r *wire.GetRequest) { r.Stale = bool(s) }
 func (p Paths) get(r *wire.GetRequest) { r.Paths = p }
 
-func (t TTL) put(r *wire.PutRequest)       { r.TtlMs = uint64(max(time.Duration(t).Milliseconds(), 1)) }
-func (c Content) put(r *wire.PutRequest)   { r.Content = wire.ContentKind(c) }
-func (c Condition) put(r *wire.PutRequest) { r.Condition = c.is }
+func (t TTL) put(r *wire.PutRequest) error {
+	// TTL(60) compiles, and means 60 nanoseconds.
+	if time.Duration(t) < time.Millisecond {
+		return errors.New("a TTL must be at least one millisecond, as in TTL(time.Minute)")
+	}
+	r.TtlMs = uint64(time.Duration(t).Milliseconds())
+	return nil
+}
+
+func (c Content) put(r *wire.PutRequest) error {
+	if c < Bytes || c > JSON {
+		return errors.New("the content type must be Bytes, Text or JSON")
+	}
+	r.Content = wire.ContentKind(c)
+	return nil
+}
+
+func (c Condition) put(r *wire.PutRequest) error {
+	if r.Condition != nil {
+		return errSeveralConditions
+	}
+	r.Condition = c.is
+	return nil
+}
 
 func (s Start) scan(r *wire.ScanRequest)    { r.Start = []byte(s) }
 func (e End) scan(r *wire.ScanRequest)      { r.End = []byte(e) }
@@ -138,12 +162,16 @@ func rangeOf(r *wire.QueryRequest) *wire.IndexRange {
 	return which.Range
 }
 
-// conditionOf returns the last condition.
-func conditionOf(conditions []Condition) *wire.Condition {
-	if len(conditions) == 0 {
-		return nil
+// conditionOf returns the condition of a write, or nil.
+func conditionOf(conditions []Condition) (*wire.Condition, error) {
+	switch len(conditions) {
+	case 0:
+		return nil, nil
+	case 1:
+		return conditions[0].is, nil
+	default:
+		return nil, invalidOption(errSeveralConditions)
 	}
-	return conditions[len(conditions)-1].is
 }
 
 func getRequest(table, key string, options []GetOption) *wire.GetRequest {
@@ -154,14 +182,17 @@ func getRequest(table, key string, options []GetOption) *wire.GetRequest {
 	return request
 }
 
-func putRequest(table, key string, value []byte, options []PutOption) *wire.PutRequest {
+func putRequest(table, key string, value []byte, options []PutOption) (*wire.PutRequest, error) {
 	request := &wire.PutRequest{Table: table, Key: []byte(key), Value: value}
 	for _, option := range options {
-		option.put(request)
+		if err := option.put(request); err != nil {
+			return nil, invalidOption(err)
+		}
 	}
-	return request
+	return request, nil
 }
 
-func deleteRequest(table, key string, conditions []Condition) *wire.DeleteRequest {
-	return &wire.DeleteRequest{Table: table, Key: []byte(key), Condition: conditionOf(conditions)}
+func deleteRequest(table, key string, conditions []Condition) (*wire.DeleteRequest, error) {
+	condition, err := conditionOf(conditions)
+	return &wire.DeleteRequest{Table: table, Key: []byte(key), Condition: condition}, err
 }

@@ -17,6 +17,7 @@
 package trilith
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"strings"
@@ -24,7 +25,10 @@ import (
 
 const defaultEndpoint = "127.0.0.1:7400"
 
-var errClosed = errors.New("the client is closed")
+var (
+	errClosed           = errors.New("the client is closed")
+	errSecretInEndpoint = errors.New("an endpoint must be HOST:PORT, without a user, a password or options")
+)
 
 // Client is a client of one cluster. It has the calls of a [Table] for the table "default". One
 // client for each process is enough: it can be used by many goroutines.
@@ -47,17 +51,12 @@ type core struct {
 // commas. The client learns the other nodes from them. The connections open with the first call, so
 // the cluster may still be starting.
 //
-// Without endpoints the environment determines them: TRILITH_ENDPOINT, and TRILITH_USER_FOLDER for
-// [UserFolder]. If it has none, the endpoint is 127.0.0.1:7400.
+// The default endpoints are those in TRILITH_ENDPOINT, or 127.0.0.1:7400. Without a user or a
+// certificate, TRILITH_USER_FOLDER is the [UserFolder], if it is set.
 func Connect(endpoints string, given ...Option) (*Client, error) {
-	if endpoints == "" {
-		endpoints = os.Getenv("TRILITH_ENDPOINT")
-		if folder := os.Getenv("TRILITH_USER_FOLDER"); endpoints != "" && folder != "" {
-			given = append([]Option{UserFolder(folder)}, given...)
-		}
-	}
-	if endpoints == "" {
-		endpoints = defaultEndpoint
+	endpoints = cmp.Or(endpoints, os.Getenv("TRILITH_ENDPOINT"), defaultEndpoint)
+	if strings.ContainsAny(endpoints, "@?") {
+		return nil, invalidOption(errSecretInEndpoint)
 	}
 	options, err := newOptions(given)
 	if err != nil {

@@ -3,6 +3,7 @@ package trilith
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"runtime"
@@ -149,4 +150,24 @@ func TestNoGoroutineIsLeftAfterClose(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	t.Errorf("left after Close:\n%s", strings.Join(left, "\n\n"))
+}
+
+func TestInvalidOptionsAreRejected(t *testing.T) {
+	client := connect(t, "127.0.0.1:9", Deadline(time.Millisecond))
+	for _, options := range [][]PutOption{{TTL(60)}, {Content(7)}, {IfVersion(1), IfExists()}} {
+		if _, err := client.Put(t.Context(), "k", nil, options...); !errors.Is(err, ErrInvalidArgument) {
+			t.Errorf("%v: %v", options, err)
+		}
+	}
+	if _, err := client.Delete(t.Context(), "k", IfVersion(1), IfExists()); !errors.Is(err, ErrInvalidArgument) {
+		t.Error(err)
+	}
+}
+
+func TestAPrintedClientHasNoSecret(t *testing.T) {
+	client := connect(t, "127.0.0.1:9", User("ann", "marked"))
+	printed := fmt.Sprintf("%+v %#v", client, client.Table("t"))
+	if strings.Contains(printed, "marked") || strings.Contains(printed, "Basic") {
+		t.Error(printed)
+	}
 }

@@ -1,6 +1,7 @@
 package trilith
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -118,6 +119,13 @@ func newOptions(given []Option) (*options, error) {
 		if err := option(o); err != nil {
 			return nil, err
 		}
+	}
+	if folder := os.Getenv("TRILITH_USER_FOLDER"); folder != "" && o.user == nil && o.certificate == "" {
+		ca := o.ca
+		if err := UserFolder(folder)(o); err != nil {
+			return nil, err
+		}
+		o.ca = cmp.Or(ca, o.ca)
 	}
 	if o.ca == "" && o.certificate != "" {
 		return nil, errors.New("a client certificate needs the certificate authorities of the nodes: use CA")

@@ -58,17 +58,25 @@ func (t *Table) Get(ctx context.Context, key string, options ...GetOption) (*Ite
 
 // Put writes a key.
 func (t *Table) Put(ctx context.Context, key string, value []byte, options ...PutOption) (PutResult, error) {
-	request, response := putRequest(t.name, key, value, options), &wire.PutResponse{}
+	request, err := putRequest(t.name, key, value, options)
+	if err != nil {
+		return PutResult{}, err
+	}
+	response := &wire.PutResponse{}
 	request.Retry = &wire.Retry{}
-	err := t.unary(ctx, key, "KV/Put", request, request.Retry, response)
+	err = t.unary(ctx, key, "KV/Put", request, request.Retry, response)
 	return PutResult{response.GetApplied(), response.GetVersion()}, err
 }
 
 // Delete deletes a key.
 func (t *Table) Delete(ctx context.Context, key string, conditions ...Condition) (DeleteResult, error) {
-	request, response := deleteRequest(t.name, key, conditions), &wire.DeleteResponse{}
+	request, err := deleteRequest(t.name, key, conditions)
+	if err != nil {
+		return DeleteResult{}, err
+	}
+	response := &wire.DeleteResponse{}
 	request.Retry = &wire.Retry{}
-	err := t.unary(ctx, key, "KV/Delete", request, request.Retry, response)
+	err = t.unary(ctx, key, "KV/Delete", request, request.Retry, response)
 	return DeleteResult{response.GetDeleted(), response.GetVersion()}, err
 }
 
@@ -89,7 +97,11 @@ func (t *Table) Add(ctx context.Context, key string, by int64) (AddResult, error
 func (t *Table) Patch(
 	ctx context.Context, key string, patch Patch, conditions ...Condition,
 ) (PutResult, error) {
-	request := &wire.ModifyRequest{Condition: conditionOf(conditions)}
+	condition, err := conditionOf(conditions)
+	if err != nil {
+		return PutResult{}, err
+	}
+	request := &wire.ModifyRequest{Condition: condition}
 	patch.change(request)
 	response, err := t.modify(ctx, key, request)
 	return PutResult{response.GetApplied(), response.GetVersion()}, err

@@ -6,6 +6,7 @@
 #
 #     OUT/trilith-VERSION-py3-none-any.whl   the package
 #     OUT/driver, OUT/tour, OUT/example      programs that use it
+#     OUT/test                               the tests that only this language needs
 set -euo pipefail
 
 mkdir -p "$1"
@@ -43,6 +44,7 @@ program() {
     chmod +x "$out/$1"
 }
 program driver driver.py
+program test test_arguments.py
 program tour examples/tour.py
 program example examples/rate_limiter.py
 echo "$hash" >"$out/built"

@@ -194,8 +194,6 @@ class Driver:
             options["deadline"] = int(os.environ["TRILITH_DRIVER_DEADLINE_MS"]) / 1000
         if "TRILITH_DRIVER_ATTEMPT_MS" in os.environ:
             options["attempt_timeout"] = int(os.environ["TRILITH_DRIVER_ATTEMPT_MS"]) / 1000
-        if "TRILITH_USER_FOLDER" in os.environ:
-            options["user_folder"] = os.environ["TRILITH_USER_FOLDER"]
         self.endpoints = endpoints
         self.blocking = trilith.Client(endpoints, **options)
         self.asyncio = trilith.aio.Client(endpoints, **options)

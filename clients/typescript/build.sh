@@ -6,6 +6,7 @@
 #
 #     OUT/trilith-VERSION.tgz             the package
 #     OUT/driver, OUT/tour, OUT/example   programs that use it
+#     OUT/test                            the tests that only this language needs
 set -euo pipefail
 
 oldest_node=20.19
@@ -22,7 +23,7 @@ command -v node >/dev/null && command -v npm >/dev/null || skip
 node=$(node --version)
 [ "$(printf '%s\n%s\n' "$oldest_node" "${node#v}" | sort --version-sort | head -n 1)" = "$oldest_node" ] || skip
 
-sources=(src driver examples ./*.js ./*.json build.sh ../proto/client.desc)
+sources=(src test driver examples ./*.js ./*.json build.sh ../proto/client.desc)
 hash=$({
     echo "$node"
     find "${sources[@]}" -type f ! -name descriptors.ts -print0 | sort --zero-terminated | xargs --null sha256sum
@@ -45,7 +46,7 @@ cp package-lock.json "$package"
 (cd "$package" && timeout 300 npm ci --omit=dev --prefer-offline --ignore-scripts --no-audit --no-fund \
     --loglevel=error >/dev/null)
 echo '{ "type": "module" }' >"$environment/package.json"
-cp driver/driver.ts examples/*.ts "$environment"
+cp driver/driver.ts examples/*.ts test/*.js "$environment"
 (
     cd "$environment"
     "$build/node_modules/.bin/tsc" --strict --noUncheckedIndexedAccess --target ES2022 --module NodeNext \
@@ -56,6 +57,7 @@ program() {
     chmod +x "$out/$1"
 }
 program driver driver.js
+program test arguments.test.js
 program tour tour.js
 program example live-config.js
 echo "$hash" >"$out/built"

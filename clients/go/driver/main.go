@@ -42,9 +42,6 @@ func main() {
 		trilith.Deadline(milliseconds("TRILITH_DRIVER_DEADLINE_MS", 10*time.Second)),
 		trilith.AttemptTimeout(milliseconds("TRILITH_DRIVER_ATTEMPT_MS", 3*time.Second)),
 	}
-	if folder := os.Getenv("TRILITH_USER_FOLDER"); folder != "" {
-		options = append(options, trilith.UserFolder(folder))
-	}
 	client, err := trilith.Connect(os.Args[1], options...)
 	if err != nil {
 		log.Fatal(err)

@@ -52,7 +52,7 @@ type operation struct {
 	Op      string
 	Key     text
 	Value   text
-	TTLMs   int64 `json:"ttl_ms"`
+	TTLMs   *int64 `json:"ttl_ms"`
 	Content string
 	Stale   bool
 	Paths   []string
@@ -83,8 +83,8 @@ func (o *operation) putOptions() []trilith.PutOption {
 	for _, condition := range o.conditions() {
 		options = append(options, condition)
 	}
-	if o.TTLMs > 0 {
-		options = append(options, trilith.TTL(time.Duration(o.TTLMs)*time.Millisecond))
+	if o.TTLMs != nil {
+		options = append(options, trilith.TTL(time.Duration(*o.TTLMs)*time.Millisecond))
 	}
 	switch o.Content {
 	case "json":

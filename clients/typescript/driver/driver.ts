@@ -74,9 +74,8 @@ class Unsupported extends trilith.TrilithError {
   readonly code = 'Unsupported';
 }
 
-const { TRILITH_DRIVER_DEADLINE_MS, TRILITH_DRIVER_ATTEMPT_MS, TRILITH_USER_FOLDER } = process.env;
+const { TRILITH_DRIVER_DEADLINE_MS, TRILITH_DRIVER_ATTEMPT_MS } = process.env;
 const client = new trilith.Client(process.argv[2], {
-  ...(TRILITH_USER_FOLDER && trilith.optionsFromSecret(TRILITH_USER_FOLDER)),
   ...(TRILITH_DRIVER_DEADLINE_MS && { deadlineMs: Number(TRILITH_DRIVER_DEADLINE_MS) }),
   ...(TRILITH_DRIVER_ATTEMPT_MS && { attemptTimeoutMs: Number(TRILITH_DRIVER_ATTEMPT_MS) }),
 });

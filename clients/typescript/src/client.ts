@@ -1,3 +1,4 @@
+import * as check from './arguments.js';
 import { Core } from './core.js';
 import { UnavailableError } from './errors.js';
 import { type Options, settingsOf } from './options.js';
@@ -11,7 +12,8 @@ import { Table } from './table.js';
 export class Client extends Table {
   /**
    * Creates a client without connecting. `endpoints` are one or more `HOST:PORT`. Without them, the client
-   * uses the environment variables `TRILITH_ENDPOINT` and `TRILITH_USER_FOLDER`, or a node on this machine.
+   * uses the environment variable `TRILITH_ENDPOINT`, or a node on this machine. Without a user, it uses
+   * `TRILITH_USER_FOLDER`.
    */
   constructor(endpoints?: string | readonly string[], options: Options = {}) {
     super(new Core(settingsOf(endpoints, options)), 'default');
@@ -19,6 +21,7 @@ export class Client extends Table {
 
   /** The keys of a table. */
   table(name: string): Table {
+    check.text(name, 'name');
     return new Table(this.core, name);
   }
 

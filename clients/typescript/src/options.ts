@@ -2,6 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { join } from 'node:path';
 
+import * as check from './arguments.js';
 import { hostOf } from './connection.js';
 import { InvalidArgumentError } from './errors.js';
 
@@ -65,23 +66,26 @@ export function optionsFromSecret(folder: string): Options {
 }
 
 /**
- * Checks the options and adds the defaults. Without endpoints, they and the user come from the environment.
+ * Checks the options and adds the defaults. Missing endpoints and a missing user come from the environment.
  */
 export function settingsOf(endpoints: string | readonly string[] | undefined, options: Options): Settings {
+  check.clientOptions(options, 'options');
   const { TRILITH_ENDPOINT, TRILITH_USER_FOLDER } = process.env;
-  let found: Options = {};
-  if (endpoints === undefined && TRILITH_ENDPOINT) {
-    endpoints = TRILITH_ENDPOINT;
-    found = TRILITH_USER_FOLDER ? optionsFromSecret(TRILITH_USER_FOLDER) : {};
+  const hasOwnAccess = options.user !== undefined || options.certificateFile !== undefined;
+  const found = TRILITH_USER_FOLDER && !hasOwnAccess ? optionsFromSecret(TRILITH_USER_FOLDER) : {};
+  const given: Options = Object.fromEntries(Object.entries(options).filter((each) => each[1] !== undefined));
+  const addresses = [endpoints ?? (TRILITH_ENDPOINT || '127.0.0.1:7400')].flat().join(',');
+  if (/[@?]/.test(addresses)) {
+    throw new InvalidArgumentError('an endpoint must be HOST:PORT, without a user, a password or options');
   }
   const settings = {
-    endpoints: [endpoints ?? '127.0.0.1:7400'].flat().flatMap((endpoint) => endpoint.split(',')),
+    endpoints: addresses.split(','),
     deadlineMs: 10_000,
     attemptTimeoutMs: 3_000,
     connectTimeoutMs: 1_000,
     useMap: true,
     ...found,
-    ...options,
+    ...given,
   };
   const { user, password, passwordFile, caFile, certificateFile, keyFile } = settings;
   if ((user === undefined) !== (password === undefined && passwordFile === undefined)) {
@@ -101,7 +105,9 @@ export function settingsOf(endpoints: string | readonly string[] | undefined, op
       );
     }
   }
-  return { ...settings, isLocalOnly, useMap: settings.useMap && !isLocalOnly };
+  const complete = { ...settings, isLocalOnly, useMap: settings.useMap && !isLocalOnly };
+  // Applications log clients, with `console.log` or as JSON.
+  return Object.defineProperty(complete, 'password', { enumerable: false, get: () => password });
 }
 
 function isOnThisMachine(host: string): boolean {

@@ -1,3 +1,4 @@
+import * as check from './arguments.js';
 import { Attempts } from './attempts.js';
 import { runBatch } from './batch.js';
 import { type Bytes, toBuffer } from './bytes.js';
@@ -108,6 +109,8 @@ export class Table {
 
   /** Reads an item. The read is linearizable: it sees every write that was acknowledged before. */
   async get(key: Bytes, options: GetOptions = {}): Promise<Item | null> {
+    check.bytes(key, 'key');
+    check.getOptions(options, 'options');
     const { item } = await this.attempts(key, 'read_only', options).unary(methods.get, () => ({
       // A spread of `keyMessage` would take 3 % of the call's time.
       table: this.name,
@@ -120,6 +123,9 @@ export class Table {
 
   /** Writes a key. The result says whether the condition held. */
   async put(key: Bytes, value: Bytes, options: PutOptions & CallOptions = {}): Promise<PutResult> {
+    check.bytes(key, 'key');
+    check.bytes(value, 'value');
+    check.putOptions(options, 'options');
     const { applied, version } = await this.attempts(key, 'sequenced', options).unary(
       methods.put,
       (retry) => ({
@@ -133,6 +139,8 @@ export class Table {
 
   /** Deletes a key. The result says whether it existed and whether the condition held. */
   async delete(key: Bytes, options: { if?: Condition } & CallOptions = {}): Promise<DeleteResult> {
+    check.bytes(key, 'key');
+    check.conditionOptions(options, 'options');
     const { deleted, version } = await this.attempts(key, 'sequenced', options).unary(
       methods.delete,
       (retry) => ({
@@ -146,6 +154,8 @@ export class Table {
 
   /** Checks whether a key exists. */
   async exists(key: Bytes, options: CallOptions = {}): Promise<boolean> {
+    check.bytes(key, 'key');
+    check.callOptions(options, 'options');
     const message = () => this.keyMessage(key);
     return (await this.attempts(key, 'read_only', options).unary(methods.exists, message)).exists;
   }
@@ -156,12 +166,18 @@ export class Table {
     by: bigint | number = 1,
     options: CallOptions = {},
   ): Promise<{ number: bigint; version: bigint }> {
+    check.bytes(key, 'key');
+    check.addend(by, 'by');
+    check.callOptions(options, 'options');
     const { number, version } = await this.modify(key, { add: String(by) }, options);
     return { number: BigInt(number), version: BigInt(version) };
   }
 
   /** Changes parts of a JSON value atomically. The result says whether the condition held. */
   async patch(key: Bytes, patch: Patch, options: { if?: Condition } & CallOptions = {}): Promise<PutResult> {
+    check.bytes(key, 'key');
+    check.patch(patch, 'patch');
+    check.conditionOptions(options, 'options');
     const bytes = (json: unknown) => Buffer.from(typeof json === 'string' ? json : JSON.stringify(json));
     const change = 'merge' in patch ? { merge_patch: bytes(patch.merge) } : { json_patch: bytes(patch.json) };
     const condition = conditionMessage(options.if);
@@ -177,6 +193,8 @@ export class Table {
     operations: O,
     options: { atomic?: boolean } & CallOptions = {},
   ): Promise<BatchResult<O>> {
+    check.operations(operations, 'operations');
+    check.batchOptions(options, 'options');
     if (!options.atomic) {
       const results = await runBatch(this.core, this.name, operations, options);
       return { applied: true, results: results as ResultsOf<O> };
@@ -199,6 +217,8 @@ export class Table {
     txn: Txn<Then, Else>,
     options: CallOptions = {},
   ): Promise<TxnResult<Then, Else>> {
+    check.txn(txn, 'txn');
+    check.callOptions(options, 'options');
     const { if: compares = [], then = [], else: otherwise = [] } = txn;
     const operations = [...then, ...otherwise];
     const firstKey = compares[0]?.key ?? (operations[0] && keyOf(operations[0]));
@@ -217,6 +237,7 @@ export class Table {
 
   /** Reads items of the whole table in key order. */
   scan(options: ScanOptions = {}): AsyncGenerator<Item, void, undefined> {
+    check.scanOptions(options, 'options');
     const { start, end, prefix, filter, paths } = options;
     const request = {
       table: this.name,
@@ -234,6 +255,8 @@ export class Table {
    * index.
    */
   query(index: string, options: QueryOptions = {}): AsyncGenerator<Item, void, undefined> {
+    check.text(index, 'index');
+    check.queryOptions(options, 'options');
     const { equals, in: values, prefix, from, to, missing } = options;
     const request = {
       table: this.name,
@@ -249,6 +272,7 @@ export class Table {
 
   /** Watches changes as they happen. */
   watch(options: WatchOptions = {}): Watch {
+    check.watchOptions(options, 'options');
     return new Watch(this.core, this.name, options);
   }
 

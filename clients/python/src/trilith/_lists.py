@@ -8,7 +8,7 @@ from typing import Any
 from . import _wire, errors
 from ._core import BATCH, TXN, Attempts, Core, Steps
 from ._retry import Failure, History, final_error
-from .operations import Condition, Data, Operation, to_bytes
+from .operations import Condition, Data, Operation, condition_fields, to_bytes
 
 # The node's limit for the operations in a batch. That for the size is higher, but one request should
 # not delay the others on its connection for long.
@@ -59,7 +59,8 @@ def batch(core: Core, table: str, operations: Operations, deadline: float) -> St
     pending = list(enumerate(operations))
     while pending:
         missing = []
-        for part in _split(pending):
+        # Splitting encodes all operations, so an invalid one raises before any is sent.
+        for part in list(_split(pending)):
             left = ends - time.monotonic()
             part_results = yield from _request(core, table, [each for _, each in part], left)
             for (index, operation), result in zip(part, part_results, strict=True):
@@ -191,6 +192,4 @@ def _split(operations: list[tuple[int, Operation[Any]]]) -> Iterator[list[tuple[
 def _compare(key: bytes, condition: Condition | bytes) -> Any:
     if isinstance(condition, bytes):
         return _Compare(key=key, value_equals=condition)
-    if isinstance(condition, int):
-        return _Compare(key=key, version_equals=condition)
-    return _Compare(key=key, **{condition: True})
+    return _Compare(key=key, **condition_fields(condition, "version_equals"))

@@ -55,9 +55,11 @@ class Settings:
             raise TypeError(f"unknown options: {', '.join(sorted(unknown))}")
         if not endpoints:
             endpoints = [os.environ.get("TRILITH_ENDPOINT", "127.0.0.1:7400")]
-            folder = os.environ.get("TRILITH_USER_FOLDER")
-            if folder and "user" not in options:
-                options = {"user_folder": folder, **options}
+        if re.search("[@?]", ",".join(each for each in endpoints if not each.startswith("unix:"))):
+            raise InvalidArgument("an endpoint must be HOST:PORT, without a user, a password or options")
+        folder = os.environ.get("TRILITH_USER_FOLDER")
+        if folder and "user" not in options and "certificate_file" not in options:
+            options = {"user_folder": folder, **options}
         if "user_folder" in options:
             options = {**options, **_user(Path(options["user_folder"]))}
         self.endpoints = [endpoint.strip() for endpoint in ",".join(endpoints).split(",")]
@@ -107,6 +109,13 @@ class Settings:
             password = Path(self._password_file).read_text().rstrip()
         encoded = base64.b64encode(f"{user}:{password}".encode()).decode()
         return (("authorization", f"Basic {encoded}"),)
+
+
+def table_name(name: str) -> str:
+    """Checks the name of a table. Protobuf would take None for the table `default`."""
+    if not isinstance(name, str):
+        raise TypeError(f"the name of a table must be str, not {type(name).__name__}")
+    return name
 
 
 def _user(folder: Path) -> Options:

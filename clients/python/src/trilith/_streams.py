@@ -44,6 +44,8 @@ def query(
     reverse: bool,
 ) -> "Pages":
     """The pages of a query."""
+    if (equals is not None) + (prefix is not None) + (start is not None or end is not None) > 1:
+        raise TypeError("give only one of `equals`, `prefix`, or `start` and `end`")
     request = _QueryRequest(table=table, index=index, limit=limit or 0, reverse=reverse)
     if equals is not None:
         request.equals = equals

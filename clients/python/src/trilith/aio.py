@@ -11,7 +11,7 @@ from . import _lists, _streams
 from ._connections import Connection, Connections
 from ._core import Read, Send, Sleep, Step, Steps
 from ._lists import BatchResult, Conditions, Operations, TxnResult
-from ._options import Options, Settings
+from ._options import Options, Settings, table_name
 from ._streams import Change, Changes, Pages
 from .operations import (
     Add,
@@ -255,7 +255,7 @@ class Client(Table):
 
     def table(self, name: str, *, deadline: float | None = None) -> Table:
         """The keys of a table. `deadline` replaces that of the client."""
-        return Table(self._io, name, self._deadline if deadline is None else deadline)
+        return Table(self._io, table_name(name), self._deadline if deadline is None else deadline)
 
     async def close(self) -> None:
         """Closes all connections."""

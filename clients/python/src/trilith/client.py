@@ -10,7 +10,7 @@ from . import _lists, _streams
 from ._connections import Connections
 from ._core import Read, Send, Sleep, Step, Steps
 from ._lists import BatchResult, Conditions, Operations, TxnResult
-from ._options import Options, Settings
+from ._options import Options, Settings, table_name
 from ._streams import Change, Changes, Pages
 from .operations import (
     Add,
@@ -263,8 +263,8 @@ class Client(Table):
         with trilith.Client("127.0.0.1:7400") as client:
             client.put("greeting", "hello")
 
-    Without endpoints, it uses those in `TRILITH_ENDPOINT`, or the node on this machine, and the user in
-    `TRILITH_USER_FOLDER`, if it is set. `trilith.Options` has all options.
+    Without endpoints, it uses those in `TRILITH_ENDPOINT`, or the node on this machine. Without a user, it
+    uses that in `TRILITH_USER_FOLDER`, if it is set. `trilith.Options` has all options.
 
     One client per process is enough. It connects with the first call, has no threads of its own, and
     can be used after a fork.
@@ -276,7 +276,7 @@ class Client(Table):
 
     def table(self, name: str, *, deadline: float | None = None) -> Table:
         """The keys of a table. `deadline` replaces that of the client."""
-        return Table(self._io, name, self._deadline if deadline is None else deadline)
+        return Table(self._io, table_name(name), self._deadline if deadline is None else deadline)
 
     def close(self) -> None:
         """Closes all connections."""

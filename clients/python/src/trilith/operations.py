@@ -183,6 +183,8 @@ class Add(Operation[Added]):
     condition: Condition | None = None
 
     def _request(self) -> Any:
+        if not _is_integer(self.by):
+            raise TypeError(f"`by` must be int, not {type(self.by).__name__}")
         return _ModifyRequest(key=to_bytes(self.key), add=self.by, condition=_condition(self.condition))
 
     def _result(self, response: Any) -> Added:
@@ -206,7 +208,7 @@ class Patch(Operation[Written]):
         if is_merge == (self.merge is None):
             raise errors.InvalidArgument("give either `merge` or `json_patch`")
         patch = self.merge if is_merge else self.json_patch
-        text = to_bytes(patch if isinstance(patch, str | bytes) else json.dumps(patch))
+        text = to_bytes(patch if isinstance(patch, str | bytes) else json.dumps(patch, allow_nan=False))
         return _ModifyRequest(
             key=to_bytes(self.key),
             condition=_condition(self.condition),
@@ -219,17 +221,33 @@ class Patch(Operation[Written]):
 
 def to_bytes(text: Data) -> bytes:
     """The bytes of a key or a value."""
-    return text.encode() if isinstance(text, str) else text
+    if isinstance(text, str):
+        return text.encode()
+    # Protobuf would take None for an empty value.
+    if not isinstance(text, bytes):
+        raise TypeError(f"a key or a value must be str or bytes, not {type(text).__name__}")
+    return text
 
 
 def to_ms(seconds: float) -> int:
     """A time to live in milliseconds. It is never 0, which has a special meaning in the protocol."""
+    if seconds <= 0:
+        raise errors.InvalidArgument("a TTL must be greater than zero")
     return max(1, round(seconds * 1000))
 
 
+def condition_fields(condition: Condition, version_field: str) -> dict[str, Any]:
+    """The fields of a condition in a protocol message."""
+    if _is_integer(condition):
+        return {version_field: condition}
+    if condition not in ("absent", "exists"):
+        raise TypeError('a condition must be "absent", "exists" or a version')
+    return {str(condition): True}
+
+
 def _condition(condition: Condition | None) -> Any:
-    if condition is None:
-        return None
-    if isinstance(condition, int):
-        return _Condition(version=condition)
-    return _Condition(**{condition: True})
+    return None if condition is None else _Condition(**condition_fields(condition, "version"))
+
+
+def _is_integer(value: object) -> bool:
+    return isinstance(value, int) and not isinstance(value, bool)

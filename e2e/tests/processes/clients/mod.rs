@@ -4,6 +4,7 @@
 //! ```text
 //!   languages    finds the clients that were built
 //!   vectors      the tables in clients/contract
+//!   arguments    invalid calls, and passwords in endpoints
 //!   failures     scripted nodes that fail, and the requests that they receive
 //!   comparison   random calls on a real cluster, with the same results in all languages
 //!   faults       a killed and a paused node under load, and cancelled calls
@@ -11,6 +12,7 @@
 //!   security     TLS and users
 //! ```
 
+mod arguments;
 mod comparison;
 mod examples;
 mod failures;

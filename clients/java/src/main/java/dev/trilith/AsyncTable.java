@@ -33,7 +33,7 @@ public final class AsyncTable {
 
     /** Reads an item. See {@link Table#get(String, GetOption...)}. */
     public CompletableFuture<Optional<Item>> get(String key, GetOption... options) {
-        return get(ByteString.copyFromUtf8(key), options);
+        return get(Arguments.utf8(key), options);
     }
 
     /** Reads an item. See {@link Table#get(String, GetOption...)}. */
@@ -43,12 +43,12 @@ public final class AsyncTable {
 
     /** Writes a key. See {@link Table#put(String, String, PutOption...)}. */
     public CompletableFuture<WriteResult> put(String key, String value, PutOption... options) {
-        return put(ByteString.copyFromUtf8(key), ByteString.copyFromUtf8(value), options);
+        return put(Arguments.utf8(key), Arguments.utf8(value), options);
     }
 
     /** Writes a key. See {@link Table#put(String, String, PutOption...)}. */
     public CompletableFuture<WriteResult> put(String key, byte[] value, PutOption... options) {
-        return put(ByteString.copyFromUtf8(key), ByteString.copyFrom(value), options);
+        return put(Arguments.utf8(key), ByteString.copyFrom(value), options);
     }
 
     /** Writes a key. See {@link Table#put(String, String, PutOption...)}. */
@@ -58,7 +58,7 @@ public final class AsyncTable {
 
     /** Deletes a key. See {@link Table#delete(String, Condition...)}. */
     public CompletableFuture<DeleteResult> delete(String key, Condition... conditions) {
-        return delete(ByteString.copyFromUtf8(key), conditions);
+        return delete(Arguments.utf8(key), conditions);
     }
 
     /** Deletes a key. See {@link Table#delete(String, Condition...)}. */
@@ -68,7 +68,7 @@ public final class AsyncTable {
 
     /** Checks whether a key exists. */
     public CompletableFuture<Boolean> exists(String key) {
-        return exists(ByteString.copyFromUtf8(key));
+        return exists(Arguments.utf8(key));
     }
 
     /** Checks whether a key exists. */
@@ -78,7 +78,7 @@ public final class AsyncTable {
 
     /** Adds to an integer. See {@link Table#add(String, long)}. */
     public CompletableFuture<AddResult> add(String key, long by) {
-        return add(ByteString.copyFromUtf8(key), by);
+        return add(Arguments.utf8(key), by);
     }
 
     /** Adds to an integer. See {@link Table#add(String, long)}. */
@@ -88,7 +88,7 @@ public final class AsyncTable {
 
     /** Changes parts of a JSON value. See {@link Table#patch(String, Patch, Condition...)}. */
     public CompletableFuture<WriteResult> patch(String key, Patch patch, Condition... conditions) {
-        return patch(ByteString.copyFromUtf8(key), patch, conditions);
+        return patch(Arguments.utf8(key), patch, conditions);
     }
 
     /** Changes parts of a JSON value. See {@link Table#patch(String, Patch, Condition...)}. */
@@ -184,9 +184,7 @@ public final class AsyncTable {
     private CompletableFuture<WriteResult> patch(ByteString key, Patch patch, Condition... conditions) {
         var request = Kv.ModifyRequest.newBuilder().setKey(key);
         patch.apply(request);
-        for (Condition condition : conditions) {
-            request.setCondition(condition.message);
-        }
+        Arguments.condition(conditions).ifPresent(request::setCondition);
         return modify(request, WriteResult::of);
     }
 

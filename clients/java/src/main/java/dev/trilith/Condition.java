@@ -7,12 +7,9 @@ public final class Condition extends PutOption {
     final Kv.Condition message;
 
     private Condition(Kv.Condition.Builder condition) {
-        this(condition.build());
-    }
-
-    private Condition(Kv.Condition message) {
-        super(request -> request.setCondition(message));
-        this.message = message;
+        // All writes get their condition from Arguments.condition.
+        super(request -> {});
+        this.message = condition.build();
     }
 
     /** The key must not exist. */

@@ -25,7 +25,7 @@ public final class GetOption {
 
     /** Extends the time to live of the item to this time, if it is shorter. */
     public static GetOption touch(Duration ttl) {
-        return new GetOption(request -> request.setTouchMs(ttl.toMillis()));
+        return new GetOption(request -> request.setTouchMs(Arguments.ttlMillis(ttl)));
     }
 
     void apply(Kv.GetRequest.Builder request) {

@@ -15,7 +15,7 @@ public final class Operation {
 
     /** Reads a key. */
     public static Operation get(String key, GetOption... options) {
-        return get(ByteString.copyFromUtf8(key), options);
+        return get(Arguments.utf8(key), options);
     }
 
     /** Reads a key. */
@@ -25,12 +25,12 @@ public final class Operation {
 
     /** Writes a key. */
     public static Operation put(String key, String value, PutOption... options) {
-        return put(ByteString.copyFromUtf8(key), ByteString.copyFromUtf8(value), options);
+        return put(Arguments.utf8(key), Arguments.utf8(value), options);
     }
 
     /** Writes a key. */
     public static Operation put(String key, byte[] value, PutOption... options) {
-        return put(ByteString.copyFromUtf8(key), ByteString.copyFrom(value), options);
+        return put(Arguments.utf8(key), ByteString.copyFrom(value), options);
     }
 
     /** Writes a key. */
@@ -40,7 +40,7 @@ public final class Operation {
 
     /** Deletes a key. */
     public static Operation delete(String key, Condition... conditions) {
-        return delete(ByteString.copyFromUtf8(key), conditions);
+        return delete(Arguments.utf8(key), conditions);
     }
 
     /** Deletes a key. */
@@ -50,7 +50,7 @@ public final class Operation {
 
     /** Checks whether a key exists. */
     public static Operation exists(String key) {
-        return exists(ByteString.copyFromUtf8(key));
+        return exists(Arguments.utf8(key));
     }
 
     /** Checks whether a key exists. */
@@ -68,6 +68,7 @@ public final class Operation {
 
     static Kv.PutRequest.Builder putRequest(ByteString key, ByteString value, PutOption... options) {
         var request = Kv.PutRequest.newBuilder().setKey(key).setValue(value);
+        Arguments.condition(options).ifPresent(request::setCondition);
         for (PutOption option : options) {
             option.apply(request);
         }
@@ -76,9 +77,7 @@ public final class Operation {
 
     static Kv.DeleteRequest.Builder deleteRequest(ByteString key, Condition... conditions) {
         var request = Kv.DeleteRequest.newBuilder().setKey(key);
-        for (Condition condition : conditions) {
-            request.setCondition(condition.message);
-        }
+        Arguments.condition(conditions).ifPresent(request::setCondition);
         return request;
     }
 

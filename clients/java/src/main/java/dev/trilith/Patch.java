@@ -1,6 +1,5 @@
 package dev.trilith;
 
-import com.google.protobuf.ByteString;
 import java.util.function.Consumer;
 import trilith.v1.Kv;
 
@@ -17,12 +16,12 @@ public final class Patch {
      * object.
      */
     public static Patch merge(String json) {
-        return new Patch(request -> request.setMergePatch(ByteString.copyFromUtf8(json)));
+        return new Patch(request -> request.setMergePatch(Arguments.utf8(json)));
     }
 
     /** A JSON Patch (RFC 6902): a list of operations. The item must exist. */
     public static Patch json(String operations) {
-        return new Patch(request -> request.setJsonPatch(ByteString.copyFromUtf8(operations)));
+        return new Patch(request -> request.setJsonPatch(Arguments.utf8(operations)));
     }
 
     void apply(Kv.ModifyRequest.Builder request) {

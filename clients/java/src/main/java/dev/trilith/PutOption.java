@@ -14,7 +14,7 @@ public sealed class PutOption permits Condition {
 
     /** The item expires after this time, at least one millisecond. */
     public static PutOption ttl(Duration ttl) {
-        return new PutOption(request -> request.setTtlMs(Math.max(1, ttl.toMillis())));
+        return new PutOption(request -> request.setTtlMs(Arguments.ttlMillis(ttl)));
     }
 
     /** The value is JSON. */

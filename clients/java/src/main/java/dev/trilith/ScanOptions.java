@@ -10,7 +10,7 @@ public final class ScanOptions {
 
     /** Reads only keys with this prefix. */
     public ScanOptions prefix(String prefix) {
-        request.setPrefix(ByteString.copyFromUtf8(prefix));
+        request.setPrefix(Arguments.utf8(prefix));
         return this;
     }
 
@@ -22,7 +22,7 @@ public final class ScanOptions {
 
     /** Reads keys from {@code start} (included) to {@code end} (excluded). An empty one has no effect. */
     public ScanOptions range(String start, String end) {
-        request.setStart(ByteString.copyFromUtf8(start)).setEnd(ByteString.copyFromUtf8(end));
+        request.setStart(Arguments.utf8(start)).setEnd(Arguments.utf8(end));
         return this;
     }
 

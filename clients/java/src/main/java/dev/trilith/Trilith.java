@@ -39,6 +39,10 @@ public final class Trilith extends Table implements AutoCloseable {
             boolean isSet = variable != null && !variable.isBlank();
             given = List.of((isSet ? variable : "127.0.0.1:7400").split(","));
         }
+        if (given.stream().anyMatch(endpoint -> endpoint.contains("@") || endpoint.contains("?"))) {
+            throw new TrilithException.InvalidArgument(
+                    "an endpoint must be HOST:PORT, without a user, a password or options");
+        }
         return new Trilith(new Cluster(options, given.stream().map(String::strip).toList()));
     }
 
@@ -49,7 +53,7 @@ public final class Trilith extends Table implements AutoCloseable {
 
     /** The slot of a key, as in Redis Cluster. Keys with the same {@code {tag}} have the same slot. */
     public static int slot(String key) {
-        return Slots.of(ByteString.copyFromUtf8(key));
+        return Slots.of(Arguments.utf8(key));
     }
 
     /** The slot of a key, as in Redis Cluster. Keys with the same {@code {tag}} have the same slot. */

@@ -20,7 +20,7 @@ public final class Txn {
 
     /** Adds a condition. */
     public Txn when(String key, Condition condition) {
-        return when(ByteString.copyFromUtf8(key), condition);
+        return when(Arguments.utf8(key), condition);
     }
 
     /** Adds a condition. */
@@ -30,7 +30,7 @@ public final class Txn {
 
     /** Adds the condition that a key has this value. */
     public Txn whenValue(String key, String value) {
-        return whenValue(ByteString.copyFromUtf8(key), ByteString.copyFromUtf8(value));
+        return whenValue(Arguments.utf8(key), Arguments.utf8(value));
     }
 
     /** Adds the condition that a key has this value. */

@@ -11,7 +11,7 @@ public final class WatchOptions {
 
     /** Watches only keys with this prefix. */
     public WatchOptions prefix(String prefix) {
-        interest.setPrefix(ByteString.copyFromUtf8(prefix));
+        interest.setPrefix(Arguments.utf8(prefix));
         return this;
     }
 

@@ -1,0 +1,46 @@
+package dev.trilith;
+
+import com.google.protobuf.ByteString;
+import java.time.Duration;
+import java.util.Objects;
+import java.util.Optional;
+import trilith.v1.Kv;
+
+/** Converts the arguments of calls, and rejects those that a request cannot represent. */
+final class Arguments {
+    private Arguments() {}
+
+    /** Encodes text. Java itself would replace half of a surrogate pair with a question mark. */
+    static ByteString utf8(String text) {
+        for (int index = 0; index < text.length(); ) {
+            int point = text.codePointAt(index);
+            if (point >= Character.MIN_SURROGATE && point <= Character.MAX_SURROGATE) {
+                throw new TrilithException.InvalidArgument("the text has half of a surrogate pair");
+            }
+            index += Character.charCount(point);
+        }
+        return ByteString.copyFromUtf8(text);
+    }
+
+    /** A time to live in milliseconds. It is never 0, which has a special meaning in the protocol. */
+    static long ttlMillis(Duration ttl) {
+        if (ttl.isNegative() || ttl.isZero()) {
+            throw new TrilithException.InvalidArgument("a TTL must be greater than zero");
+        }
+        return Math.max(1, ttl.toMillis());
+    }
+
+    /** The condition among the options of a write. */
+    static Optional<Kv.Condition> condition(PutOption[] options) {
+        Kv.Condition found = null;
+        for (PutOption option : options) {
+            if (Objects.requireNonNull(option) instanceof Condition condition) {
+                if (found != null) {
+                    throw new TrilithException.InvalidArgument("a write has at most one condition");
+                }
+                found = condition.message;
+            }
+        }
+        return Optional.ofNullable(found);
+    }
+}

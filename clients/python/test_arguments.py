@@ -1,0 +1,45 @@
+"""Calls that a type checker would reject. No node listens, so a call that is sent has another error."""
+
+import select
+import socket
+import unittest
+
+import trilith
+
+NO_NODE = "127.0.0.1:9"
+
+
+class Arguments(unittest.TestCase):
+    def test_invalid_values_and_options_are_rejected(self):
+        db = trilith.Client(NO_NODE, deadline=0.05)
+        calls = [
+            lambda: db.put("k", None),
+            lambda: db.put("k", {"a": 1}),
+            lambda: db.put("k", "v", ttl_ms=5),
+            lambda: db.put("k", "v", condition=True),
+            lambda: db.put("k", "v", condition="version"),
+            lambda: db.add("k", None),
+            lambda: db.patch("k", {"a": float("nan")}),
+            lambda: db.txn([], [trilith.Put("k", None)]),
+            lambda: db.txn([("k", "value")]),
+            lambda: db.scan(prefix=None),
+            lambda: db.query("i", equals="a", start="b"),
+            lambda: db.table(None),
+            lambda: trilith.Client(NO_NODE, ca="ca.crt"),
+        ]
+        for number, call in enumerate(calls):
+            with self.subTest(number):
+                self.assertRaises((TypeError, ValueError), call)
+
+    def test_no_part_of_a_long_batch_is_sent_before_its_error(self):
+        with socket.create_server(("127.0.0.1", 0)) as node:
+            db = trilith.Client(f"127.0.0.1:{node.getsockname()[1]}", deadline=1)
+            self.assertRaises(TypeError, db.batch, [trilith.Put("k", "v")] * 2000 + [trilith.Put("k", 1)])
+            self.assertEqual(select.select([node], [], [], 0)[0], [])
+
+    def test_a_printed_client_has_no_password(self):
+        db = trilith.Client(NO_NODE, user="ann", password="marked")
+        self.assertNotIn("marked", f"{db!r} {vars(db)}")
+
+
+unittest.main()
