@@ -2,18 +2,18 @@
 
 use std::collections::{HashMap, HashSet};
 
-use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use placement::ClusterId;
 use prost::Message;
 use proto::v1::{BackupFile, BackupManifest, BackupSource};
 
 use crate::file_format::{self, FileEnd};
-use crate::{BackupError, DataFileReader, Store, block};
+use crate::{BackupError, DataFileReader, Store, block, damage};
 
 /// How many manifests or footers are read at the same time.
-pub(crate) const CONCURRENT_READS: usize = 8;
+pub(crate) const CONCURRENT_READS: usize = 32;
 /// The folder with the drafts of started backups.
-const DRAFTS: &str = "started";
+pub(crate) const DRAFTS: &str = "started";
 
 /// The folder of a cluster in a store.
 #[derive(Debug, Clone)]
@@ -28,21 +28,10 @@ impl Catalog {
         Self { store: store.folder(&cluster.to_string()), cluster }
     }
 
-    /// Finds the folder of the only cluster in a store. Fails if there are several, and names them.
-    pub async fn find(store: Store) -> Result<Self, BackupError> {
-        let mut found = Vec::new();
-        for cluster in store.folders().await?.iter().filter_map(|folder| folder.parse::<ClusterId>().ok()) {
-            let catalog = Self::new(store.clone(), cluster);
-            if !catalog.ids().await?.is_empty() {
-                found.push(catalog);
-            }
-        }
-        if found.len() > 1 {
-            let clusters: Vec<_> = found.iter().map(|catalog| catalog.cluster.to_string()).collect();
-            let clusters = clusters.join(", ");
-            return Err(BackupError::Options(format!("choose one of the clusters in it: {clusters}")));
-        }
-        found.pop().ok_or_else(|| BackupError::NotFound("backup".to_owned()))
+    /// The same folder without earlier keys. A new backup must not depend on them.
+    #[must_use]
+    pub fn with_current_key(&self) -> Self {
+        Self { store: self.store.with_key(self.store.key().cloned()), cluster: self.cluster }
     }
 
     /// The folder of the cluster as a store. The paths of data files are relative to it.
@@ -73,10 +62,27 @@ impl Catalog {
         }
     }
 
+    /// The manifests of several backups, in the same order.
+    pub fn manifests(
+        &self,
+        ids: Vec<String>,
+    ) -> BoxStream<'static, (String, Result<BackupManifest, BackupError>)> {
+        let catalog = self.clone();
+        let manifests = stream::iter(ids).map(move |id| {
+            let catalog = catalog.clone();
+            async move {
+                let manifest = catalog.manifest(&id).await;
+                (id, manifest)
+            }
+        });
+        manifests.buffered(CONCURRENT_READS).boxed()
+    }
+
     /// Stores the draft of a manifest: without files, when the state of all nodes is pinned. If there is
     /// one already, it stays, and is returned.
     pub async fn begin(&self, draft: &BackupManifest) -> Result<BackupManifest, BackupError> {
         let (id, draft) = self.with_source(draft)?;
+        self.add_name(&draft.cluster_name).await?;
         let path = format!("{DRAFTS}/{id}");
         match self.create_manifest(&path, &draft).await {
             Ok(()) => Ok(draft),
@@ -109,7 +115,7 @@ impl Catalog {
             async move {
                 match DataFileReader::open_path(&store, &path).await {
                     Ok(reader) => Ok(Some(reader.file().clone())),
-                    Err(BackupError::Damaged { .. } | BackupError::Key(_)) => Ok(None),
+                    Err(error) if error.is_permanent() => Ok(None),
                     Err(error) => Err(error),
                 }
             }
@@ -135,7 +141,7 @@ impl Catalog {
     }
 
     /// Checks that all files of a backup exist with their size.
-    pub async fn check_files(&self, manifest: &BackupManifest) -> Result<(), BackupError> {
+    async fn check_files(&self, manifest: &BackupManifest) -> Result<(), BackupError> {
         let sizes: HashMap<String, u64> = self.store.list("data").await?.into_iter().collect();
         for file in manifest.tables.iter().flat_map(|table| &table.files) {
             let path = self.store.name(&file.path);
@@ -156,32 +162,37 @@ impl Catalog {
         Ok(!self.store.list(DRAFTS).await?.is_empty())
     }
 
-    /// The paths of all data files and drafts, for [`Self::delete`].
+    /// The paths of all data files and drafts.
     pub async fn files(&self) -> Result<Vec<String>, BackupError> {
         let mut files = self.store.list("data").await?;
         files.extend(self.store.list(DRAFTS).await?);
         Ok(files.into_iter().map(|(path, _)| path).collect())
     }
 
+    /// Deletes backups, and all files that no other backup needs. `fence` runs after the files are listed. It must
+    /// fail if another backup is running, because the list can have its files. Otherwise it returns the ids.
+    pub async fn delete_fenced<E>(
+        &self,
+        fence: impl Future<Output = Result<Vec<&str>, E>>,
+    ) -> Result<Result<(), E>, BackupError> {
+        let files = self.files().await?;
+        match fence.await {
+            Ok(ids) => self.delete(&ids, files).await.map(Ok),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
     /// Deletes backups, and then those of these `files` that no manifest needs, and the increments from before
     /// the oldest backup. Missing objects are no error. No backup may be running after the files were listed.
     /// If one starts later, its files stay, and the call fails: it must be repeated.
-    pub async fn delete(&self, ids: &[&str], mut files: Vec<String>) -> Result<(), BackupError> {
+    pub(crate) async fn delete(&self, ids: &[&str], mut files: Vec<String>) -> Result<(), BackupError> {
         self.store.delete(ids.iter().map(|id| format!("backups/{id}")).collect()).await?;
         // A new backup may already use files of the deleted ones. Those that start after this do not.
         if self.store.list(DRAFTS).await?.iter().any(|(path, _)| !files.contains(path)) {
             let why = "a backup has started: try again when it has ended".to_owned();
             return Err(BackupError::Store { action: "delete", path: "old files".to_owned(), why });
         }
-        let catalog = self.clone();
-        let manifests = stream::iter(self.ids().await?).map(move |id| {
-            let catalog = catalog.clone();
-            async move {
-                let manifest = catalog.manifest(&id).await;
-                (id, manifest)
-            }
-        });
-        let mut manifests = manifests.buffered(CONCURRENT_READS);
+        let mut manifests = self.manifests(self.ids().await?);
         let (mut needed, mut unreadable) = (HashSet::new(), String::new());
         while let Some((id, manifest)) = manifests.next().await {
             match manifest {
@@ -190,29 +201,34 @@ impl Catalog {
                     needed.extend(files.map(|file| file.path));
                 }
                 // A backup uses only its own files and those of earlier ones.
-                Err(BackupError::Key(_) | BackupError::Damaged { .. }) => unreadable = unreadable.max(id),
+                Err(error) if error.is_permanent() => unreadable = unreadable.max(id),
                 Err(error) => return Err(error),
             }
         }
         let is_later = |path: &str| path.split('/').nth(1).is_some_and(|id| id > unreadable.as_str());
-        files.retain(|path| !needed.contains(path) && is_later(path));
-        self.store.delete(files).await?;
+        let is_unused = |path: &str| !needed.contains(path) && is_later(path);
+        files.retain(|path| is_unused(path));
+        // Data files without a draft would look like a backup whose manifest is lost.
+        let (drafts, data) = files.into_iter().partition(|path| path.starts_with(DRAFTS));
+        self.store.delete(data).await?;
+        self.store.delete(drafts).await?;
+        damage::remove(&self.store, |path| path.starts_with("data/") && is_unused(path)).await?;
         self.delete_unused_increments().await
-    }
-
-    /// Whether the files of a backup are encrypted if new ones are. Its manifest shows it.
-    pub async fn has_current_encryption(&self, id: &str) -> Result<bool, BackupError> {
-        let end = FileEnd::read(&self.store, &format!("backups/{id}")).await?;
-        Ok((end.cipher.overhead() > 0) == self.store.key().is_some())
     }
 
     /// Where a backup is, for a manifest or a restore.
     pub fn source(&self, store: String, id: &str) -> BackupSource {
-        BackupSource { store, cluster: self.cluster.to_bytes().to_vec().into(), backup: id.to_owned() }
+        let cluster = self.cluster.to_bytes().to_vec().into();
+        BackupSource { store, cluster, backup: id.to_owned(), cluster_name: String::new() }
     }
 
-    /// Compares a data file with all its checksums.
+    /// Compares a data file with all its checksums, and records the result.
     pub async fn verify(&self, file: &BackupFile) -> Result<(), BackupError> {
+        self.read_all(file).await?;
+        damage::remove(&self.store, |path| path == file.path).await
+    }
+
+    pub(crate) async fn read_all(&self, file: &BackupFile) -> Result<(), BackupError> {
         let reader = DataFileReader::open(&self.store, file).await?;
         for bucket in reader.buckets() {
             let mut items = reader.read(bucket, None);

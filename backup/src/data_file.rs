@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use crate::bucket_digest::encode_item;
 use crate::encryption::FileCipher;
 use crate::file_format::{self, FileEnd};
-use crate::{BackupError, Store, block};
+use crate::{BackupError, Store, block, damage};
 
 /// A block ends with the item that reaches this size.
 const BLOCK_BYTES: usize = 1 << 20;
@@ -147,6 +147,10 @@ pub struct DataFileReader {
 impl DataFileReader {
     /// Opens a file, and compares its footer with its entry in the manifest.
     pub async fn open(store: &Store, file: &BackupFile) -> Result<Self, BackupError> {
+        damage::record_failure(store, &file.path, Self::open_listed(store, file).await).await
+    }
+
+    async fn open_listed(store: &Store, file: &BackupFile) -> Result<Self, BackupError> {
         let opened = Self::open_path(store, &file.path).await.map_err(|error| located(error, file, None))?;
         if opened.file.bytes != file.bytes || opened.file.footer_sha256 != file.footer_sha256 {
             let why = "it is not the file that the manifest describes".to_owned();
@@ -217,6 +221,7 @@ impl BucketReader {
     /// the table and the bucket.
     pub async fn next(&mut self) -> Result<Option<Vec<Item>>, BackupError> {
         let items = self.next_items().await;
+        let items = damage::record_failure(&self.file.store, &self.file.file.path, items).await;
         items.map_err(|error| located(error, &self.file.file, Some(self.bucket.bucket)))
     }
 

@@ -2,6 +2,7 @@
 //! the key of the store and a random salt. So the number of a block can be its nonce.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -27,13 +28,44 @@ pub struct EncryptionKey([u8; 32]);
 #[derive(Debug, Clone)]
 pub struct FileCipher(Option<LessSafeKey>);
 
-impl EncryptionKey {
-    /// Parses a key: one line of random characters. A data folder accepts the same (`UserKeys` in the crate
-    /// `encryption`), and also previous keys.
+/// The keys of a store. The first one encrypts new files, and all decrypt. None stands for plain files.
+#[derive(Debug, Clone)]
+pub struct KeyRing(Arc<[Option<EncryptionKey>]>);
+
+impl KeyRing {
+    /// A single key.
+    pub fn new(key: Option<EncryptionKey>) -> Self {
+        Self([key].into())
+    }
+
+    /// Parses one key on each line, or the word `none`.
     pub fn parse(text: &[u8]) -> Option<Self> {
-        let line = text.trim_ascii();
-        let is_key = line.len() >= MIN_KEY_CHARACTERS && !line.contains(&b'\n');
-        is_key.then(|| Self(Sha256::digest(line).into()))
+        let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
+        let keys =
+            lines.map(|line| if line == b"none" { Some(None) } else { EncryptionKey::parse(line).map(Some) });
+        keys.collect::<Option<Arc<[_]>>>().filter(|keys| !keys.is_empty()).map(Self)
+    }
+
+    /// The key for new files.
+    pub fn current(&self) -> Option<&EncryptionKey> {
+        self.0.first()?.as_ref()
+    }
+
+    /// Whether plain files are accepted. Anyone who can write to the store can forge them.
+    pub fn accepts_plain(&self) -> bool {
+        self.0.iter().any(Option::is_none)
+    }
+
+    /// The possible encryptions of the file with this salt.
+    pub fn ciphers(&self, salt: &Salt) -> Vec<FileCipher> {
+        self.0.iter().flatten().map(|key| key.cipher(salt)).collect()
+    }
+}
+
+impl EncryptionKey {
+    /// Parses a key: a line of random characters.
+    pub fn parse(line: &[u8]) -> Option<Self> {
+        (line.len() >= MIN_KEY_CHARACTERS).then(|| Self(Sha256::digest(line).into()))
     }
 
     /// Identifies the key, but does not reveal it.
@@ -104,12 +136,12 @@ mod tests {
 
     #[test]
     fn a_key_is_one_line_of_random_characters() {
-        let key = |text: &str| EncryptionKey::parse(text.as_bytes()).map(|key| key.0);
+        let key = |text: &str| Some(KeyRing::parse(text.as_bytes())?.current()?.0);
         let [base64, hexadecimal] =
             ["dGhlIHF1aWNrIGJyb3duIGZveCBqdW1wcyBvdmVyIGE=", &"0aF1".repeat(16)].map(key);
         assert!(base64.is_some() && hexadecimal.is_some() && base64 != hexadecimal);
         assert_eq!(key("\n dGhlIHF1aWNrIGJyb3duIGZveCBqdW1wcyBvdmVyIGE= \r\n"), base64);
-        for bad in ["", "\n\n", "password", &format!("{0}\n{0}", "0aF1".repeat(16))] {
+        for bad in ["", "\n\n", "password", &format!("{}\npassword", "0aF1".repeat(16))] {
             assert_eq!(key(bad), None, "{bad}");
         }
     }

@@ -59,7 +59,7 @@ impl FileEnd {
             0 => tail.clone(),
             _ => store.read(path, 0..HEADER_BYTES).await?,
         };
-        let cipher = read_header(store, path, header)?;
+        let ciphers = read_header(store, path, header)?;
 
         let mut trailer = tail.split_off((blocks_end - tail_start) as usize);
         let (offset, checksum) = (trailer.get_u64(), trailer.get_u32());
@@ -74,13 +74,21 @@ impl FileEnd {
             }
             None => store.read(path, offset..blocks_end).await?,
         };
-        let last_block = block::decode(&cipher, block::LAST, last_block);
-        let last_block = last_block.map_err(|error| error.of(store.name(path)))?;
-        Ok(Self { cipher, bytes, blocks: HEADER_BYTES..offset, last_block })
+        for cipher in ciphers {
+            match block::decode(&cipher, block::LAST, last_block.clone()) {
+                Ok(last_block) => {
+                    return Ok(Self { cipher, bytes, blocks: HEADER_BYTES..offset, last_block });
+                }
+                Err(block::BlockError::Key) => {}
+                Err(error) => return Err(error.of(store.name(path))),
+            }
+        }
+        Err(BackupError::Key(store.name(path)))
     }
 }
 
-fn read_header(store: &Store, path: &str, mut header: Bytes) -> Result<FileCipher, BackupError> {
+/// Returns the encryptions that the file can have.
+fn read_header(store: &Store, path: &str, mut header: Bytes) -> Result<Vec<FileCipher>, BackupError> {
     let damaged = |why: &str| BackupError::Damaged { path: store.name(path), why: why.to_owned() };
     if !header.starts_with(MAGIC) {
         return Err(damaged("it is not a file of a backup"));
@@ -92,10 +100,12 @@ fn read_header(store: &Store, path: &str, mut header: Bytes) -> Result<FileCiphe
     }
     let mut salt = Salt::default();
     header.copy_to_slice(&mut salt);
-    match (format, cipher, store.key()) {
-        (FORMAT, 0, _) if salt == Salt::default() => Ok(FileCipher::NONE),
-        (FORMAT, 1, Some(key)) => Ok(key.cipher(&salt)),
-        (FORMAT, 1, None) => Err(BackupError::Key(store.name(path))),
+    match (format, cipher) {
+        (FORMAT, 0) if salt == Salt::default() => match store.keys().accepts_plain() {
+            true => Ok(vec![FileCipher::NONE]),
+            false => Err(BackupError::Plain(store.name(path))),
+        },
+        (FORMAT, 1) => Ok(store.keys().ciphers(&salt)),
         _ => Err(damaged("its header is damaged")),
     }
 }

@@ -9,32 +9,48 @@
 //! An increment is written last. Only one can have a number, so there is one sequence, even if two nodes
 //! believe that they are the metadata leader.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use futures::future::join_all;
 use prost::Message;
-use proto::v1::{BackupFile, BackupIncrement, BackupMark, BackupTable, SavedHistory};
+use proto::v1::{BackupFile, BackupIncrement, BackupMark, BackupTable, SavedHistory, TableEntry};
 
-use crate::catalog::CONCURRENT_READS;
 use crate::file_format::FileEnd;
-use crate::{BackupError, Catalog, id};
+use crate::{BackupError, Catalog, damage};
 
 const INCREMENTS: &str = "increments";
 const CHANGES: &str = "changes";
 const MARKS: &str = "marks";
 /// The number of increments in a folder, so that the newest one is found without a list of all.
-const FOLDER_SIZE: u64 = 1_000;
+pub(crate) const FOLDER_SIZE: u64 = 1_000;
 
 /// The start of the paths of an increment's files. `random` distinguishes them from those of a failed attempt.
 pub fn changes_path(increment: u64, random: u64) -> String {
     format!("{CHANGES}/{}/{increment}-{random:016x}", increment / FOLDER_SIZE)
 }
 
+/// The path of the file with the changes of a table from a bucket on.
+pub fn changes_file(changes_path: &str, table: u32, first_bucket: u16) -> String {
+    format!("{changes_path}-{table}-{first_bucket}")
+}
+
+/// The increment that a file belongs to, and its table if it has changes. None: it is another file.
+pub(crate) fn parse_path(path: &str) -> Option<(u64, Option<u32>)> {
+    let name = path.strip_prefix(INCREMENTS).or(path.strip_prefix(CHANGES))?.rsplit('/').next()?;
+    let mut parts = name.split('-');
+    Some((parts.next()?.parse().ok()?, parts.nth(1).and_then(|table| table.parse().ok())))
+}
+
+/// Whether a table has continuous backup.
+pub fn is_continuous(table: &TableEntry) -> bool {
+    table.settings.as_ref().and_then(|settings| settings.history).is_some_and(|history| history.backup)
+}
+
 /// Whether a table can be restored from a backup and all increments up to this one: it has all changes
 /// since the backup.
 pub fn follows(increment: &BackupIncrement, table: &BackupTable) -> bool {
-    let is_later = |file: &BackupFile| runs_of(increment, file).all(|run| run.revision >= file.revision);
-    continues(increment, table) && table.files.iter().all(is_later)
+    continues(increment, table) && runs(increment, table).all(|(file, run)| run.revision >= file.revision)
 }
 
 /// Whether no change since a backup of a table is missing. The last ones may not be saved yet.
@@ -52,8 +68,16 @@ pub fn continues(increment: &BackupIncrement, table: &BackupTable) -> bool {
     })
 }
 
+/// The files of a table, each with the saved history of its buckets.
+pub(crate) fn runs<'a>(
+    increment: &'a BackupIncrement,
+    table: &'a BackupTable,
+) -> impl Iterator<Item = (&'a BackupFile, &'a SavedHistory)> {
+    table.files.iter().flat_map(|file| runs_of(increment, file).map(move |run| (file, run)))
+}
+
 /// The saved history of the buckets in a file.
-pub(crate) fn runs_of<'a>(
+fn runs_of<'a>(
     increment: &'a BackupIncrement,
     file: &BackupFile,
 ) -> impl Iterator<Item = &'a SavedHistory> + use<'a> {
@@ -64,9 +88,13 @@ pub(crate) fn runs_of<'a>(
 }
 
 impl Catalog {
-    /// An increment.
+    /// An increment that must exist. If it cannot be read, it is recorded as damaged.
     pub async fn increment(&self, number: u64) -> Result<BackupIncrement, BackupError> {
-        self.read_message(&increment_path(number)).await
+        damage::record_failure(self.store(), &increment_path(number), self.read_increment(number).await).await
+    }
+
+    pub(crate) async fn read_increment(&self, number: u64) -> Result<BackupIncrement, BackupError> {
+        self.read_message(&increment_path(number), |found: &BackupIncrement| found.number == number).await
     }
 
     /// Adds the next increment. Fails if there is already one with this number.
@@ -76,7 +104,7 @@ impl Catalog {
 
     /// The numbers of the oldest and the newest increment. None: there are none. Some between them can be
     /// missing: an interrupted deletion leaves old ones, and the store can lose some.
-    pub async fn increments(&self) -> Result<Option<RangeInclusive<u64>>, BackupError> {
+    pub(crate) async fn increments(&self) -> Result<Option<RangeInclusive<u64>>, BackupError> {
         let folders = self.numbered_folders(INCREMENTS).await?;
         let (mut oldest, mut newest) = (None, None);
         for folder in &folders {
@@ -94,137 +122,39 @@ impl Catalog {
         Ok(oldest.zip(newest).map(|(oldest, newest)| oldest..=newest))
     }
 
-    /// The numbers of all increments that can be read. After a change of the key, those before it cannot. None:
-    /// there are none.
-    pub async fn readable_increments(&self) -> Result<Option<RangeInclusive<u64>>, BackupError> {
-        match self.increments().await? {
-            Some(numbers) => self.readable(numbers).await,
-            None => Ok(None),
-        }
-    }
-
-    /// Those of some increments that can be read: the last ones.
-    async fn readable(
-        &self,
-        numbers: RangeInclusive<u64>,
-    ) -> Result<Option<RangeInclusive<u64>>, BackupError> {
-        let (mut first, newest) = numbers.into_inner();
-        if !self.is_readable(newest, newest).await? {
-            return Ok(None);
-        }
-        // Usually, there was only one key.
-        let mut readable = if self.is_readable(first, newest).await? { first } else { newest };
-        while first < readable {
-            let middle = first + (readable - first) / 2;
-            if self.is_readable(middle, newest).await? {
-                readable = middle;
-            } else {
-                first = middle + 1;
-            }
-        }
-        Ok(Some(readable..=newest))
-    }
-
-    async fn is_readable(&self, number: u64, newest: u64) -> Result<bool, BackupError> {
-        match self.next_increment(number, newest).await {
-            Ok(_) => Ok(true),
-            Err(BackupError::Key(_)) => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// The first of some increments for which a condition holds. It must hold for all later ones too.
-    pub async fn first_increment(
-        &self,
-        numbers: RangeInclusive<u64>,
-        holds: impl Fn(&BackupIncrement) -> bool,
-    ) -> Result<Option<BackupIncrement>, BackupError> {
-        let (mut first, mut end, mut found) = (*numbers.start(), *numbers.end() + 1, None);
-        while first < end {
-            let middle = first + (end - first) / 2;
-            match self.next_increment(middle, end - 1).await? {
-                Some(increment) if !holds(&increment) => first = increment.number + 1,
-                later => (end, found) = (middle, later.or(found)),
-            }
-        }
-        Ok(found)
-    }
-
-    /// The first increment from `number` to `last` that is not missing.
-    async fn next_increment(&self, number: u64, last: u64) -> Result<Option<BackupIncrement>, BackupError> {
-        match self.increment(number).await {
-            Err(BackupError::NotFound(_)) => {}
-            found => return found.map(Some),
-        }
-        let mut folders = self.numbered_folders(INCREMENTS).await?;
-        folders.retain(|folder| (number / FOLDER_SIZE..=last / FOLDER_SIZE).contains(folder));
-        for folder in folders {
-            let mut found = self.increments_in(folder).await?.into_iter();
-            if let Some(next) = found.find(|found| (number..=last).contains(found)) {
-                return self.increment(next).await.map(Some);
-            }
-        }
-        Ok(None)
-    }
-
-    /// The first of some increments that is missing. Only those from before the oldest backup are ever
-    /// deleted: the store has lost any other one.
-    pub async fn missing_increment(&self, numbers: RangeInclusive<u64>) -> Result<Option<u64>, BackupError> {
-        let (first, last) = numbers.into_inner();
-        let catalog = self.clone();
-        let folders = stream::iter(first / FOLDER_SIZE..=last / FOLDER_SIZE).map(move |folder| {
-            let catalog = catalog.clone();
-            async move { Ok::<_, BackupError>((folder, catalog.increments_in(folder).await?)) }
-        });
-        let mut folders = folders.buffered(CONCURRENT_READS);
-        while let Some((folder, found)) = folders.try_next().await? {
-            let start = first.max(folder * FOLDER_SIZE);
-            let end = last.saturating_add(1).min((folder + 1) * FOLDER_SIZE);
-            for number in (start..end).filter(|number| found.binary_search(number).is_err()) {
-                // A shared folder may list new files late.
-                match self.increment(number).await {
-                    Err(BackupError::NotFound(_)) => return Ok(Some(number)),
-                    Err(error @ BackupError::Store { .. }) => return Err(error),
-                    _ => {}
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    /// The first increment that can have changes after the start of a backup. If it is missing, the store
-    /// has lost it. It can have an earlier key.
-    pub async fn first_increment_after(
-        &self,
-        numbers: RangeInclusive<u64>,
-        backup: &str,
-    ) -> Result<u64, BackupError> {
-        let newest = *numbers.end();
-        let started_ms = id::started_ms(backup).unwrap_or_default();
-        let later = self.first_increment(numbers, |increment| increment.started_ms >= started_ms).await?;
-        // The one before may still have been running.
-        let before = later.map_or(newest, |later| later.number.saturating_sub(1));
-        Ok(before.max(1))
-    }
-
-    /// Compares the files of increments with all their checksums.
+    /// Compares the files of a few increments with all their checksums, and records the results.
     pub async fn verify_increments(&self, numbers: RangeInclusive<u64>) -> Result<(), BackupError> {
-        let catalog = self.clone();
-        let checks = stream::iter(numbers).map(move |number| {
-            let catalog = catalog.clone();
-            async move {
-                let increment = match catalog.increment(number).await {
-                    // After a change of the key, the next one does not continue from it.
-                    Err(BackupError::Key(_)) => return Ok(()),
-                    increment => increment?,
-                };
-                for file in increment.files {
-                    catalog.verify(&file).await?;
-                }
-                Ok::<_, BackupError>(())
+        let verify = |number| async move {
+            let increment = match self.increment(number).await {
+                Ok(increment) => increment,
+                Err(error) => return vec![Err(error)],
+            };
+            let mut results = vec![Ok(increment_path(number))];
+            for file in increment.files {
+                results.push(self.read_all(&file).await.map(|()| file.path));
             }
-        });
-        checks.buffered(CONCURRENT_READS).try_collect::<()>().await
+            results
+        };
+        let results: Vec<_> = join_all(numbers.map(verify)).await.into_iter().flatten().collect();
+        let intact: BTreeSet<&str> = results.iter().flatten().map(String::as_str).collect();
+        damage::remove(self.store(), |path| intact.contains(path)).await?;
+        results.into_iter().try_for_each(|result| result.map(drop))
+    }
+
+    /// Records whether an increment is unreadable, or one of its files is missing or has another size.
+    pub async fn check_increment(&self, number: u64) -> Result<(), BackupError> {
+        let increment = match self.increment(number).await {
+            Err(error) if error.is_permanent() => return Ok(()),
+            increment => increment?,
+        };
+        for file in increment.files {
+            match self.store().size(&file.path).await {
+                Ok(bytes) if bytes == file.bytes => {}
+                Ok(_) | Err(BackupError::NotFound(_)) => damage::record(self.store(), &file.path).await?,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Gives the end of an increment a name.
@@ -234,30 +164,15 @@ impl Catalog {
 
     /// The mark with a name.
     pub async fn mark(&self, name: &str) -> Result<BackupMark, BackupError> {
-        match self.read_message(&format!("{MARKS}/{name}")).await {
+        match self.read_message(&format!("{MARKS}/{name}"), |mark: &BackupMark| mark.name == name).await {
             Err(BackupError::NotFound(_)) => Err(BackupError::NotFound(format!("mark {name:?}"))),
             mark => mark,
         }
     }
 
-    /// Deletes everything from before the oldest backup. The two newest increments stay: the next one
-    /// continues from the last, and a backup that starts now can need both.
-    pub(crate) async fn delete_unused_increments(&self) -> Result<(), BackupError> {
-        let Some(numbers) = self.increments().await? else { return Ok(()) };
-        let Some(readable) = self.readable(numbers.clone()).await? else { return Ok(()) };
-        let first = match self.ids().await?.last() {
-            Some(oldest) => match self.first_increment_after(readable.clone(), oldest).await? {
-                // The backup may need some of those with an earlier key.
-                first if first <= *readable.start() => *numbers.start(),
-                first => first,
-            },
-            None => numbers.end().saturating_sub(1),
-        };
-        let is_unused = |path: &str| {
-            let name = path.rsplit('/').next().unwrap_or_default();
-            let number = name.split('-').next().unwrap_or_default().parse::<u64>();
-            number.is_ok_and(|number| number < first)
-        };
+    /// Deletes the increments before this one, with their files and marks.
+    pub(crate) async fn delete_increments_before(&self, first: u64) -> Result<(), BackupError> {
+        let is_unused = |path: &str| parse_path(path).is_some_and(|(number, _)| number < first);
         for kind in [INCREMENTS, CHANGES] {
             for folder in self.numbered_folders(kind).await? {
                 if folder > first / FOLDER_SIZE {
@@ -269,16 +184,13 @@ impl Catalog {
             }
         }
         for (path, _) in self.store().list(MARKS).await? {
-            let marked = match self.read_message::<BackupMark>(&path).await {
-                // Its increment has the same key.
-                Err(BackupError::Key(_)) => readable.start().saturating_sub(1),
-                mark => mark?.increment,
-            };
-            if marked < first {
-                self.store().delete(vec![path]).await?;
+            match self.read_message(&path, |_: &BackupMark| true).await {
+                Ok(mark) if mark.increment < first => self.store().delete(vec![path]).await?,
+                Err(error) if !error.is_permanent() => return Err(error),
+                _ => {}
             }
         }
-        Ok(())
+        damage::remove(self.store(), is_unused).await
     }
 
     async fn numbered_folders(&self, kind: &str) -> Result<Vec<u64>, BackupError> {
@@ -288,7 +200,7 @@ impl Catalog {
         Ok(folders)
     }
 
-    async fn increments_in(&self, folder: u64) -> Result<Vec<u64>, BackupError> {
+    pub(crate) async fn increments_in(&self, folder: u64) -> Result<Vec<u64>, BackupError> {
         let found = self.store().list(&format!("{INCREMENTS}/{folder}")).await?;
         let numbers = found.iter().filter_map(|(path, _)| path.rsplit('/').next()?.parse().ok());
         let mut numbers: Vec<u64> = numbers.collect();
@@ -296,13 +208,20 @@ impl Catalog {
         Ok(numbers)
     }
 
-    async fn read_message<M: Message + Default>(&self, path: &str) -> Result<M, BackupError> {
+    /// Reads a file with a single message. Its encryption does not prove its path, so `is_expected` does.
+    async fn read_message<M: Message + Default>(
+        &self,
+        path: &str,
+        is_expected: impl Fn(&M) -> bool,
+    ) -> Result<M, BackupError> {
         let end = FileEnd::read(self.store(), path).await?;
-        M::decode(end.last_block)
-            .map_err(|error| BackupError::Damaged { path: self.store().name(path), why: error.to_string() })
+        M::decode(end.last_block).ok().filter(is_expected).ok_or_else(|| BackupError::Damaged {
+            path: self.store().name(path),
+            why: "it has the content of another file".to_owned(),
+        })
     }
 }
 
-fn increment_path(number: u64) -> String {
+pub(crate) fn increment_path(number: u64) -> String {
     format!("{INCREMENTS}/{}/{number}", number / FOLDER_SIZE)
 }

@@ -7,6 +7,8 @@
 //!     started/<id>                           the same without files, until the backup is complete
 //!     data/<id>/<table>/<first>-<last>       the items of these buckets
 //!     increments/…, changes/…, marks/…       continuous backups: see [`increments`]
+//!     damaged/<path>                         empty: a reader has found this file damaged or missing
+//!     names/<name>                           empty: the name of the cluster, for readers without its key
 //!
 //!   every file    header │ block … │ last block │ trailer
 //!     header      "TRILITHB" │ format u8 (1) │ cipher u8 │ salt 16 bytes
@@ -20,23 +22,27 @@
 //! LZ4 unless that would make it larger.
 //!
 //! Cipher 0 means none, and the salt is zero. Cipher 1 is AES-256-GCM: the key of the file is the
-//! HMAC-SHA256 of the salt with the key of the store, which is the SHA-256 hash of the line in its file.
+//! HMAC-SHA256 of the salt with the key of the store, which is the SHA-256 hash of a line in its file.
 //! The nonce is the number of the block, from 0, or 2^64 - 1 for the last block. The lengths of a block are
 //! authenticated with it.
 //!
 //! **Every later release reads this format.** `e2e/fixtures/backup-1` is a backup of format 1.
 //!
-//! Start reading in [`catalog`].
+//! Start reading in [`catalog`]. [`Inventory`] knows what can be restored.
 
 mod block;
 mod bucket_digest;
 pub mod catalog;
+mod clusters;
+mod damage;
 mod data_file;
 mod encryption;
 mod file_format;
 pub mod id;
+mod increment_log;
 pub mod increments;
-mod restore_point;
+mod inventory;
+mod restore_plan;
 mod retention;
 mod schedule;
 mod store;
@@ -47,7 +53,10 @@ mod tests;
 pub use bucket_digest::BucketDigest;
 pub use catalog::Catalog;
 pub use data_file::{BucketReader, DataFileEncoder, DataFileReader};
-pub use restore_point::{RestorePoint, format_time, saved_until};
+pub use increment_log::IncrementLog;
+pub use inventory::Inventory;
+pub use proto::restore::format_time;
+pub use restore_plan::{ClusterPlan, SavedMetadata, TablePlan};
 pub use retention::{BadRetention, Retention};
 pub use schedule::{BadSchedule, Schedule};
 pub use store::{BackupError, Store, Upload};

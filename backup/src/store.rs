@@ -11,10 +11,11 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use object_store::buffered::BufWriter;
 use object_store::path::Path as ObjectPath;
 use object_store::{GetOptions, ObjectStore, PutMode, PutOptions};
+use placement::ClusterId;
 use tokio::io::AsyncWriteExt as _;
 
 use crate::StoreUrl;
-use crate::encryption::EncryptionKey;
+use crate::encryption::{EncryptionKey, KeyRing};
 
 mod connect;
 
@@ -63,12 +64,17 @@ pub enum BackupError {
         /// Its format.
         found: u8,
     },
-    /// A table cannot be restored to a time.
+    /// The requested state is not saved, or is ambiguous.
     #[error("{0}")]
     NotRestorable(String),
     /// The backup is encrypted, and the key is missing or another one.
     #[error("{0} is encrypted with a key that is not in the credentials folder")]
     Key(String),
+    /// The store has a key, but the object is not encrypted.
+    #[error(
+        "{0} is not encrypted, so it may be forged: if you trust it, add the line `none` to `encryption_key`"
+    )]
+    Plain(String),
 }
 
 impl BackupError {
@@ -84,14 +90,15 @@ pub struct Store {
     objects: Arc<dyn ObjectStore>,
     /// The folder within the store.
     root: ObjectPath,
-    key: Option<EncryptionKey>,
+    keys: KeyRing,
 }
 
 impl Store {
     /// Creates the folder of a `file://` store. Only for stores that are set or written to: for others, the
-    /// error of a missing folder shows a wrong URL.
-    pub fn create_folder(url: &StoreUrl) -> Result<(), BackupError> {
-        connect::create_folder(url)
+    /// error of a missing folder shows a wrong URL. Other users of the machine get no access to it, or to the
+    /// folder of the cluster in it.
+    pub fn create_folder(url: &StoreUrl, cluster: Option<ClusterId>) -> Result<(), BackupError> {
+        connect::create_folder(url, cluster)
     }
 
     /// Opens a store, without connecting to it. `credentials` is a folder with one file for each option of
@@ -103,13 +110,17 @@ impl Store {
 
     /// A store on other objects, for tests and simulations.
     pub fn with_objects(objects: Arc<dyn ObjectStore>) -> Self {
-        Self { objects, root: ObjectPath::default(), key: None }
+        Self { objects, root: ObjectPath::default(), keys: KeyRing::new(None) }
     }
 
-    /// The same store with another key.
-    #[cfg(test)]
+    /// The same store with the keys in the text of an `encryption_key`.
+    pub fn with_keys(&self, text: &[u8]) -> Result<Self, BackupError> {
+        Ok(Self { keys: connect::parse_keys(text)?, ..self.clone() })
+    }
+
+    /// The same store with a single key.
     pub(crate) fn with_key(&self, key: Option<EncryptionKey>) -> Self {
-        Self { key, ..self.clone() }
+        Self { keys: KeyRing::new(key), ..self.clone() }
     }
 
     /// Checks that objects can be written, read, listed and deleted, and that an existing object is not
@@ -147,7 +158,7 @@ impl Store {
 
     /// Identifies the key for files in this store. Empty: they are not encrypted.
     pub fn key_id(&self) -> Bytes {
-        self.key.as_ref().map(EncryptionKey::id).unwrap_or_default()
+        self.key().map(EncryptionKey::id).unwrap_or_default()
     }
 
     /// Fails if this store has another key than that of the metadata leader. `key_id` is absent if that is
@@ -156,7 +167,7 @@ impl Store {
         if key_id.is_none_or(|key_id| *key_id == self.key_id()) {
             return Ok(());
         }
-        let what = match (&self.key, key_id.is_some_and(Bytes::is_empty)) {
+        let what = match (self.key(), key_id.is_some_and(Bytes::is_empty)) {
             (None, _) => "this node has no `encryption_key`, but the metadata leader has one",
             (Some(_), true) => "this node has an `encryption_key`, but the metadata leader has none",
             (Some(_), false) => "this node and the metadata leader have different keys in `encryption_key`",
@@ -178,7 +189,12 @@ impl Store {
 
     /// The key for files in this store.
     pub(crate) fn key(&self) -> Option<&EncryptionKey> {
-        self.key.as_ref()
+        self.keys.current()
+    }
+
+    /// The keys with which files are read.
+    pub(crate) fn keys(&self) -> &KeyRing {
+        &self.keys
     }
 
     /// The name of an object in errors.

@@ -303,6 +303,19 @@ async fn the_files_of_a_backup_that_starts_during_a_deletion_stay() {
 }
 
 #[tokio::test]
+async fn a_deposed_leader_does_not_delete_the_files_of_a_later_backup() {
+    let (_, catalog) = in_memory();
+    // The leader stalls right after its confirmation, and the next one starts a backup.
+    let fence = async {
+        catalog.begin(&manifest(&catalog, "2", Vec::new())).await.unwrap();
+        write(&catalog, "2", &samples()).await;
+        Ok::<_, ()>(Vec::new())
+    };
+    catalog.delete_fenced(fence).await.unwrap_err();
+    assert_eq!(catalog.data_files("2").await.unwrap().len(), 1);
+}
+
+#[tokio::test]
 async fn after_a_change_of_the_key_old_backups_stay_and_others_are_deleted() {
     let store = Store::with_objects(Arc::new(InMemory::new()));
     let [old, new] = [1, 2].map(|byte| catalog(store.with_key(key(byte))));
@@ -313,10 +326,44 @@ async fn after_a_change_of_the_key_old_backups_stay_and_others_are_deleted() {
     new.delete(&["2"], new.files().await.unwrap()).await.unwrap();
     old.verify(&kept).await.unwrap();
     assert!(matches!(new.verify(&expired).await, Err(BackupError::NotFound(_))));
+}
 
-    assert!(new.has_current_encryption("3").await.unwrap());
-    back_up(&catalog(store.with_key(None)), "4", Vec::new()).await;
-    assert!(!new.has_current_encryption("4").await.unwrap());
+#[tokio::test]
+async fn earlier_keys_decrypt_and_plain_files_need_permission() {
+    let store = Store::with_objects(Arc::new(InMemory::new()));
+    let with_keys = |lines: &[&str]| catalog(store.with_keys(lines.join("\n").as_bytes()).unwrap());
+    let [old, new] = ["o", "n"].map(|letter| letter.repeat(32));
+    let file = write(&with_keys(&[&old]), "1", &samples()).await;
+    back_up(&with_keys(&[&old]), "1", vec![file.clone()]).await;
+    let both = with_keys(&[&new, &old]);
+    assert_eq!(read(&both, &file, None).await.unwrap(), samples());
+    assert!(matches!(both.with_current_key().manifest("1").await, Err(BackupError::Key(_))));
+    back_up(&both, "2", Vec::new()).await;
+    with_keys(&[&new]).manifest("2").await.unwrap();
+
+    back_up(&catalog(store.clone()), "3", Vec::new()).await;
+    assert!(matches!(both.manifest("").await, Err(BackupError::Plain(_))));
+    let forged = Inventory::read(&both).await.unwrap().plan_cluster("", "").await.err().unwrap();
+    assert!(forged.to_string().contains("is not encrypted"), "{forged}");
+    with_keys(&[&new, "none"]).manifest("3").await.unwrap();
+}
+
+#[tokio::test]
+async fn damage_is_known_from_the_first_read_until_the_file_is_verified() {
+    let (objects, catalog) = in_memory();
+    let file = write(&catalog, "one", &samples()).await;
+    let backup = back_up(&catalog, "one", vec![file.clone()]).await;
+    let is_damaged = async || Inventory::read(&catalog).await.unwrap().damage_in(&backup.tables).is_some();
+    let location = ObjectPath::from(catalog.store().name(&file.path));
+    let mut bytes = content(&objects, &location).await;
+    bytes[40] ^= 1;
+    objects.put(&location, bytes.clone().into()).await.unwrap();
+    read(&catalog, &file, None).await.unwrap_err();
+    assert!(is_damaged().await);
+    bytes[40] ^= 1;
+    objects.put(&location, bytes.into()).await.unwrap();
+    catalog.verify(&file).await.unwrap();
+    assert!(!is_damaged().await);
 }
 
 #[tokio::test]
@@ -328,8 +375,10 @@ async fn after_a_change_of_the_key_earlier_increments_are_left_out() {
         let increment = BackupIncrement { number, started_ms: number * 1_000, ..BackupIncrement::default() };
         catalog.add_increment(&increment).await.unwrap();
     }
-    assert_eq!(new.readable_increments().await.unwrap(), Some(7..=9));
-    assert_eq!(old.readable_increments().await.unwrap(), None);
+    for (catalog, number) in [(&old, 6), (&new, 9)] {
+        let newest = IncrementLog::read(catalog).await.unwrap().newest().await.unwrap();
+        assert_eq!(newest.unwrap().number, number);
+    }
 
     let [first, last] = [7_000, 9_000].map(|started_ms| id::create(started_ms, 0));
     back_up(&new, &first, Vec::new()).await;
@@ -344,15 +393,42 @@ async fn after_a_change_of_the_key_earlier_increments_are_left_out() {
 async fn the_only_cluster_is_found() {
     let store = Store::with_objects(Arc::new(InMemory::new()));
     store.create("checks/node", Vec::new()).await.unwrap();
-    assert!(matches!(Catalog::find(store.clone()).await, Err(BackupError::NotFound(_))));
+    assert!(Catalog::find(&store, "").await.unwrap().is_none());
     let first = catalog(store.clone());
     back_up(&first, "one", Vec::new()).await;
-    assert_eq!(Catalog::find(store.clone()).await.unwrap().cluster(), first.cluster());
+    assert_eq!(Catalog::find(&store, "").await.unwrap().unwrap().cluster(), first.cluster());
     let second = Catalog::new(store.clone(), ClusterId::from_bytes(&[6; 16]).unwrap());
     back_up(&second, "one", Vec::new()).await;
-    let error = Catalog::find(store).await.unwrap_err().to_string();
+    let error = Catalog::find(&store, "").await.unwrap_err().to_string();
     assert!(error.contains(&first.cluster().to_string()), "{error}");
     assert!(error.contains(&second.cluster().to_string()), "{error}");
+}
+
+#[tokio::test]
+async fn a_name_means_its_last_cluster_also_without_the_key() {
+    let store = Store::with_objects(Arc::new(InMemory::new()));
+    let back_up = async |cluster: u8, name: &str, moment_ms: u64| {
+        let catalog = Catalog::new(store.with_key(key(1)), ClusterId::from_bytes(&[cluster; 16]).unwrap());
+        let manifest = manifest(&catalog, &id::create(moment_ms, 0), Vec::new());
+        let manifest = BackupManifest { cluster_name: name.to_owned(), moment_ms, ..manifest };
+        catalog.begin(&manifest).await.unwrap();
+        catalog.finish(&manifest).await.unwrap();
+    };
+    let find = async |name: &str, byte: u8| {
+        let found = Catalog::find(&store.with_key(key(byte)), name).await;
+        found.map(|found| found.map(|catalog| catalog.cluster().to_bytes()[0]))
+    };
+    back_up(7, "shop/orders", 1_000).await;
+    back_up(6, "shop/orders", 2_000).await;
+    back_up(5, "test/orders", 3_000).await;
+    for byte in [1, 2] {
+        assert_eq!(find("shop/orders", byte).await.unwrap(), Some(6));
+        assert_eq!(find("shop", byte).await.unwrap(), None);
+    }
+    // The predecessor is still running.
+    back_up(7, "shop/orders", 4_000).await;
+    let error = find("shop/orders", 1).await.unwrap_err().to_string();
+    assert!(error.contains("0606 (shop/orders, saved until 1970-01-01T00:00:02Z, items: 0"), "{error}");
 }
 
 #[tokio::test]
@@ -379,7 +455,7 @@ async fn backups_of_format_1_are_readable() {
     let url = format!("file://{}", folder.display()).parse().unwrap();
     let is_update = std::env::var_os("UPDATE_FIXTURES").is_some();
     if is_update {
-        Store::create_folder(&url).unwrap();
+        Store::create_folder(&url, None).unwrap();
     }
     let store = Store::open(&url, None).expect("UPDATE_FIXTURES=1 writes missing fixtures");
     for (id, key) in [("encrypted", key(1)), ("plain", None)] {

@@ -123,13 +123,13 @@ calls! {
     /// Checks some files of a backup.
     verify_backup(VerifyBackupRequest) -> VerifyBackupResponse, |_| Effect::ReadOnly;
     /// Deletes a backup.
-    delete_backup(DeleteBackupRequest) -> DeleteBackupResponse, |_| Effect::Idempotent;
+    delete_backup(DeleteBackupRequest) -> DeleteBackupResponse, |_| Effect::NotIdempotent;
     /// Names the present moment of the tables with continuous backup.
     mark_backup(MarkBackupRequest) -> MarkBackupResponse, |_| Effect::NotIdempotent;
     /// Checks whether every node can use a store.
     check_backup_store(CheckBackupStoreRequest) -> CheckBackupStoreResponse, |_| Effect::Idempotent;
     /// Starts to restore a table or a cluster.
-    restore(RestoreRequest) -> RestoreResponse, |_| Effect::Idempotent;
+    restore(RestoreRequest) -> RestoreResponse, |_| Effect::NotIdempotent;
     /// Plans or starts the recovery of partitions without a majority.
     recover(RecoverRequest) -> RecoverResponse, |_| Effect::Idempotent;
     /// Recovers the meta group from its replica on the called node.

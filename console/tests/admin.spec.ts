@@ -138,10 +138,11 @@ test('set a store, back up, and restore a table under another name', async ({ pa
   await expect(page.getByRole('status')).toContainText('Newest backup');
 
   await page.getByRole('region', { name: 'Backups' }).getByRole('button', { name: 'Restore table as…' }).click();
-  await dialog.getByRole('combobox').selectOption(table);
+  await dialog.getByRole('combobox', { name: 'Table' }).selectOption(table);
   await dialog.getByRole('textbox').fill(`${table}-copy`);
   await dialog.getByRole('button', { name: 'Restore' }).click();
   await expect(page.getByRole('heading', { name: `${table}-copy` })).toBeVisible();
+  await expect(page.getByText('Restored with 1 item as of')).toBeVisible();
   const restored = async () => (await page.request.get(`${urlOf(2)}/api/v1/tables/${table}-copy/kv/ann`)).json();
   await expect.poll(restored).toMatchObject({ value: { city: 'Graz' } });
 });

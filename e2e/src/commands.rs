@@ -24,6 +24,15 @@ pub async fn trilith(endpoints: &str, arguments: &[&str]) -> anyhow::Result<Comm
     run("trilith", arguments, &[("TRILITH_ENDPOINT", endpoints)]).await
 }
 
+/// Runs a line of a document in a shell, with `trilith` for these endpoints.
+pub async fn shell(endpoints: &str, line: &str) -> anyhow::Result<CommandResult> {
+    let folder = programs::find("trilith")?.with_file_name("");
+    let mut command = Command::new("bash");
+    command.args(["-e", "-o", "pipefail", "-c", line]).env("TRILITH_ENDPOINT", endpoints);
+    command.env("PATH", format!("{}:{}", folder.display(), std::env::var("PATH")?));
+    Ok(CommandResult::from_output(line.to_owned(), &programs::run_to_end(line, &mut command, b"").await?))
+}
+
 /// Runs one of the product's programs.
 pub async fn run(
     program: &str,

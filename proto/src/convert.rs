@@ -113,6 +113,7 @@ pub fn table_entry(
     settings: Option<v1::TableSettings>,
 ) -> v1::TableEntry {
     v1::TableEntry {
+        restored: None,
         table: table.id.0,
         name: table.name.to_string(),
         buckets: u32::from(table.buckets.get()),

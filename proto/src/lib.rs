@@ -4,8 +4,8 @@
 //! `codegen/tests/generated.rs` writes `src/generated/` and checks it. This crate adds the file
 //! descriptors for reflection, [`convert`] to and from the types of `placement`, [`failure`], which
 //! converts between [`v1::ErrorDetail`] and gRPC statuses, [`operation`], which has the properties of
-//! operations and the types of their responses, the limit of nested [`json`], and histograms of
-//! [`latencies`].
+//! operations and the types of their responses, the limit of nested [`json`], histograms of
+//! [`latencies`], and the result of a [`restore`] in words.
 
 #[expect(clippy::all, clippy::pedantic, reason = "generated code")]
 pub mod v1 {
@@ -21,6 +21,7 @@ pub mod json;
 pub mod latencies;
 pub mod operation;
 pub mod redact;
+pub mod restore;
 
 pub use code::Code;
 pub use operation::{OperationKind, ResultKind, Right, TypedOperation};

@@ -274,6 +274,8 @@ pub struct Storage {
 pub struct Backup {
     /// The store of the cluster's backups; none: off.
     pub store: Option<StoreUrl>,
+    /// The name of the cluster in the store; none: it has only its id.
+    pub name: Option<String>,
     /// When backups start; none: only on request.
     pub schedule: Option<Schedule>,
     /// When restore tests start; none: only on request.
@@ -282,6 +284,8 @@ pub struct Backup {
     pub keep: Option<Retention>,
     /// The folder with the credentials of stores; none: they come from the environment.
     pub credentials: Option<PathBuf>,
+    /// Whether the data folder is encrypted. Backups have their own key.
+    pub is_data_encrypted: bool,
 }
 
 /// Logging.
@@ -529,6 +533,7 @@ impl From<&NodeConfig> for Settings {
             backup_store: Some(config.backup.store.clone().into()),
             backup_schedule: Some(config.backup.schedule.clone().into()),
             backup_test_schedule: Some(config.backup.test_schedule.clone().into()),
+            backup_name: Some(config.backup.name.clone().into()),
             backup_keep: Some(config.backup.keep.into()),
             backup_credentials: config.backup.credentials.clone(),
             log_format: Some(config.logging.format),

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::fs;
 use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +14,10 @@ use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as ObjectPath;
 use object_store::{ClientConfigKey, ObjectStore, ObjectStoreScheme, RetryConfig};
+use placement::ClusterId;
 
 use super::{Store, describe};
-use crate::encryption::EncryptionKey;
+use crate::encryption::KeyRing;
 use crate::{BackupError, StoreUrl};
 
 /// The file with the key that encrypts backups.
@@ -26,8 +28,8 @@ const MAX_RETRIES: usize = 3;
 /// of `object_store`.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Options of an object store, and the key of the store.
-type Credentials = (Vec<(String, String)>, Option<EncryptionKey>);
+/// Options of an object store, and the keys of the store.
+type Credentials = (Vec<(String, String)>, KeyRing);
 
 /// Opens an object store. The builders have the same methods, but no common trait. Later options replace
 /// earlier ones. The first key of an endpoint takes precedence over the others.
@@ -57,12 +59,13 @@ macro_rules! connect {
 pub fn open(url: &StoreUrl, credentials: Option<&Path>) -> Result<Store, BackupError> {
     // The HTTP client has no cryptography of its own. An error means that there is a default already.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let (mut options, key) = credentials.map(read_credentials).transpose()?.unwrap_or_default();
+    let credentials = credentials.map(read_credentials).transpose()?;
+    let (mut options, keys) = credentials.unwrap_or_else(|| (Vec::new(), KeyRing::new(None)));
     options.extend(url.options());
     let (scheme, root) = ObjectStoreScheme::parse(&url.location()).map_err(|error| invalid(&error))?;
     let objects: Arc<dyn ObjectStore> = match scheme {
         ObjectStoreScheme::Local => {
-            return Ok(Store { objects: open_folder(url)?, root: ObjectPath::default(), key });
+            return Ok(Store { objects: open_folder(url)?, root: ObjectPath::default(), keys });
         }
         ObjectStoreScheme::AmazonS3 => {
             connect!(url, options, AmazonS3Builder, AmazonS3ConfigKey, S3Endpoint, Endpoint)
@@ -75,18 +78,20 @@ pub fn open(url: &StoreUrl, credentials: Option<&Path>) -> Result<Store, BackupE
         }
         _ => return Err(BackupError::Options(format!("{url} is not supported"))),
     };
-    Ok(Store { objects, root, key })
+    Ok(Store { objects, root, keys })
 }
 
 /// Creates the folder of a store, if it is one.
-pub fn create_folder(url: &StoreUrl) -> Result<(), BackupError> {
+pub fn create_folder(url: &StoreUrl, cluster: Option<ClusterId>) -> Result<(), BackupError> {
     if url.location().scheme() != "file" {
         return Ok(());
     }
-    let folder = folder(url)?;
+    let mut folder = folder(url)?;
+    folder.extend(cluster.map(|cluster| cluster.to_string()));
     let cannot_create =
         |error: io::Error| BackupError::Options(format!("cannot create {}: {error}", folder.display()));
-    fs::create_dir_all(&folder).map_err(cannot_create)
+    // Nodes with different users can share a group.
+    fs::DirBuilder::new().recursive(true).mode(0o770).create(&folder).map_err(cannot_create)
 }
 
 fn folder(url: &StoreUrl) -> Result<PathBuf, BackupError> {
@@ -107,7 +112,7 @@ fn read_credentials(folder: &Path) -> Result<Credentials, BackupError> {
     let unreadable = |path: &Path, error: io::Error| {
         BackupError::Options(format!("cannot read the credentials in {}: {error}", path.display()))
     };
-    let (mut options, mut key) = (Vec::new(), None);
+    let (mut options, mut keys) = (Vec::new(), KeyRing::new(None));
     for entry in fs::read_dir(folder).map_err(|error| unreadable(folder, error))? {
         let path = entry.map_err(|error| unreadable(folder, error))?.path();
         let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default().to_ascii_lowercase();
@@ -116,9 +121,7 @@ fn read_credentials(folder: &Path) -> Result<Credentials, BackupError> {
         }
         let content = fs::read(&path).map_err(|error| unreadable(&path, error))?;
         if name == ENCRYPTION_KEY {
-            let why = "the encryption_key must be one line of at least 32 random characters, as \
-                       `openssl rand -base64 32` prints it";
-            key = Some(EncryptionKey::parse(&content).ok_or_else(|| BackupError::Options(why.to_owned()))?);
+            keys = parse_keys(&content)?;
             continue;
         }
         match String::from_utf8(content) {
@@ -126,7 +129,14 @@ fn read_credentials(folder: &Path) -> Result<Credentials, BackupError> {
             Err(_) => return Err(BackupError::Options(format!("the option {name:?} is not text"))),
         }
     }
-    Ok((options, key))
+    Ok((options, keys))
+}
+
+/// Parses the text of an `encryption_key`.
+pub fn parse_keys(text: &[u8]) -> Result<KeyRing, BackupError> {
+    let why = "each line of the encryption_key must have at least 32 random characters, as \
+               `openssl rand -base64 32` prints them";
+    KeyRing::parse(text).ok_or_else(|| BackupError::Options(why.to_owned()))
 }
 
 /// Whether any kind of store has this option. A folder can have the credentials of several stores.
@@ -197,7 +207,7 @@ mod tests {
         let error = open().unwrap_err().to_string();
         assert!(error.contains("new/backups: No such file"), "{error}");
         assert!(!folder.path().join("new").exists());
-        Store::create_folder(&url.parse().unwrap()).unwrap();
+        Store::create_folder(&url.parse().unwrap(), None).unwrap();
         let store = open().unwrap();
         assert!(store.key().is_some());
         store.check("node").await.unwrap();

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use ::backup::{Catalog, DataFileReader, StoreUrl};
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use client::{Admin, Error, Item};
@@ -77,7 +77,7 @@ pub struct Store {
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Now {
-    /// Return at once. `trilith backup list` shows the backup when it is done.
+    /// Return when it has started. `trilith backup list` shows the backup when it is done.
     #[arg(long)]
     no_wait: bool,
 }
@@ -153,7 +153,11 @@ impl BackupCommand {
             }
             Self::List(source) => {
                 let request = ListBackupsRequest { source: Some(source.into()) };
-                let backups = connect(global).await?.list_backups(request).await?.backups;
+                let backups = connect(global).await?.list_backups(request.clone()).await?.backups;
+                note_cluster(
+                    request.source.as_ref(),
+                    backups.first().and_then(|backup| backup.source.as_ref()),
+                );
                 out.show(
                     || backup_columns(&backups).to_string(),
                     || Value::Array(backups.iter().map(backup_json).collect()),
@@ -185,7 +189,13 @@ impl Store {
         };
         if url != "off" {
             let store = parse_url(&url)?.to_string();
-            let problems = admin.check_backup_store(CheckBackupStoreRequest { store }).await?.problems;
+            let checked = admin.check_backup_store(CheckBackupStoreRequest { store }).await?;
+            if checked.lacks_encryption {
+                note(
+                    "warning: the nodes encrypt their data, but backups will not be encrypted: add an `encryption_key` to `backup_credentials`",
+                );
+            }
+            let problems = checked.problems;
             if !problems.is_empty() {
                 out.show(|| problems.join("\n"), || json!({"store": url, "problems": problems}))?;
                 note("the setting was not changed");
@@ -206,9 +216,19 @@ impl Store {
 impl Now {
     async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let admin = connect(global).await?;
-        let job = admin.start_backup(StartBackupRequest::default()).await?.job.unwrap_or_default();
-        ensure!(!job.is_restore, "a restore of the cluster is running: start the backup when it has ended");
-        let id = job.id;
+        let mut started = admin.start_backup(StartBackupRequest::default()).await?;
+        if let Some(running) = started.job.as_ref().filter(|_| started.already) {
+            note(format_args!(
+                "waiting for {}, which has started earlier and can lack the last writes",
+                running.id
+            ));
+            if wait_for_end(global, &admin, &running.id).await?.is_none() {
+                note("no new backup was started");
+                return Ok(Exit::Failed);
+            }
+            started = admin.start_backup(StartBackupRequest::default()).await?;
+        }
+        let id = started.job.unwrap_or_default().id;
         if self.no_wait {
             out.show(|| format!("started {id}"), || json!({"backup": id}))?;
             return Ok(Exit::Done);
@@ -230,7 +250,7 @@ impl Read {
         let store = ::backup::Store::open(&parse_url(&self.store)?, self.credentials.as_deref())?;
         let catalog = match self.cluster {
             Some(cluster) => Catalog::new(store, ClusterId(cluster)),
-            None => Catalog::find(store).await?,
+            None => Catalog::find(&store, "").await?.context("the backup store has no backup")?,
         };
         let manifest = catalog.manifest(self.id.as_deref().unwrap_or_default()).await?;
         let mut tables = manifest.tables.iter();
@@ -240,6 +260,12 @@ impl Read {
             note(format_args!("the backup {backup} has no table {table:?}"));
             return Ok(Exit::NotMet);
         };
+        if found.entry.as_ref().is_some_and(::backup::increments::is_continuous) {
+            let time = ::backup::format_time(manifest.moment_ms);
+            note(format_args!(
+                "these are the items as of {time}: `trilith restore` also has the changes since"
+            ));
+        }
         let prefix = bytes(self.prefix);
         let (mut writer, mut lines) = (FileFormat::Jsonl.writer(0), Vec::new());
         for file in &found.files {
@@ -278,6 +304,7 @@ impl From<Source> for BackupSource {
             store: source.store.unwrap_or_default(),
             cluster: cluster.unwrap_or_default(),
             backup: source.id.unwrap_or_default(),
+            cluster_name: String::new(),
         }
     }
 }
@@ -328,7 +355,20 @@ pub(super) async fn wait_unless_interrupted<T>(
 
 /// Waits until a job has succeeded. Returns `None` if the user interrupts this, or after --timeout. The
 /// job continues then.
-pub(super) async fn wait_for_job(
+async fn wait_for_job(
+    global: &Global,
+    admin: &Admin,
+    id: &str,
+) -> anyhow::Result<Option<StartBackupResponse>> {
+    let ended = wait_for_end(global, admin, id).await?;
+    match ended.as_ref().and_then(|ended| ended.job.as_ref()) {
+        Some(job) if !job.failure.is_empty() => bail!("{id} failed: {}", job.failure),
+        _ => Ok(ended),
+    }
+}
+
+/// The same for a job that may fail.
+pub(super) async fn wait_for_end(
     global: &Global,
     admin: &Admin,
     id: &str,
@@ -351,13 +391,17 @@ pub(super) async fn wait_for_job(
     });
     let ended = ended.await;
     display.clear();
-    let ended = ended?;
-    if let Some(job) = ended.as_ref().and_then(|ended| ended.job.as_ref())
-        && !job.failure.is_empty()
+    ended
+}
+
+/// Names the cluster that was found in another store.
+pub(super) fn note_cluster(requested: Option<&BackupSource>, found: Option<&BackupSource>) {
+    let was_searched = requested.is_some_and(|source| !source.store.is_empty() && source.cluster.is_empty());
+    if let Some(cluster) =
+        found.filter(|_| was_searched).and_then(|source| ClusterId::from_bytes(&source.cluster))
     {
-        bail!("{} failed: {}", job.id, job.failure);
+        note(format_args!("using the backups of cluster {cluster}"));
     }
-    Ok(ended)
 }
 
 async fn describe(admin: &Admin, mut source: BackupSource, out: &mut Output) -> anyhow::Result<Exit> {
@@ -402,6 +446,7 @@ async fn verify(admin: &Admin, source: BackupSource, out: &mut Output) -> anyhow
             response.damages.iter().try_for_each(|damage| out.line(damage))?;
             out.flush()?;
         }
+        note_cluster(request.source.as_ref(), response.source.as_ref());
         damages.extend(response.damages);
         // A large file takes several calls. Until it is checked, they return the same number of files.
         let is_complete = response.files >= response.total_files;
@@ -425,7 +470,8 @@ async fn verify(admin: &Admin, source: BackupSource, out: &mut Output) -> anyhow
 async fn test(global: &Global, source: BackupSource, out: &mut Output) -> anyhow::Result<Exit> {
     let admin = connect(global).await?;
     let request = RestoreRequest { source: Some(source), is_test: true, ..RestoreRequest::default() };
-    let response = admin.restore(request).await?;
+    let response = admin.restore(request.clone()).await?;
+    note_cluster(request.source.as_ref(), response.source.as_ref());
     let backup = response.source.unwrap_or_default().backup;
     let test = response.job.unwrap_or_default();
     let Some(ended) = wait_for_job(global, &admin, &test.id).await? else {
@@ -453,7 +499,7 @@ fn exported(item: Item, clock_ms: u64) -> Option<FileItem> {
 
 fn backup_columns(backups: &[BackupSummary]) -> Columns {
     let mut columns =
-        Columns::new(["BACKUP", "ONE MOMENT", "ITEMS", "SIZE", "RESTORABLE UNTIL", "RESTORE TEST"]);
+        Columns::new(["BACKUP", "ONE MOMENT", "ITEMS", "SIZE", "RESTORABLE UNTIL", "RESTORE TEST", "DAMAGE"]);
     for backup in backups {
         columns.row([
             backup.source.as_ref().map_or_else(String::new, |source| source.backup.clone()),
@@ -462,6 +508,7 @@ fn backup_columns(backups: &[BackupSummary]) -> Columns {
             show_bytes(backup.bytes),
             show_until(backup.restorable_until_ms),
             backup.last_test.as_ref().map(test_text).unwrap_or_default(),
+            backup.damage.clone(),
         ]);
     }
     columns
@@ -503,6 +550,7 @@ fn backup_json(backup: &BackupSummary) -> Value {
         "items": backup.items,
         "bytes": backup.bytes,
         "restorable_until_ms": backup.restorable_until_ms,
+        "damage": backup.damage,
         "tables": tables.collect::<Vec<_>>(),
         "last_test": backup.last_test.as_ref().map(|test| json!({
             "started_ms": test.started_ms,

@@ -78,15 +78,15 @@ Examples:
 
 With --restore, the node may belong to a cluster already: repeat the command if the restore fails.")]
 pub struct Init {
-    /// Restore the newest backup in this store: all tables, settings and users. If the store has backups
+    /// Restore the newest state in this store: all tables, settings and users. If the store has backups
     /// of several clusters, add the UUID of one: URL#UUID.
     #[arg(long, value_name = "URL")]
     restore: Option<String>,
-    /// The id of the backup [default: the newest one]
+    /// Restore the state in this backup, without the changes since.
     #[arg(long, value_name = "ID", requires = "restore")]
     backup: Option<String>,
     /// Restore tables with continuous backup to a time, or to a mark of `trilith backup mark`.
-    #[arg(long, value_name = "TIME|MARK", requires = "restore", conflicts_with = "backup")]
+    #[arg(long, value_name = "TIME|MARK", requires = "restore")]
     to: Option<String>,
 }
 

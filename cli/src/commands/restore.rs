@@ -2,30 +2,32 @@
 
 use std::ffi::OsString;
 
-use anyhow::bail;
+use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use client::{Admin, Error};
 use placement::after_prefix;
-use proto::v1::{DescribeTableRequest, RestoreProgress, RestoreRequest};
-use serde_json::json;
+use proto::restore::{format_time, table_summary};
+use proto::v1::{DescribeTableRequest, RestoreProgress, RestoreRequest, TableRestore};
+use serde_json::{Value, json};
 
-use super::backup::{JobDisplay, Source, connect, wait_for_job, wait_unless_interrupted};
+use super::backup::{JobDisplay, Source, connect, note_cluster, wait_for_end, wait_unless_interrupted};
 use super::bytes;
 use crate::arguments::Global;
 use crate::exit::Exit;
+use crate::json::id;
 use crate::output::{Output, note};
 
 const EXAMPLES: &str = "\
 Examples:
-  trilith restore orders --as orders-before    # beside the existing table
   trilith restore orders                       # the table was dropped
+  trilith restore orders --as before --backup 20261221T030000Z-1f0c
   trilith restore orders --as before --to 2026-12-21T11:59:00Z    # needs continuous backup
   trilith restore orders --as some --prefix 2026-
   trilith cluster init --restore s3://company/backups
 
 Clients see the table once it is complete. `trilith table drop` cancels a restore.";
 
-/// Restore a table from a backup.
+/// Restore the newest saved state of a table, or an earlier one.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Restore {
@@ -40,16 +42,16 @@ pub struct Restore {
     /// Return at once. `trilith table describe` shows the progress.
     #[arg(long)]
     no_wait: bool,
-    /// The state at a time, or at a mark of `trilith backup mark`. The table needs continuous backup.
-    #[arg(long, value_name = "TIME|MARK", conflicts_with = "backup")]
+    /// The state at a time, or at a mark of `trilith backup mark` [default: latest]
+    #[arg(long, value_name = "TIME|MARK|latest")]
     to: Option<String>,
-    /// The id of the backup [default: the newest one]
+    /// The state in this backup. With --to, it only selects the table that had the name then.
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
     /// Another store than that of the cluster.
     #[arg(long, value_name = "URL")]
     store: Option<String>,
-    /// The UUID of the cluster that made the backup, if the store has backups of several clusters.
+    /// The UUID of the cluster that made the backup, if it is not this one.
     #[arg(long, value_name = "UUID")]
     cluster: Option<uuid::Uuid>,
 }
@@ -69,19 +71,20 @@ impl Restore {
             to: self.to.unwrap_or_default(),
             ..RestoreRequest::default()
         };
-        let backup = admin.restore(request).await?.source.unwrap_or_default().backup;
-        if self.no_wait {
-            out.show(
-                || format!("started to restore {name} from {backup}"),
-                || json!({"table": name, "backup": backup}),
-            )?;
-            return Ok(Exit::Done);
+        let response = admin.restore(request.clone()).await?;
+        note_cluster(request.source.as_ref(), response.source.as_ref());
+        let mut table = response.table.unwrap_or_default();
+        if !self.no_wait {
+            let Some(restored) = wait_for_table(global, &admin, &name, table.started_ms).await? else {
+                note(format_args!(
+                    "the restore continues: `trilith table describe {name}` shows its progress"
+                ));
+                return Ok(Exit::Failed);
+            };
+            table = restored;
         }
-        if !wait_for_table(global, &admin, &name).await? {
-            note(format_args!("the restore continues: `trilith table describe {name}` shows its progress"));
-            return Ok(Exit::Failed);
-        }
-        out.show(|| format!("restored {name} from {backup}"), || json!({"table": name, "backup": backup}))?;
+        let verb = if self.no_wait { "started to restore" } else { "restored" };
+        out.show(|| format!("{verb} {name}: {}", table_summary(&table)), || table_json(&name, &table))?;
         Ok(Exit::Done)
     }
 }
@@ -96,20 +99,58 @@ pub async fn restore_cluster(
 ) -> anyhow::Result<Exit> {
     let admin = connect(global).await?;
     let request = RestoreRequest { source: Some(source.into()), to, ..RestoreRequest::default() };
-    let response = admin.restore(request).await?;
-    let backup = response.source.unwrap_or_default().backup;
-    let job = response.job.unwrap_or_default();
-    if wait_for_job(global, &admin, &job.id).await?.is_none() {
+    let response = admin.restore(request.clone()).await?;
+    note_cluster(request.source.as_ref(), response.source.as_ref());
+    let ended = match wait_for_end(global, &admin, &response.job.unwrap_or_default().id).await {
+        Err(error) if matches!(error.downcast_ref(), Some(Error::PermissionDenied(_))) => {
+            let advice = "the restore continues, and the cluster requires security now: repeat the command as an admin of the saved cluster";
+            return Err(error.context(advice));
+        }
+        ended => ended?,
+    };
+    let Some(mut job) = ended.and_then(|ended| ended.job) else {
         note("the restore continues: `trilith table list` shows the tables that are complete");
         return Ok(Exit::Failed);
-    }
-    out.show(|| format!("restored the cluster from {backup}"), || json!({"backup": backup}))?;
+    };
+    job.tables.retain(|table| job.failure.is_empty() || table.items.is_some());
+    out.show(
+        || {
+            let tables = job.tables.iter().map(|table| format!("restored {}: {}", table.name, table_summary(table)));
+            let metadata = format!("restored the users and settings as of {}", format_time(job.time_ms));
+            tables.chain([metadata]).chain(job.left_out.iter().cloned()).collect::<Vec<_>>().join("\n")
+        },
+        || {
+            let tables: Vec<_> = job.tables.iter().map(|table| table_json(&table.name, table)).collect();
+            json!({"time_ms": job.time_ms, "tables": tables, "left_out": job.left_out, "failure": job.failure})
+        },
+    )?;
+    out.flush()?;
+    ensure!(job.failure.is_empty(), "the restore is incomplete: {}", job.failure);
     Ok(Exit::Done)
 }
 
-/// Waits until a table is restored. Returns false if the user interrupts this, or after --timeout. The
+/// The result of a table's restore.
+pub fn table_json(name: &str, table: &TableRestore) -> Value {
+    let source = table.source.clone().unwrap_or_default();
+    json!({
+        "table": name,
+        "cluster": id(&source.cluster),
+        "backup": source.backup,
+        "time_ms": table.time_ms,
+        "items": table.items,
+        "left_out": table.left_out,
+    })
+}
+
+/// Waits until a table is restored. Returns `None` if the user interrupts this, or after --timeout. The
 /// restore continues then.
-async fn wait_for_table(global: &Global, admin: &Admin, name: &str) -> anyhow::Result<bool> {
+async fn wait_for_table(
+    global: &Global,
+    admin: &Admin,
+    name: &str,
+    started_ms: u64,
+) -> anyhow::Result<Option<TableRestore>> {
+    let cancelled = || anyhow!("the restore was cancelled: {name} was dropped");
     let mut display = JobDisplay::new();
     let mut last = RestoreProgress::default();
     let restored = wait_unless_interrupted(global, async {
@@ -117,10 +158,20 @@ async fn wait_for_table(global: &Global, admin: &Admin, name: &str) -> anyhow::R
             let request = DescribeTableRequest { name: name.to_owned(), ..DescribeTableRequest::default() };
             match admin.describe_table(request).await {
                 Ok(response) => match response.restore {
+                    Some(RestoreProgress { is_permanent: true, problem, .. }) => {
+                        bail!(
+                            "{name} cannot be restored: {problem}; repeat the command to try an earlier backup"
+                        )
+                    }
                     Some(progress) => last = progress,
-                    None => return Ok(()),
+                    None => {
+                        let restored = response.table.and_then(|table| table.restored);
+                        return restored
+                            .filter(|restored| restored.started_ms == started_ms)
+                            .ok_or_else(cancelled);
+                    }
                 },
-                Err(Error::UnknownTable(_)) => bail!("the restore was cancelled: {name} was dropped"),
+                Err(Error::UnknownTable(_)) => return Err(cancelled()),
                 Err(error) if error.is_unreachable() => last.problem = error.to_string(),
                 Err(error) => return Err(error.into()),
             }
@@ -129,5 +180,5 @@ async fn wait_for_table(global: &Global, admin: &Admin, name: &str) -> anyhow::R
     });
     let restored = restored.await;
     display.clear();
-    Ok(restored?.is_some())
+    restored
 }

@@ -214,7 +214,8 @@ impl TableCommand {
                     || {
                         let tables = table_columns(std::slice::from_ref(&table));
                         let partitions = partition_columns(&answer.partitions, &nodes);
-                        let restore = answer.restore.as_ref().map(restoring::text).unwrap_or_default();
+                        let restored = table.restored.as_ref().map(restoring::result_text);
+let restore = answer.restore.as_ref().map(restoring::text).or(restored).unwrap_or_default();
                         let usage = usage_text(answer.keys.as_ref(), answer.operations);
                         match answer.indexes.as_slice() {
                             [] => format!("{restore}{tables}\n\n{usage}\n\n{partitions}"),
@@ -233,6 +234,7 @@ impl TableCommand {
                             "keys_are_estimated": answer.keys.as_ref().is_some_and(|count| count.is_estimate),
                             "operations": answer.operations,
                             "restore": answer.restore.as_ref().map(restoring::as_json),
+                            "restored": table.restored.as_ref().map(|from| super::restore::table_json(&from.name, from)),
                             "indexes": indexes,
                             "partitions": partitions,
                         })

@@ -149,7 +149,6 @@ fn wrong_usage_exits_with_status_two() {
         "import f --resume --from-line 7",
         "import f --from-line 0",
         "cluster init --backup 20261223T030000Z-1f0c",
-        "restore orders --to before-migration --backup 20261223T030000Z-1f0c",
         "backup read",
         "backup delete",
         "backup list --cluster x",

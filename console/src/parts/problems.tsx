@@ -30,6 +30,8 @@ const CAUSES: Record<string, { name: string; to: string }> = {
   backup_overdue: { name: 'Backups', to: '/backups' },
   restore_test_failed: { name: 'Backups', to: '/backups' },
   restore_test_overdue: { name: 'Backups', to: '/backups' },
+  backup_damaged: { name: 'Backups', to: '/backups' },
+  old_backup_damaged: { name: 'Backups', to: '/backups' },
   continuous_backup_late: { name: 'Backups', to: '/backups' },
 };
 

@@ -78,7 +78,7 @@ function BackupList() {
       <Loaded live={live}>
         {({ backups, job, test }) => (
           <>
-            <Newest backup={backups.find(({ moment }) => moment != null)} />
+            <Newest backup={backups[0]} />
             {job && <Progress job={job} />}
             {test && <Progress job={test} />}
             {backups.length > 0 && <List backups={backups} changed={live.refresh} />}
@@ -90,6 +90,7 @@ function BackupList() {
 }
 
 function Newest({ backup }: { backup: Backup | undefined }) {
+  if (backup?.damage) return <p class="notice warning">The newest backup is damaged: {backup.damage}</p>;
   if (backup?.moment == null) return <p class="notice warning">No backups yet</p>;
   return (
     <p class="notice healthy" role="status">
@@ -128,7 +129,7 @@ function List({ backups, changed }: { backups: Backup[]; changed: () => Promise<
   const columns: Column<Backup>[] = [
     { name: 'Backup', value: ({ moment }) => moment, cell: ({ moment }) => (moment == null ? 'Unknown time' : clock(moment)) },
     { name: 'ID', value: ({ id }) => id, cell: ({ id }) => id },
-    { name: 'State', value: state, cell: (backup) => <span class={backup.moment == null ? 'bad' : ''}>{state(backup)}</span> },
+    { name: 'State', value: state, cell: (backup) => <span class={backup.damage ? 'bad' : ''}>{state(backup)}</span> },
     { name: 'Size', kind: 'number', value: (backup) => backup.bytes, cell: (backup) => bytes(backup.bytes) },
     { name: 'Items', kind: 'number', value: ({ items }) => items, cell: ({ items }) => items.toLocaleString('en') },
     {
@@ -163,8 +164,8 @@ function List({ backups, changed }: { backups: Backup[]; changed: () => Promise<
   );
 }
 
-function state({ moment, oneMoment }: Backup): string {
-  if (moment == null) return 'Unreadable';
+function state({ damage, oneMoment }: Backup): string {
+  if (damage) return `Damaged: ${damage}`;
   return oneMoment ? 'Complete' : 'Complete, several moments';
 }
 
@@ -181,10 +182,11 @@ function RestoreForm({ backup, tables, close }: { backup: string; tables: Schema
   const [, navigate] = useLocation();
   const [table, setTable] = useState(tables[0]?.name ?? '');
   const [name, setName] = useState('');
+  const [state, setState] = useState('latest');
+  const [moment, setMoment] = useState('');
+  const to = state === 'time' ? moment : state;
   const newName = name || `${table}-restored`;
-  const { busy, problem, run } = useAction(() =>
-    unwrap(api.POST('/api/v1/cluster/backups/{id}/restore', { params: { path: { id: backup } }, body: { table, name: newName } })),
-  );
+  const { busy, problem, run } = useAction(() => unwrap(api.POST('/api/v1/cluster/restores', { body: { table, name: newName, backup, to } })));
   const submit = async (event: Event) => {
     event.preventDefault();
     // The page of the table shows the progress.
@@ -203,6 +205,20 @@ function RestoreForm({ backup, tables, close }: { backup: string; tables: Schema
           ))}
         </select>
       </label>
+      <label>
+        State
+        <select value={state} onChange={(event) => setState(event.currentTarget.value)}>
+          <option value="latest">Newest saved state</option>
+          <option value="">As in this backup</option>
+          <option value="time">At a time or mark</option>
+        </select>
+      </label>
+      {state === 'time' && (
+        <label>
+          Time or mark
+          <input required placeholder="2026-12-21T11:59:00Z" value={moment} onInput={(event) => setMoment(event.currentTarget.value)} />
+        </label>
+      )}
       <label>
         New name
         <input maxLength={128} placeholder={`${table}-restored`} value={name} onInput={(event) => setName(event.currentTarget.value)} />

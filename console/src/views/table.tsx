@@ -52,6 +52,7 @@ function TableOverview({ table }: { table: string }) {
           <RestoreProgress restore={stats.restore} />
         ) : (
           <>
+            {stats.restored && <RestoredState state={stats.restored} />}
             {stats.partitionsWithoutLeader > 0 && (
               <p class="notice critical">{count(stats.partitionsWithoutLeader, 'partition')} unavailable: no leader</p>
             )}
@@ -102,6 +103,16 @@ function KeyCount({ table }: { table: string }) {
         </>
       )}
     </Loaded>
+  );
+}
+
+function RestoredState({ state }: { state: Schemas['RestoredState'] }) {
+  const items = state.items == null ? '' : ` with ${count(state.items, 'item')}`;
+  return (
+    <p>
+      Restored{items} as of {new Date(state.time).toISOString()}, from backup {state.backup}
+      {state.leftOut && `; ${state.leftOut}`}.
+    </p>
   );
 }
 
@@ -158,7 +169,7 @@ function Drop({ name }: { name: string }) {
   const drop = () => unwrap(api.DELETE('/api/v1/tables/{table}', { params: { path: { table: name } } }));
   return (
     <ConfirmButton name="Drop table" title={`Drop ${name}?`} typed={name} danger action={drop} done={() => navigate('/tables')}>
-      <p>All items of the table are deleted permanently. They can only be restored from an earlier export.</p>
+      <p>All items of the table are deleted permanently. They can only be restored from a backup or an export.</p>
     </ConfirmButton>
   );
 }

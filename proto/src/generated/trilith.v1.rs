@@ -2566,16 +2566,21 @@ pub struct BackupSource {
     /// The URL of the store. Empty: the store of this cluster, which is the setting `backup_store`.
     #[prost(string, tag = "1")]
     pub store: ::prost::alloc::string::String,
-    /// The id of the cluster that made the backup. Empty: this cluster, or the only one in the store.
+    /// The id of the cluster that made the backup. Empty: this cluster. With `store`, it can also be the only
+    /// cluster in that store.
     #[prost(bytes = "bytes", tag = "2")]
     pub cluster: ::prost::bytes::Bytes,
     /// The id of the backup. Empty: the newest one.
     #[prost(string, tag = "3")]
     pub backup: ::prost::alloc::string::String,
+    /// Only in requests, instead of `cluster`: the last cluster that had this value in the setting
+    /// `backup_name`.
+    #[prost(string, tag = "4")]
+    pub cluster_name: ::prost::alloc::string::String,
 }
 /// A backup, the restore of a whole cluster, or a restore test. A cluster runs one job at a time, and one
 /// restore test beside it.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupJob {
     /// The UTC time of the start and a random part, so ids are sorted by time.
     #[prost(string, tag = "1")]
@@ -2598,16 +2603,21 @@ pub struct BackupJob {
     /// other, compares them with the backup, and drops them.
     #[prost(bool, tag = "10")]
     pub is_test: bool,
-    /// The time or the mark to which tables with continuous backup are restored. Empty: the moment of the
-    /// backup.
+    /// The following fields belong to the restore of a cluster. This one is as in `TableRestore`.
     #[prost(string, tag = "7")]
     pub to: ::prost::alloc::string::String,
-    /// The restore of a cluster: the tables that it has started to restore. A missing one was dropped since.
-    #[prost(string, repeated, tag = "11")]
-    pub restored_tables: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The restore of a cluster: the tables that existed before. It never replaces them.
+    /// The time of the users, the settings and the list of tables. Each table has its own time.
+    #[prost(uint64, tag = "8")]
+    pub time_ms: u64,
+    /// The increment that has them. 0: the backup does.
+    #[prost(uint64, tag = "9")]
+    pub increment: u64,
+    /// The tables that it restores. Those that it has not started yet have no `started_ms`.
+    #[prost(message, repeated, tag = "11")]
+    pub tables: ::prost::alloc::vec::Vec<TableRestore>,
+    /// What the cluster lacks although the job succeeds, in words. An example is a table that was dropped.
     #[prost(string, repeated, tag = "12")]
-    pub existing_tables: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StartBackupRequest {
@@ -2615,7 +2625,7 @@ pub struct StartBackupRequest {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StartBackupResponse {
     #[prost(message, optional, tag = "1")]
     pub job: ::core::option::Option<BackupJob>,
@@ -2627,6 +2637,9 @@ pub struct StartBackupResponse {
     /// Why the job makes no progress now, such as the error of the store. Empty: it does.
     #[prost(string, tag = "4")]
     pub problem: ::prost::alloc::string::String,
+    /// The backup was running before this call, so it can lack writes that the caller has seen.
+    #[prost(bool, tag = "5")]
+    pub already: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListBackupsRequest {
@@ -2667,9 +2680,12 @@ pub struct BackupSummary {
     #[prost(message, optional, tag = "10")]
     pub last_test: ::core::option::Option<BackupJob>,
     /// Tables with continuous backup can be restored to any time from the backup up to this one. 0: there
-    /// are none. In a list, also if later changes are missing.
+    /// are none.
     #[prost(uint64, tag = "7")]
     pub restorable_until_ms: u64,
+    /// A damaged or missing file of the backup, or of the changes since. Empty: none is known.
+    #[prost(string, tag = "8")]
+    pub damage: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupTableSummary {
@@ -2730,6 +2746,9 @@ pub struct CheckBackupStoreResponse {
     /// What does not work, with the names of the nodes. Empty: the store can be used.
     #[prost(string, repeated, tag = "1")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A node encrypts its data, but has no key for backups.
+    #[prost(bool, tag = "2")]
+    pub lacks_encryption: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreRequest {
@@ -2749,11 +2768,12 @@ pub struct RestoreRequest {
     /// Start a restore test of the backup instead. All other fields except `source` are ignored.
     #[prost(bool, tag = "10")]
     pub is_test: bool,
-    /// A time such as `2026-12-21T11:59:00Z`, or the name of a mark. Empty: the moment of the backup.
+    /// A time such as `2026-12-21T11:59:00Z`, the name of a mark, or `latest`. Empty: the newest saved state,
+    /// or the moment of the backup if `source` names one.
     #[prost(string, tag = "6")]
     pub to: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreResponse {
     /// The restored backup.
     #[prost(message, optional, tag = "1")]
@@ -2761,8 +2781,11 @@ pub struct RestoreResponse {
     /// The job, if a whole cluster is restored or the backup is tested. `StartBackup` returns its progress.
     #[prost(message, optional, tag = "2")]
     pub job: ::core::option::Option<BackupJob>,
+    /// What is restored, if it is a single table.
+    #[prost(message, optional, tag = "3")]
+    pub table: ::core::option::Option<TableRestore>,
 }
-/// How a table is restored. A table with this data is invisible to clients.
+/// How a table is or was restored.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TableRestore {
     /// All fields are set.
@@ -2787,10 +2810,28 @@ pub struct TableRestore {
     pub first_increment: u64,
     #[prost(uint64, tag = "7")]
     pub last_increment: u64,
-    /// The restored time. Changes after it, by the clock of their partition, are left out. 0: the moment of
-    /// the backup.
+    /// Changes after this time, by the clock of their partition, are left out. 0: the moment of the backup.
     #[prost(uint64, tag = "8")]
     pub until_ms: u64,
+    /// The restored time: the table has all changes up to it. It is before `until_ms` if some partitions were
+    /// saved further than others.
+    #[prost(uint64, tag = "9")]
+    pub time_ms: u64,
+    /// The name of the table in the backup.
+    #[prost(string, tag = "11")]
+    pub name: ::prost::alloc::string::String,
+    /// As in the request. It is empty only for the moment of a backup.
+    #[prost(string, tag = "12")]
+    pub to: ::prost::alloc::string::String,
+    /// The size of the table in the backup.
+    #[prost(uint64, tag = "13")]
+    pub bytes: u64,
+    /// The number of restored items. Absent: they are not counted yet.
+    #[prost(uint64, optional, tag = "14")]
+    pub items: ::core::option::Option<u64>,
+    /// Why later changes are missing, in words. Empty: none are known.
+    #[prost(string, tag = "15")]
+    pub left_out: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreProgress {
@@ -2807,6 +2848,9 @@ pub struct RestoreProgress {
     /// The problem does not end by itself, because the backup is its cause.
     #[prost(bool, tag = "10")]
     pub is_permanent: bool,
+    /// The number of restored items. Absent: some are not restored yet.
+    #[prost(uint64, optional, tag = "5")]
+    pub items: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecoverRequest {
@@ -3354,6 +3398,10 @@ pub mod problem {
         DiskFailing = 24,
         /// The replicas of partitions differ, and the cluster does not repair them by itself.
         ReplicasDiffer = 25,
+        /// A file of the newest backup, or of the changes since, is damaged or missing.
+        BackupDamaged = 30,
+        /// A file is damaged or missing that only earlier times need.
+        OldBackupDamaged = 31,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3387,6 +3435,8 @@ pub mod problem {
                 Self::DataRepaired => "DATA_REPAIRED",
                 Self::DiskFailing => "DISK_FAILING",
                 Self::ReplicasDiffer => "REPLICAS_DIFFER",
+                Self::BackupDamaged => "BACKUP_DAMAGED",
+                Self::OldBackupDamaged => "OLD_BACKUP_DAMAGED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3417,6 +3467,8 @@ pub mod problem {
                 "DATA_REPAIRED" => Some(Self::DataRepaired),
                 "DISK_FAILING" => Some(Self::DiskFailing),
                 "REPLICAS_DIFFER" => Some(Self::ReplicasDiffer),
+                "BACKUP_DAMAGED" => Some(Self::BackupDamaged),
+                "OLD_BACKUP_DAMAGED" => Some(Self::OldBackupDamaged),
                 _ => None,
             }
         }
@@ -3628,9 +3680,12 @@ pub struct TableEntry {
     /// The wanted number of partitions while splits or merges are needed, otherwise 0.
     #[prost(uint32, tag = "18")]
     pub wanted_partitions: u32,
-    /// Set while the table is being restored.
+    /// Set while the table is being restored. It is invisible to clients then.
     #[prost(message, optional, tag = "20")]
     pub restore: ::core::option::Option<TableRestore>,
+    /// Set once the table has been restored. It has no store and no keys.
+    #[prost(message, optional, tag = "23")]
+    pub restored: ::core::option::Option<TableRestore>,
     /// The cluster splits and merges partitions by load and size, but their number stays between this
     /// minimum ...
     #[prost(uint32, tag = "21")]
@@ -7750,7 +7805,7 @@ pub mod admin_server {
 pub struct MetaCommand {
     #[prost(
         oneof = "meta_command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 90, 35, 36, 37, 38"
     )]
     pub command: ::core::option::Option<meta_command::Command>,
 }
@@ -7808,6 +7863,8 @@ pub mod meta_command {
         RestoreTable(super::RestoreTable),
         #[prost(message, tag = "34")]
         ShowTable(super::ShowTable),
+        #[prost(message, tag = "90")]
+        CancelRestore(super::CancelRestore),
         #[prost(message, tag = "35")]
         StartRecovery(super::StartRecovery),
         #[prost(message, tag = "36")]
@@ -7971,7 +8028,7 @@ pub struct ChangeSettings {
 }
 /// Starts a backup, the restore of a cluster, or a restore test. Rejected while another job is running.
 /// Restore tests do not count: one can run beside another job.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StartJob {
     #[prost(message, optional, tag = "1")]
     pub job: ::core::option::Option<BackupJob>,
@@ -7994,11 +8051,20 @@ pub struct RestoreTable {
     #[prost(message, optional, tag = "2")]
     pub restore: ::core::option::Option<TableRestore>,
 }
+/// Drops a table, unless it has become visible.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelRestore {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+}
 /// Makes a restored table visible.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShowTable {
     #[prost(uint32, tag = "1")]
     pub table: u32,
+    /// The number of restored items, if it is known.
+    #[prost(uint64, optional, tag = "2")]
+    pub items: ::core::option::Option<u64>,
 }
 /// Removes lost nodes, and lets partitions continue from one replica each. Rejected if a partition has
 /// changed after this revision.
@@ -8493,6 +8559,12 @@ pub struct BackupManifest {
     /// With the hashes of their credentials.
     #[prost(message, optional, tag = "7")]
     pub users: ::core::option::Option<Users>,
+    /// The setting `backup_name`.
+    #[prost(string, tag = "8")]
+    pub cluster_name: ::prost::alloc::string::String,
+    /// The revision of the metadata.
+    #[prost(uint64, tag = "9")]
+    pub meta_revision: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupTable {
@@ -8575,6 +8647,15 @@ pub struct BackupIncrement {
     /// Files with changes.
     #[prost(message, repeated, tag = "4")]
     pub files: ::prost::alloc::vec::Vec<BackupFile>,
+    /// All tables at its start. Those without continuous backup have only their id and name.
+    #[prost(message, repeated, tag = "5")]
+    pub tables: ::prost::alloc::vec::Vec<TableEntry>,
+    #[prost(message, optional, tag = "6")]
+    pub settings: ::core::option::Option<ClusterSettings>,
+    #[prost(message, optional, tag = "7")]
+    pub users: ::core::option::Option<Users>,
+    #[prost(uint64, tag = "8")]
+    pub meta_revision: u64,
 }
 /// How far the changes of a run of buckets are saved, in this increment and all before it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8591,6 +8672,9 @@ pub struct SavedHistory {
     /// ... and up to this one.
     #[prost(uint64, tag = "5")]
     pub revision: u64,
+    /// The changes in the files of this increment begin after this revision.
+    #[prost(uint64, tag = "8")]
+    pub previous_revision: u64,
     /// No change that is not saved has an earlier time, by the clock of its partition.
     #[prost(uint64, tag = "6")]
     pub clock_ms: u64,
@@ -8608,6 +8692,8 @@ pub struct BackupChange {
     /// The clock of the partition.
     #[prost(uint64, tag = "2")]
     pub clock_ms: u64,
+    #[prost(uint64, tag = "6")]
+    pub revision: u64,
     #[prost(oneof = "backup_change::Change", tags = "3, 4, 5")]
     pub change: ::core::option::Option<backup_change::Change>,
 }
@@ -8633,6 +8719,9 @@ pub struct BackupMark {
     pub name: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub increment: u64,
+    /// The start of this increment. If the store loses the newest increment, another one can get its number.
+    #[prost(uint64, tag = "3")]
+    pub started_ms: u64,
 }
 /// The commands of one Raft entry. Commands that are queued for the same group are batched.
 #[derive(Clone, PartialEq, ::prost::Message)]

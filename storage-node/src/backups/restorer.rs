@@ -23,14 +23,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::partition::PartitionRestore;
+use self::partition::{PartitionRestore, count_items};
 use self::table::TableBackup;
 use super::Stores;
 use crate::raft::Groups;
 use crate::raft::groups::{GroupsError, first_descriptor};
 use crate::raft::network::scratch::Scratch;
 use crate::raft::network::throttle::SnapshotThrottle;
-use crate::seams::{clock, fatal};
+use crate::seams::{clock, fatal, threads};
 
 mod changes;
 mod partition;
@@ -166,15 +166,11 @@ impl Restorer {
     /// The progress of all partitions that are being restored on this node.
     pub fn reports(&self) -> Vec<RestoreReport> {
         let partitions = self.partitions.lock();
-        let report = |(group, partition): (&PartitionId, &RestoredPartition)| {
-            let mut progress = partition.progress.clone();
-            if partition.stage == Stage::Complete {
-                // After a restart, the size of complete partitions is unknown here. Other nodes report it.
-                progress.bytes = Some(progress.total_bytes).filter(|bytes| *bytes > 0)?;
-            }
-            Some(RestoreReport { partition: group.0, progress: Some(progress) })
+        let report = |(group, partition): (&PartitionId, &RestoredPartition)| RestoreReport {
+            partition: group.0,
+            progress: Some(partition.progress.clone()),
         };
-        partitions.iter().filter_map(report).collect()
+        partitions.iter().map(report).collect()
     }
 
     /// Adjusts the list of partitions to the map, and erases what it no longer requires. Returns whether
@@ -240,15 +236,30 @@ impl Restorer {
 
     /// Restores a partition until it is complete, an error occurs, or the map cancels it.
     async fn restore(self: Arc<Self>, target: Target, map: watch::Receiver<Arc<MapCache>>) {
-        let result = self.try_restore(&target, map).await;
+        let result = match self.try_restore(&target, map).await {
+            Ok(true) => {
+                self.groups.end_restore();
+                let (engine, owned) = (Arc::clone(self.groups.engine()), target.owned);
+                let items = threads::blocking(move || count_items(&*engine, owned.table, owned.buckets));
+                items.await.map(Some).map_err(RestoreError::from)
+            }
+            incomplete => incomplete.map(|_| None),
+        };
         let mut partitions = self.partitions.lock();
         let Some(partition) = partitions.get_mut(&target.group) else { return };
         partition.stage = match result {
-            Ok(true) => {
-                self.groups.end_restore();
+            Ok(Some(items)) => {
+                // After a restart, the size of complete partitions is unknown here. Other nodes report it.
+                let bytes = partition.progress.total_bytes;
+                partition.progress = RestoreProgress {
+                    bytes,
+                    total_bytes: bytes,
+                    items: Some(items),
+                    ..RestoreProgress::default()
+                };
                 Stage::Complete
             }
-            Ok(false) => Stage::Waiting(clock::now() + CHECK_INTERVAL),
+            Ok(None) => Stage::Waiting(clock::now() + CHECK_INTERVAL),
             Err(error) => {
                 let problem = error.to_string();
                 if partition.progress.problem != problem {

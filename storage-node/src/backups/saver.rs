@@ -199,12 +199,15 @@ impl Saver {
         request: CheckBackupStoreRequest,
     ) -> Result<CheckBackupStoreResponse, Failure> {
         let url = self.store_url(&request.store)?;
-        let checked = match Store::create_folder(&url).and_then(|()| self.stores.open(&url)) {
+        let store = Store::create_folder(&url, None).and_then(|()| self.stores.open(&url));
+        let lacks_encryption = self.stores.config().is_data_encrypted
+            && store.as_ref().is_ok_and(|store| store.key_id().is_empty());
+        let checked = match store {
             Ok(store) => store.check(&self.groups.node().to_string()).await,
             Err(error) => Err(error),
         };
         let problems = checked.err().map(|error| error.to_string()).into_iter().collect();
-        Ok(CheckBackupStoreResponse { problems })
+        Ok(CheckBackupStoreResponse { problems, lacks_encryption })
     }
 
     /// Releases the pinned states of backups that got no request for a while, until the task is dropped.

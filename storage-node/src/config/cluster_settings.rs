@@ -25,8 +25,9 @@ pub const FILE_NAME: &str = "settings.yaml";
 /// The security mode.
 const SECURITY: &str = "security";
 /// Settings that running nodes apply immediately.
-const LIVE: [&str; 10] = [
+const LIVE: [&str; 11] = [
     "backup_keep",
+    "backup_name",
     "backup_schedule",
     "backup_store",
     "backup_test_schedule",

@@ -262,6 +262,10 @@ pub struct Settings {
     /// after the next successful backup. Off: all are kept.
     #[arg(long, env = "TRILITH_BACKUP_KEEP", value_name = "RULES|off", help_heading = "Storage")]
     pub backup_keep: Option<OrOff<Retention>>,
+    /// The name of the cluster in its backups. Give a cluster the name of the one that it replaces: a
+    /// restore then takes the last of them. The operator sets it to `NAMESPACE/NAME`.
+    #[arg(long, env = "TRILITH_BACKUP_NAME", value_name = "NAME|off", help_heading = "Storage")]
+    pub backup_name: Option<OrOff<String>>,
     /// A folder with the credentials of object stores, and optionally with the key that encrypts
     /// backups: one file for each value, such as `aws_access_key_id`. Changed files apply without a
     /// restart. Default: the environment, or the identity of the machine.
@@ -391,6 +395,7 @@ impl Settings {
             backup_schedule: Some(OrOff::Off),
             backup_test_schedule: Some(OrOff::Off),
             backup_keep: Some(OrOff::Off),
+            backup_name: Some(OrOff::Off),
             log_format: Some(LogFormat::Auto),
             // openraft logs every step, and a warning for every request that a peer does not
             // answer, even if the peer has only not created its replica yet.
@@ -480,6 +485,7 @@ impl Settings {
             backup_schedule: self.backup_schedule.or(others.backup_schedule),
             backup_test_schedule: self.backup_test_schedule.or(others.backup_test_schedule),
             backup_keep: self.backup_keep.or(others.backup_keep),
+            backup_name: self.backup_name.or(others.backup_name),
             backup_credentials: self.backup_credentials.or(others.backup_credentials),
             log_format: self.log_format.or(others.log_format),
             log_level: self.log_level.or(others.log_level),

@@ -69,6 +69,7 @@ pub fn validate(given: Settings, machine: &dyn Machine) -> Result<NodeConfig, Co
     let limits = limits(&given)?;
     let storage = storage(&given, memory)?;
     let data = given.data.filter(|folder| !folder.as_os_str().is_empty()).ok_or(ConfigError::NoDataFolder)?;
+    let encryption_key = given.encryption_key.filter(|file| !file.as_os_str().is_empty());
     let redis_socket = given.redis_socket.filter(|path| !path.as_os_str().is_empty());
     let listen = Listen {
         grpc: with_port_offset("listen_grpc", given.listen_grpc, given.port_offset)?,
@@ -101,7 +102,7 @@ pub fn validate(given: Settings, machine: &dyn Machine) -> Result<NodeConfig, Co
     Ok(NodeConfig {
         security: required("security", given.security)?,
         certificates: given.certificates.unwrap_or_else(|| data.join("certificates")),
-        encryption_key: given.encryption_key.filter(|file| !file.as_os_str().is_empty()),
+        encryption_key: encryption_key.clone(),
         data,
         name: name(given.name, machine)?,
         zone: required("zone", given.zone)?,
@@ -138,7 +139,9 @@ pub fn validate(given: Settings, machine: &dyn Machine) -> Result<NodeConfig, Co
             schedule: required("backup_schedule", given.backup_schedule)?.on(),
             test_schedule: required("backup_test_schedule", given.backup_test_schedule)?.on(),
             keep: required("backup_keep", given.backup_keep)?.on(),
+            name: required("backup_name", given.backup_name)?.on(),
             credentials: given.backup_credentials,
+            is_data_encrypted: encryption_key.is_some(),
         },
         logging: Logging {
             format: required("log_format", given.log_format)?,

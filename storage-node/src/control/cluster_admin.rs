@@ -23,10 +23,10 @@ use proto::v1::{
     DropTableResponse, Failure, HistorySettings, IndexStatus, ListMovesRequest, ListMovesResponse,
     ListNodesRequest, ListNodesResponse, ListPartitionsRequest, ListPartitionsResponse, ListTablesRequest,
     ListTablesResponse, MetaCommand, MetaResult, NodeList, NodeRequest, NodeResponse, PlanRebalanceRequest,
-    PlanRebalanceResponse, RegisterNode, RegisterRequest, RegisterResponse, RestoreRequest, ScrubRequest,
-    SetClusterVersion, SetClusterVersionRequest, SetClusterVersionResponse, SetNodeState, StartBackupRequest,
-    StartMoves, StartMovesRequest, StartMovesResponse, StatusRequest, StatusResponse, TableEntry,
-    ValueSettings, index_status,
+    PlanRebalanceResponse, RegisterNode, RegisterRequest, RegisterResponse, ScrubRequest, SetClusterVersion,
+    SetClusterVersionRequest, SetClusterVersionResponse, SetNodeState, StartBackupRequest, StartMoves,
+    StartMovesRequest, StartMovesResponse, StatusRequest, StatusResponse, TableEntry, ValueSettings,
+    index_status,
 };
 use proto::{BACKUP_CLUSTER_VERSION, Code};
 use state_machine::json::schema::Schema;
@@ -37,6 +37,7 @@ use tokio::time::Instant;
 use super::compaction::CompactionTurn;
 use super::job_driver::JobProgress;
 use super::job_driver::increments::Increments;
+use super::job_driver::monitor::BackupMonitor;
 use super::join::wrong_cluster;
 use super::meta_client::{Idempotence, MetaClient};
 use super::meta_leader::{MAX_LAG, MetaLeader, not_leader};
@@ -75,6 +76,8 @@ pub struct ClusterAdmin {
     pub job_progress: Arc<JobProgress>,
     /// Continuous backups.
     pub increments: Arc<Increments>,
+    /// Starts a backup if the newest one is damaged or incomplete.
+    pub backup_monitor: Arc<BackupMonitor>,
     /// The node that is being compacted.
     pub compaction_turn: CompactionTurn,
     /// Scrubs.
@@ -389,6 +392,9 @@ impl ClusterAdmin {
         if !request.add_indexes.is_empty() {
             self.reject_while_building(&state, &request)?;
         }
+        if request.history.is_some_and(|history| !history.backup) {
+            self.increments.save_last_changes(&request.name).await;
+        }
         let AlterTableRequest {
             name,
             default_ttl_ms,
@@ -420,6 +426,7 @@ impl ClusterAdmin {
     }
 
     async fn drop_table(&self, request: DropTableRequest) -> Result<DropTableResponse, Failure> {
+        self.increments.save_last_changes(&request.name).await;
         self.propose(Command::DropTable(DropTable { name: request.name })).await?;
         Ok(DropTableResponse {})
     }
@@ -537,21 +544,18 @@ impl ClusterAdmin {
 fn idempotence(method: &str, request: &Bytes) -> Idempotence {
     let drops_no_index =
         || AlterTableRequest::decode(&request[..]).is_ok_and(|request| request.drop_indexes.is_empty());
-    let restores_to_time =
-        || RestoreRequest::decode(&request[..]).is_ok_and(|request| !request.to.is_empty());
     let starts_scrub = || ScrubRequest::decode(&request[..]).is_ok_and(|request| request.start);
     match method {
         "Scrub" if starts_scrub() => Idempotence::Idempotent,
         "AlterTable" if drops_no_index() => Idempotence::Idempotent,
-        // To find the time in the store can take longer than the interval of repetitions.
-        "Restore" if restores_to_time() => Idempotence::NotIdempotent,
         "DrainNode" | "UndrainNode" | "RemoveNode" | "CancelMove" | "SetClusterVersion" | "PutUser"
-        | "PutTokenIssuer" | "RecordEvents" | "StartBackup" | "DeleteBackup" | "Restore" | "Recover"
-        | "CompactNode" => Idempotence::Idempotent,
+        | "PutTokenIssuer" | "RecordEvents" | "StartBackup" | "Recover" | "CompactNode" => {
+            Idempotence::Idempotent
+        }
         // An index is dropped by name, so a repeated call could drop a new index with the same
-        // name.
+        // name. Work in the backup store can take longer than the interval of repetitions.
         "AlterTable" | "StartMoves" | "CreateTable" | "DropTable" | "ChangeSettings" | "DropUser"
-        | "MarkBackup" => Idempotence::NotIdempotent,
+        | "MarkBackup" | "DeleteBackup" | "Restore" => Idempotence::NotIdempotent,
         _ => Idempotence::ReadOnly,
     }
 }

@@ -8,7 +8,7 @@
 //!   always:   show restored tables that are complete, start scheduled backups and restore tests
 //! ```
 //!
-//! [`increments`] are independent of jobs.
+//! [`increments`] are independent of jobs. The [`monitor`] starts a backup if the newest one is not enough.
 //!
 //! What is done follows from the records, the store and the answers of the nodes. So a new metadata
 //! leader continues where the last one stopped.
@@ -41,6 +41,7 @@ mod buckets;
 mod cluster_restore;
 pub mod increments;
 mod moment;
+pub mod monitor;
 mod restore_test;
 mod saved_history;
 mod saving;
@@ -127,8 +128,6 @@ impl JobProgress {
         if job.ended_ms == 0 {
             job.failure.clear();
         }
-        // Only the restore itself needs them.
-        (job.restored_tables, job.existing_tables) = (Vec::new(), Vec::new());
         let known = self.last_of_kind(&job).lock().clone();
         let is_known = known.job.as_ref().is_some_and(|other| other.id == job.id);
         let known = if is_known { known } else { StartBackupResponse::default() };
@@ -285,10 +284,14 @@ impl JobDriver {
     }
 
     async fn show_complete_tables(&self, state: &MetaState) {
-        let complete = restores::complete_tables(state, &self.meta.view().observed());
+        let view = self.meta.view();
+        let complete = restores::complete_tables(state, &view.observed());
         for table in complete.into_iter().filter(|table| !state.is_test_table(*table)) {
             tracing::info!(%table, "a restored table is complete");
-            if let Err(error) = self.propose(Command::ShowTable(ShowTable { table: table.0 })).await {
+            let name = state.map().tables.get(&table).map(|table| &table.name);
+            let items =
+                name.and_then(|name| restores::restore_progress(state, &view.observed(), name)?.items);
+            if let Err(error) = self.propose(Command::ShowTable(ShowTable { table: table.0, items })).await {
                 tracing::debug!(why = error.message, "a restored table cannot be shown yet");
             }
         }

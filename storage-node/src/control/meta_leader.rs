@@ -202,6 +202,11 @@ impl MetaLeader {
         self.reports.lock().reports.late_changes_ms = late_ms;
     }
 
+    /// Records a damaged or missing file in the backup store, with the problem that it causes.
+    pub fn record_backup_damage(&self, damage: Option<(proto::v1::problem::Kind, String)>) {
+        self.reports.lock().reports.backup_damage = damage;
+    }
+
     /// Records the report of a node that cannot use its data.
     pub fn record_damage(&self, node: NodeId, damage: DamageReport) {
         self.reports.lock().reports.record_damage(node, Some(damage));

@@ -28,6 +28,7 @@ pub mod node_settings;
 mod recovery;
 mod replacement;
 pub mod reporter;
+mod restores;
 pub mod scheduler;
 pub mod scrub;
 mod settings;

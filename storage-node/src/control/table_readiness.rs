@@ -98,6 +98,7 @@ mod tests {
     use crate::config::Backup;
     use crate::control::compaction::{CompactionTurn, Compactor};
     use crate::control::job_driver::increments::Increments;
+    use crate::control::job_driver::monitor::BackupMonitor;
     use crate::control::meta_client::MetaClient;
     use crate::control::meta_leader::MetaLeader;
     use crate::control::node_calls::NodeCalls;
@@ -140,6 +141,11 @@ mod tests {
         let increments = Increments::new(Arc::clone(&meta), Arc::clone(&node_calls), Arc::clone(&stores));
         let clocks = NodeClock::new(WallClock::default());
         ClusterAdmin {
+            backup_monitor: BackupMonitor::new(
+                Arc::clone(&meta),
+                Arc::clone(&stores),
+                Arc::clone(&increments),
+            ),
             scrubber: Scrubber::new(
                 Arc::clone(&meta),
                 Arc::clone(&node_calls),

@@ -28,6 +28,7 @@ use crate::control::compaction::{CompactionTurn, Compactor};
 use crate::control::identity::{FolderError, Identity, KnownNode};
 use crate::control::job_driver::JobDriver;
 use crate::control::job_driver::increments::Increments;
+use crate::control::job_driver::monitor::BackupMonitor;
 use crate::control::join;
 use crate::control::map_watcher::MapWatcher;
 use crate::control::meta_client::MetaClient;
@@ -284,6 +285,8 @@ impl Member {
         });
         let increments =
             Increments::new(Arc::clone(&meta), Arc::clone(&node_calls), Arc::clone(&node.stores));
+        let backup_monitor =
+            BackupMonitor::new(Arc::clone(&meta), Arc::clone(&node.stores), Arc::clone(&increments));
         let scrubber = Scrubber::new(
             Arc::clone(&meta),
             Arc::clone(&node_calls),
@@ -300,6 +303,7 @@ impl Member {
             stores: Arc::clone(&node.stores),
             job_progress: Arc::default(),
             increments,
+            backup_monitor,
             compaction_turn: CompactionTurn::default(),
             scrubber,
             replacement_turn: tokio::sync::Mutex::default(),
@@ -399,6 +403,7 @@ impl Member {
         let progress = Arc::clone(&self.service.job_progress);
         self.spawn(JobDriver::new(meta, calls(), stores, progress).run(stop()));
         self.spawn(Arc::clone(&self.service.increments).run(stop()));
+        self.spawn(Arc::clone(&self.service.backup_monitor).run(stop()));
         self.spawn(run_until(stop(), Arc::clone(&self.service.scrubber).run()));
         self.spawn(run_until(stop(), Repair::run(Arc::clone(node), Arc::clone(self))));
         self.spawn(run_until(stop(), Arc::clone(&self.restorer).run(self.router.watch_map())));

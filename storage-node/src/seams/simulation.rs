@@ -32,6 +32,12 @@ pub enum Rule {
     FollowersLimitLease,
     /// A restore to a time leaves out later changes.
     RestoresEndAtTheirTime,
+    /// A restore without a time includes the changes since the backup.
+    RestoresIncludeChanges,
+    /// A restore fails if several tables had its name.
+    AmbiguousRestoresFail,
+    /// A new backup does not refer to a damaged file.
+    DamagedFilesAreSavedAgain,
     /// The copy for a damaged replica has all entries that were purged from its log.
     CopiesReachTheLog,
     /// A replica that is known to be damaged is not copied.

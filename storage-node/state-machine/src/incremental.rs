@@ -211,7 +211,7 @@ impl RestoredChanges {
 
 /// Continues after a gap: a restore needs a backup from after this revision.
 fn restart(run: &mut SavedHistory, revision: u64) {
-    (run.complete_after, run.revision) = (revision, revision);
+    (run.complete_after, run.previous_revision, run.revision) = (revision, revision, revision);
 }
 
 /// The revision after which the partition records all changes that a backup needs. None: it does not, and
@@ -278,7 +278,12 @@ fn saved_change(seen: &ChangeRef) -> Option<BackupChange> {
         ChangeKind::Removed { key, .. } => Change::Removed(key.clone()),
         ChangeKind::Cleared => Change::Cleared(true),
     };
-    Some(BackupChange { bucket: seen.bucket.0.into(), clock_ms: seen.clock_ms(), change: Some(change) })
+    Some(BackupChange {
+        bucket: seen.bucket.0.into(),
+        clock_ms: seen.clock_ms(),
+        revision: seen.revision(),
+        change: Some(change),
+    })
 }
 
 #[cfg(test)]

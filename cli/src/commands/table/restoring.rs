@@ -1,6 +1,7 @@
 //! The progress of a table's restore.
 
-use proto::v1::RestoreProgress;
+use proto::restore::table_summary;
+use proto::v1::{RestoreProgress, TableRestore};
 use serde_json::{Value, json};
 
 use crate::duration::show_ms;
@@ -13,6 +14,11 @@ pub fn text(restore: &RestoreProgress) -> String {
     let problem = if problem.is_empty() { String::new() } else { format!("\nno progress: {problem}") };
     let (bytes, total_bytes) = (show_bytes(*bytes), show_bytes(*total_bytes));
     format!("This table is being restored: {bytes} of {total_bytes}{left}{problem}\n\n")
+}
+
+/// Describes the result, followed by an empty line.
+pub fn result_text(restored: &TableRestore) -> String {
+    format!("This table was restored: {}\n\n", table_summary(restored))
 }
 
 /// The progress as JSON.

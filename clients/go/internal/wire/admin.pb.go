@@ -78,6 +78,7 @@ type BackupSource struct {
 	Store         string                 `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
 	Cluster       []byte                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Backup        string                 `protobuf:"bytes,3,opt,name=backup,proto3" json:"backup,omitempty"`
+	ClusterName   string                 `protobuf:"bytes,4,opt,name=cluster_name,json=clusterName,proto3" json:"cluster_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -133,6 +134,13 @@ func (x *BackupSource) GetBackup() string {
 	return ""
 }
 
+func (x *BackupSource) GetClusterName() string {
+	if x != nil {
+		return x.ClusterName
+	}
+	return ""
+}
+
 type TableRestore struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Source         *BackupSource          `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
@@ -144,6 +152,12 @@ type TableRestore struct {
 	FirstIncrement uint64                 `protobuf:"varint,6,opt,name=first_increment,json=firstIncrement,proto3" json:"first_increment,omitempty"`
 	LastIncrement  uint64                 `protobuf:"varint,7,opt,name=last_increment,json=lastIncrement,proto3" json:"last_increment,omitempty"`
 	UntilMs        uint64                 `protobuf:"varint,8,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	TimeMs         uint64                 `protobuf:"varint,9,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	Name           string                 `protobuf:"bytes,11,opt,name=name,proto3" json:"name,omitempty"`
+	To             string                 `protobuf:"bytes,12,opt,name=to,proto3" json:"to,omitempty"`
+	Bytes          uint64                 `protobuf:"varint,13,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Items          *uint64                `protobuf:"varint,14,opt,name=items,proto3,oneof" json:"items,omitempty"`
+	LeftOut        string                 `protobuf:"bytes,15,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -239,6 +253,48 @@ func (x *TableRestore) GetUntilMs() uint64 {
 		return x.UntilMs
 	}
 	return 0
+}
+
+func (x *TableRestore) GetTimeMs() uint64 {
+	if x != nil {
+		return x.TimeMs
+	}
+	return 0
+}
+
+func (x *TableRestore) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TableRestore) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *TableRestore) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *TableRestore) GetItems() uint64 {
+	if x != nil && x.Items != nil {
+		return *x.Items
+	}
+	return 0
+}
+
+func (x *TableRestore) GetLeftOut() string {
+	if x != nil {
+		return x.LeftOut
+	}
+	return ""
 }
 
 type Addresses struct {
@@ -489,6 +545,7 @@ type TableEntry struct {
 	Settings         *TableSettings         `protobuf:"bytes,8,opt,name=settings,proto3" json:"settings,omitempty"`
 	WantedPartitions uint32                 `protobuf:"varint,18,opt,name=wanted_partitions,json=wantedPartitions,proto3" json:"wanted_partitions,omitempty"`
 	Restore          *TableRestore          `protobuf:"bytes,20,opt,name=restore,proto3" json:"restore,omitempty"`
+	Restored         *TableRestore          `protobuf:"bytes,23,opt,name=restored,proto3" json:"restored,omitempty"`
 	MinPartitions    uint32                 `protobuf:"varint,21,opt,name=min_partitions,json=minPartitions,proto3" json:"min_partitions,omitempty"`
 	MaxPartitions    uint32                 `protobuf:"varint,22,opt,name=max_partitions,json=maxPartitions,proto3" json:"max_partitions,omitempty"`
 	unknownFields    protoimpl.UnknownFields
@@ -591,6 +648,13 @@ func (x *TableEntry) GetWantedPartitions() uint32 {
 func (x *TableEntry) GetRestore() *TableRestore {
 	if x != nil {
 		return x.Restore
+	}
+	return nil
+}
+
+func (x *TableEntry) GetRestored() *TableRestore {
+	if x != nil {
+		return x.Restored
 	}
 	return nil
 }
@@ -698,11 +762,12 @@ var File_trilith_v1_admin_proto protoreflect.FileDescriptor
 const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x16trilith/v1/admin.proto\x12\n" +
-	"trilith.v1\x1a\x13trilith/v1/kv.proto\"V\n" +
+	"trilith.v1\x1a\x13trilith/v1/kv.proto\"y\n" +
 	"\fBackupSource\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x16\n" +
-	"\x06backup\x18\x03 \x01(\tR\x06backup\"\x9c\x02\n" +
+	"\x06backup\x18\x03 \x01(\tR\x06backup\x12!\n" +
+	"\fcluster_name\x18\x04 \x01(\tR\vclusterName\"\xaf\x03\n" +
 	"\fTableRestore\x120\n" +
 	"\x06source\x18\x01 \x01(\v2\x18.trilith.v1.BackupSourceR\x06source\x12\x14\n" +
 	"\x05table\x18\x02 \x01(\rR\x05table\x12\x14\n" +
@@ -714,7 +779,14 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	" \x01(\tR\x04test\x12'\n" +
 	"\x0ffirst_increment\x18\x06 \x01(\x04R\x0efirstIncrement\x12%\n" +
 	"\x0elast_increment\x18\a \x01(\x04R\rlastIncrement\x12\x19\n" +
-	"\buntil_ms\x18\b \x01(\x04R\auntilMs\"\x96\x01\n" +
+	"\buntil_ms\x18\b \x01(\x04R\auntilMs\x12\x17\n" +
+	"\atime_ms\x18\t \x01(\x04R\x06timeMs\x12\x12\n" +
+	"\x04name\x18\v \x01(\tR\x04name\x12\x0e\n" +
+	"\x02to\x18\f \x01(\tR\x02to\x12\x14\n" +
+	"\x05bytes\x18\r \x01(\x04R\x05bytes\x12\x19\n" +
+	"\x05items\x18\x0e \x01(\x04H\x00R\x05items\x88\x01\x01\x12\x19\n" +
+	"\bleft_out\x18\x0f \x01(\tR\aleftOutB\b\n" +
+	"\x06_items\"\x96\x01\n" +
 	"\tAddresses\x12\x12\n" +
 	"\x04grpc\x18\x01 \x01(\tR\x04grpc\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\tR\x04peer\x12\x12\n" +
@@ -734,7 +806,7 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\x12memory_limit_bytes\x18\t \x01(\x04R\x10memoryLimitBytes\"\"\n" +
 	"\n" +
 	"MapRequest\x12\x14\n" +
-	"\x05watch\x18\x01 \x01(\bR\x05watch\"\xae\x03\n" +
+	"\x05watch\x18\x01 \x01(\bR\x05watch\"\xe4\x03\n" +
 	"\n" +
 	"TableEntry\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\rR\x05table\x12\x12\n" +
@@ -748,7 +820,8 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\x05owner\x18\a \x01(\tR\x05owner\x125\n" +
 	"\bsettings\x18\b \x01(\v2\x19.trilith.v1.TableSettingsR\bsettings\x12+\n" +
 	"\x11wanted_partitions\x18\x12 \x01(\rR\x10wantedPartitions\x122\n" +
-	"\arestore\x18\x14 \x01(\v2\x18.trilith.v1.TableRestoreR\arestore\x12%\n" +
+	"\arestore\x18\x14 \x01(\v2\x18.trilith.v1.TableRestoreR\arestore\x124\n" +
+	"\brestored\x18\x17 \x01(\v2\x18.trilith.v1.TableRestoreR\brestored\x12%\n" +
 	"\x0emin_partitions\x18\x15 \x01(\rR\rminPartitions\x12%\n" +
 	"\x0emax_partitions\x18\x16 \x01(\rR\rmaxPartitions\"\x89\x02\n" +
 	"\vMapResponse\x12\x18\n" +
@@ -798,14 +871,15 @@ var file_trilith_v1_admin_proto_depIdxs = []int32{
 	3, // 2: trilith.v1.NodeEntry.addresses:type_name -> trilith.v1.Addresses
 	8, // 3: trilith.v1.TableEntry.settings:type_name -> trilith.v1.TableSettings
 	2, // 4: trilith.v1.TableEntry.restore:type_name -> trilith.v1.TableRestore
-	6, // 5: trilith.v1.MapResponse.tables:type_name -> trilith.v1.TableEntry
-	9, // 6: trilith.v1.MapResponse.partitions:type_name -> trilith.v1.PartitionEntry
-	4, // 7: trilith.v1.MapResponse.nodes:type_name -> trilith.v1.NodeEntry
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	2, // 5: trilith.v1.TableEntry.restored:type_name -> trilith.v1.TableRestore
+	6, // 6: trilith.v1.MapResponse.tables:type_name -> trilith.v1.TableEntry
+	9, // 7: trilith.v1.MapResponse.partitions:type_name -> trilith.v1.PartitionEntry
+	4, // 8: trilith.v1.MapResponse.nodes:type_name -> trilith.v1.NodeEntry
+	9, // [9:9] is the sub-list for method output_type
+	9, // [9:9] is the sub-list for method input_type
+	9, // [9:9] is the sub-list for extension type_name
+	9, // [9:9] is the sub-list for extension extendee
+	0, // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_trilith_v1_admin_proto_init() }
@@ -814,6 +888,7 @@ func file_trilith_v1_admin_proto_init() {
 		return
 	}
 	file_trilith_v1_kv_proto_init()
+	file_trilith_v1_admin_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -98,13 +98,16 @@ async fn a_table_is_restored_to_any_time() -> anyhow::Result<()> {
     scenario.log("a new store gets a backup by itself");
 
     // Changes are missing, until there is another backup.
+    let mut gap = String::new();
     for backup in [false, true] {
         let history = Some(HistorySettings { backup, ..HistorySettings::default() });
         let name = TABLE.to_owned();
         admin.alter_table(AlterTableRequest { name, history, ..AlterTableRequest::default() }).await?;
-        write(&table, "not saved").await?;
+        if !backup {
+            write(&table, "not saved").await?;
+            (gap, _) = state_now(&table).await?;
+        }
     }
-    let (gap, _) = state_now(&table).await?;
     back_up(&admin).await?;
     await_restorable(&admin, Timestamp::now()).await?;
     let error = restore(&admin, "gap", &gap).await.err().context("a time without changes was restored")?;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use client::{Admin, PutOptions, ScanOptions, Table};
+use e2e::commands::{CommandResult, trilith};
 use e2e::{Cluster, TIMEOUT, until};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use k8s_openapi::jiff::Timestamp;
@@ -24,18 +25,34 @@ mod cluster_restore;
 mod continuous;
 mod damage;
 mod documented;
+mod emergencies;
 mod kills;
 mod moment;
 mod recovery_point;
 mod restore_test;
 mod restores;
 mod retention;
+mod security;
 mod store;
 mod store_failures;
 mod tables;
 
 fn admin(cluster: &Cluster) -> anyhow::Result<Admin> {
     Ok(cluster.client()?.admin().with_deadline(TIMEOUT))
+}
+
+/// Runs `trilith` with the words of a line.
+async fn run(cluster: &Cluster, line: &str) -> anyhow::Result<CommandResult> {
+    trilith(&cluster.endpoints(), &line.split(' ').collect::<Vec<_>>()).await
+}
+
+/// Runs lines that must succeed. Returns the output of the last one.
+async fn run_all(cluster: &Cluster, lines: &[&str]) -> anyhow::Result<String> {
+    let mut output = String::new();
+    for line in lines {
+        output = run(cluster, line).await?.success()?;
+    }
+    Ok(output)
 }
 
 /// Changes a cluster setting.
@@ -80,7 +97,12 @@ async fn await_job(admin: &Admin, id: &str) -> anyhow::Result<()> {
 
 /// Backs up the cluster.
 async fn back_up(admin: &Admin) -> anyhow::Result<BackupSummary> {
-    let id = start_backup(admin).await?;
+    let id = until("no earlier backup is running", async || {
+        let started = admin.start_backup(StartBackupRequest::default()).await?;
+        ensure!(!started.already, "{started:?}");
+        Ok(started.job.unwrap_or_default().id)
+    })
+    .await?;
     await_job(admin, &id).await?;
     describe(admin, &id).await
 }

@@ -10,7 +10,9 @@ use e2e::s3::S3Server;
 use e2e::{Cluster, ClusterOptions};
 use tempfile::TempDir;
 
-use super::{admin, set};
+use super::{admin, run_all, set};
+
+pub const CREATE_ORDERS: &str = "table create orders --partitions 1 --replicas 1 --history-backup";
 
 /// The store of a scenario's backups.
 pub enum BackupStore {
@@ -87,6 +89,23 @@ impl BackupStore {
         Ok(cluster)
     }
 
+    /// The options of one node that can use the store.
+    pub fn node_options(&self) -> ClusterOptions {
+        ClusterOptions { nodes: 1, ..self.cluster_options() }
+    }
+
+    /// Starts a cluster of one node, which uses the store. It has the table `orders` with continuous backup.
+    pub async fn node_with_orders(&self) -> anyhow::Result<Cluster> {
+        let cluster = Cluster::form(self.node_options()).await?;
+        let store = format!("backup store {}", self.url());
+        run_all(
+            &cluster,
+            &[&store, CREATE_ORDERS, "put -t orders early 1", "backup mark first", "backup now"],
+        )
+        .await?;
+        Ok(cluster)
+    }
+
     /// Starts a cluster of one node that uses the store. It rejects writes if half of its disk is full.
     pub async fn node_on(&self, disk: &Disk) -> anyhow::Result<Cluster> {
         let mut cluster = Cluster::start_nodes(ClusterOptions { nodes: 0, ..self.cluster_options() }).await?;
@@ -99,17 +118,22 @@ impl BackupStore {
 
     /// The complete data files of a backup.
     pub fn data_files(&self, id: &str) -> anyhow::Result<Vec<PathBuf>> {
+        self.files(&format!("data/{id}"))
+    }
+
+    /// The complete files in a folder of any cluster.
+    pub fn files(&self, folder: &str) -> anyhow::Result<Vec<PathBuf>> {
         let root = match self {
             Self::Folder(folder) => folder.path().to_owned(),
             Self::S3(server) => server.objects(),
         };
         let mut files = Vec::new();
         collect_files(&root, &mut files)?;
-        let folder = format!("/data/{id}/");
+        let folder = format!("/{folder}/");
         // `#` is in the names of incomplete files.
         files.retain(|file| {
             let path = file.to_string_lossy();
-            path.contains(&folder) && !path.contains('#')
+            path.contains(&folder) && !path.contains('#') && !path.contains("/damaged/")
         });
         files.sort();
         Ok(files)

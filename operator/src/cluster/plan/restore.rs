@@ -13,7 +13,7 @@ const RETRY_SECONDS: i64 = 60;
 const MAX_JOB_MS: u64 = 24 * 3_600_000;
 
 /// The state of the declared restore.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Restore<'a> {
     /// The restore starts when all declared nodes have joined. Otherwise tables would get fewer replicas.
     WaitsForNodes,

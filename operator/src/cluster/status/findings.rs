@@ -202,6 +202,7 @@ fn is_about_backups(problem: &Problem) -> bool {
         Kind::BackupFailed
             | Kind::BackupOverdue
             | Kind::ContinuousBackupLate
+            | Kind::BackupDamaged
             | Kind::RestoreTestFailed
             | Kind::RestoreTestOverdue
     )
@@ -227,7 +228,7 @@ fn reason_of(problem: &Problem) -> Reason {
         | Kind::MissingMetaVoters
         | Kind::SettingsPendingRestart
         | Kind::Unknown => Reason::Unhealthy,
-        Kind::BackupFailed => Reason::BackupFailed,
+        Kind::BackupFailed | Kind::BackupDamaged | Kind::OldBackupDamaged => Reason::BackupFailed,
         Kind::BackupOverdue => Reason::BackupOverdue,
         Kind::ContinuousBackupLate => Reason::ContinuousBackupLate,
         Kind::RestoreTestFailed => Reason::RestoreTestFailed,

@@ -65,6 +65,7 @@ impl Problems {
             self.add("spec.restore.store", format!("{cluster:?} is not the UUID of a cluster"));
         }
         BackupSource {
+            cluster_name: String::new(),
             store: store.to_owned(),
             cluster: id.map(|id| id.to_bytes().to_vec().into()).unwrap_or_default(),
             backup: given.backup.clone().unwrap_or_default(),

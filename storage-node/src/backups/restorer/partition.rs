@@ -134,7 +134,8 @@ impl PartitionRestore {
             };
             let before = step.bytes();
             let Target { owned, restore, .. } = &self.target;
-            next.into_iter().for_each(|change| step.add(change, owned, restore));
+            let new = next.into_iter().filter(|change| self.table.lacks(change));
+            new.for_each(|change| step.add(change, owned, restore));
             self.throttle.take(step.bytes() - before).await;
         }
         Ok(())
@@ -250,6 +251,19 @@ impl PartitionRestore {
             step.records.extend(restored.expiry.map(|entry| (entry, Bytes::new())));
         }
     }
+}
+
+/// The number of items in some buckets.
+pub(super) fn count_items(view: &dyn StateView, table: TableId, buckets: BucketRange) -> StateResult<u64> {
+    let mut count = 0;
+    for bucket in buckets.iter() {
+        let mut items = view.iterate(&keys::items_of(table, bucket), false)?;
+        while items.current().is_some() {
+            count += 1;
+            items.advance()?;
+        }
+    }
+    Ok(count)
 }
 
 /// Compares a restored bucket with its entry in the backup. None: it has the same items.

@@ -2,7 +2,7 @@
 
 use backup::{BackupError, Catalog, Store, StoreUrl};
 use placement::{Bucket, BucketRange, ClusterId};
-use proto::v1::{BackupFile, BackupTable};
+use proto::v1::{BackupChange, BackupFile, BackupTable};
 
 use super::{RestoreError, Target};
 use crate::backups::Stores;
@@ -63,6 +63,13 @@ impl TableBackup {
     pub fn file(&self, bucket: Bucket) -> Option<&BackupFile> {
         let number = u32::from(bucket.0);
         self.table.files.iter().find(|file| file.first_bucket <= number && number <= file.last_bucket)
+    }
+
+    /// Whether a change was made after the backup. The first increment also has earlier ones.
+    pub fn lacks(&self, change: &BackupChange) -> bool {
+        let files = &self.table.files;
+        let file = files.get(files.partition_point(|file| file.last_bucket < change.bucket));
+        file.is_some_and(|file| file.revision < change.revision)
     }
 
     /// The greatest revision of everything that is restored. Partitions may have been merged after the

@@ -223,7 +223,7 @@ async fn an_incomplete_replica_begins_empty_after_its_table_is_shown() {
     let mut state = restoring(&backup);
     let host = Host::start(1, &Arc::default()).await;
     assert!(!restore(&host, &backup, &map_of(&state), 3).await);
-    apply(&mut state, Command::ShowTable(ShowTable { table: 1 }));
+    apply(&mut state, Command::ShowTable(ShowTable { items: None, table: 1 }));
     let map = map_of(&state);
     host.groups.apply_map(&map).await.unwrap();
     assert!(host.groups.get(GROUPS[0]).is_none(), "the replica would begin with a part of the data");

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Catalog, DataFileEncoder};
+use backup::{Catalog, DataFileEncoder, increments};
 use placement::{Bucket, ClusterId, PartitionId, TableId};
 use prost::Message;
 use proto::failure;
@@ -122,7 +122,7 @@ async fn save_table(
     let (Some(first), Some(last)) = (partitions.first(), partitions.last()) else {
         return Ok((Vec::new(), None));
     };
-    let path = format!("{path}-{}-{}", first.table, first.buckets.first.0);
+    let path = increments::changes_file(path, first.table.0, first.buckets.first.0);
     let file = BackupFile {
         path: path.clone(),
         table: first.table.0,

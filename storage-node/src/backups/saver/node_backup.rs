@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{BackupError, Catalog, StoreUrl};
+use backup::{BackupError, Catalog, DataFileReader, StoreUrl};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use placement::{BucketRange, ClusterId};
@@ -18,6 +18,7 @@ use super::plan;
 use super::progress::SaveProgress;
 use crate::backups::Stores;
 use crate::raft::network::throttle::SnapshotThrottle;
+use crate::seams::simulation::{self, Rule};
 use crate::seams::threads;
 
 /// Each file needs about 20 MiB of memory.
@@ -104,11 +105,11 @@ impl NodeBackup {
             files.extend(self.plan(partition, &previous).await);
         }
         let mut writing = JoinSet::new();
-        for file in files {
+        for (partition, unchanged) in files {
             let Ok(turn) = Arc::clone(&self.turns).acquire_owned().await else { return };
             let backup = Arc::clone(&self);
             writing.spawn(async move {
-                backup.save_file(file).await;
+                backup.save_file(partition, unchanged).await;
                 drop(turn);
             });
         }
@@ -150,8 +151,13 @@ impl NodeBackup {
     }
 
     /// Plans the files of a partition. Completes those that have not changed since the previous backup,
-    /// and returns the others.
-    async fn plan(&self, partition: PinnedPartition, previous: &[BackupFile]) -> Vec<PinnedPartition> {
+    /// and returns the others. With retention, it returns the unchanged files too: they are read first, because
+    /// this backup may cause the deletion of the last intact one.
+    async fn plan(
+        &self,
+        partition: PinnedPartition,
+        previous: &[BackupFile],
+    ) -> Vec<(PinnedPartition, Option<BackupFile>)> {
         let of_table = previous.iter().filter(|file| file.table == partition.table.0);
         let of_table: Vec<(BucketRange, &BackupFile)> =
             of_table.filter_map(|file| Some((buckets_of(file)?, file))).collect();
@@ -165,7 +171,9 @@ impl NodeBackup {
         if !progress.plan(partition.table, partition.buckets, &planned) {
             return Vec::new();
         }
-        let mut changed = Vec::new();
+        let must_verify =
+            self.stores.config().keep.is_some() && simulation::is_enabled(Rule::DamagedFilesAreSavedAgain);
+        let mut unfinished = Vec::new();
         for (buckets, _) in planned {
             let is_same = |(run, file): &&(BucketRange, &BackupFile)| {
                 *run == buckets
@@ -175,22 +183,39 @@ impl NodeBackup {
                     && file.writes_held
                     && partition.changed_ms < file.clock_ms
             };
-            match of_table.iter().find(is_same) {
-                // With the present time: items may have expired since.
-                Some((_, file)) => {
-                    let PinnedPartition { clock_ms, writes_held, .. } = partition;
-                    let moment = partition.moment.clone();
-                    let file = BackupFile { moment, clock_ms, writes_held, ..(*file).clone() };
-                    progress.complete(partition.table, buckets, file);
-                }
-                None => changed.push(PinnedPartition { buckets, ..partition.clone() }),
+            // With the present time: items may have expired since.
+            let unchanged = of_table.iter().find(is_same).map(|(_, file)| {
+                let PinnedPartition { clock_ms, writes_held, .. } = partition;
+                BackupFile { moment: partition.moment.clone(), clock_ms, writes_held, ..(*file).clone() }
+            });
+            match unchanged {
+                Some(file) if !must_verify => progress.complete(partition.table, buckets, file),
+                unchanged => unfinished.push((PinnedPartition { buckets, ..partition.clone() }, unchanged)),
             }
         }
-        changed
+        unfinished
     }
 
-    /// Saves a file. Errors only delay it.
-    async fn save_file(&self, partition: PinnedPartition) {
+    /// Compares a file with its checksums, at the rate of backups.
+    async fn verify(&self, file: &BackupFile) -> Result<(), BackupError> {
+        let reader = DataFileReader::open(self.open()?.store(), file).await?;
+        for bucket in reader.buckets() {
+            let mut blocks = reader.read(bucket, None);
+            while let Some(items) = blocks.next().await? {
+                self.throttle.take(items.iter().map(|item| item.key.len() + item.value.len()).sum()).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Saves a file, unless an unchanged one is intact. Errors only delay it.
+    async fn save_file(&self, partition: PinnedPartition, unchanged: Option<BackupFile>) {
+        if let Some(file) = unchanged {
+            match self.verify(&file).await {
+                Ok(()) => return self.progress.lock().complete(partition.table, partition.buckets, file),
+                Err(error) => tracing::warn!(%error, "an unchanged file is saved again"),
+            }
+        }
         let mut errors = 0;
         loop {
             match self.write_file(&partition).await {

@@ -3,21 +3,21 @@
 
 use std::time::Duration;
 
+use backup::{BackupError, Catalog, Inventory, SavedMetadata};
 use placement::TableName;
+use proto::restore::join;
 use proto::v1::meta_command::Command;
 use proto::v1::{
-    BackupJob, BackupManifest, BackupSource, ChangeSettings, ClusterSettings, Credential, Grants, Identities,
-    PutUserRequest, SettingUpdate, TableEntry, TableRestore, User,
+    BackupJob, ChangeSettings, ClusterSettings, Credential, Grants, Identities, PutUserRequest,
+    SettingUpdate, TableEntry, TableRestore, User, Users,
 };
-use state_machine::access::SecurityMode;
-use state_machine::meta::{MetaState, restores, status};
+use state_machine::meta::{MetaState, restores};
 use tokio::time::Instant;
 
-use super::increments::is_continuous;
 use super::{JobDriver, Problem, Step};
 use crate::config::cluster_settings::{self, SettingValues};
-use crate::control::backups::{restore_command, to_point};
 use crate::control::meta_leader::ALIVE_TIMEOUT;
+use crate::control::restores::{restore_command, table_named};
 use crate::seams::clock;
 
 /// How long a table waits for as many nodes as it has replicas. Then it gets fewer replicas.
@@ -26,7 +26,8 @@ const NODES_TIMEOUT_MS: u64 = 60_000;
 /// A running restore of a cluster.
 pub struct ClusterRestore {
     id: String,
-    manifest: BackupManifest,
+    /// The definitions of its tables.
+    entries: Vec<TableEntry>,
 }
 
 /// The last progress of the restore of a cluster.
@@ -61,24 +62,28 @@ impl JobDriver {
         let restore = match self.restore.take().filter(|restore| restore.id == job.id) {
             Some(restore) => restore,
             None => {
-                let manifest = self.open(&source)?.manifest(&source.backup).await?;
+                let catalog = self.open(&source)?;
+                let (metadata, entries) = match Box::pin(read_definitions(&catalog, job)).await {
+                    Err(error) if error.is_permanent() => return Ok(Step::End(error.to_string())),
+                    definitions => definitions?,
+                };
                 // The order matters: with the settings, security can become required.
-                self.restore_users(state, &manifest).await?;
-                self.restore_settings(job, state, &manifest).await?;
-                ClusterRestore { id: job.id.clone(), manifest }
+                self.restore_users(state, metadata.users).await?;
+                self.restore_settings(job, state, &metadata.settings).await?;
+                ClusterRestore { id: job.id.clone(), entries }
             }
         };
-        let step = self.restore_tables(job, &source, state, &restore.manifest).await?;
+        let step = self.restore_tables(job, state, &restore.entries).await?;
         self.restore = Some(restore);
         Ok(step)
     }
 
-    async fn restore_users(&self, state: &MetaState, manifest: &BackupManifest) -> Result<(), Problem> {
+    async fn restore_users(&self, state: &MetaState, users: Users) -> Result<(), Problem> {
         let existing = state.users_message().unwrap_or_default().users;
         // An identity belongs to one user.
         let is_free = |identity: &Credential| !existing.iter().any(|user| user.identities.contains(identity));
         // The token issuer is not restored: it may be that of another Kubernetes cluster.
-        for mut saved in manifest.users.clone().unwrap_or_default().users {
+        for mut saved in users.users {
             saved.identities.retain(is_free);
             let existing = existing.iter().find(|user| user.name == saved.name);
             for request in missing_parts(existing, &saved) {
@@ -92,15 +97,10 @@ impl JobDriver {
         &self,
         job: &BackupJob,
         state: &MetaState,
-        manifest: &BackupManifest,
+        saved: &ClusterSettings,
     ) -> Result<(), Problem> {
         let now_ms = self.now_ms(state, job);
-        let nodes = status::nodes(state, &self.meta.view().observed());
-        let has_certificates = nodes.iter().filter(|node| node.alive).all(|node| {
-            node.security.as_ref().is_some_and(|security| security.certificate_expires_ms > now_ms)
-        });
-        let saved = manifest.settings.clone().unwrap_or_default();
-        let settings = missing_settings(state.settings(), &saved, has_certificates);
+        let settings = missing_settings(state.settings(), saved);
         if settings.is_empty() {
             return Ok(());
         }
@@ -114,61 +114,61 @@ impl JobDriver {
     async fn restore_tables(
         &self,
         job: &BackupJob,
-        source: &BackupSource,
         state: &MetaState,
-        manifest: &BackupManifest,
+        entries: &[TableEntry],
     ) -> Result<Step, Problem> {
         let now_ms = self.now_ms(state, job);
         let can_wait = now_ms - job.started_ms < NODES_TIMEOUT_MS;
         let view = self.meta.view();
-        let (mut bytes, mut total_bytes, mut problem) = (0, 0, String::new());
+        let (mut bytes, mut problem) = (0, String::new());
         let (mut is_complete, mut has_started) = (true, false);
-        for table in &manifest.tables {
-            let Some(saved) = &table.entry else { continue };
-            let name = TableName::parse(&saved.name).map_err(|error| Problem(error.to_string()))?;
-            let table_bytes: u64 = table.files.iter().map(|file| file.bytes).sum();
-            total_bytes += table_bytes;
-            let existing = state.map().table_named(&name).and_then(|table| state.table_entry(table.id));
-            if let Some(existing) = existing {
-                let progress =
-                    existing.restore.and_then(|_| restores::restore_progress(state, &view.observed(), &name));
-                is_complete &= progress.is_none();
-                match progress {
+        let mut failures: Vec<String> =
+            Some(job.failure.clone()).filter(|why| !why.is_empty()).into_iter().collect();
+        for table in &job.tables {
+            let name = TableName::parse(&table.name).map_err(|error| Problem(error.to_string()))?;
+            let existing = table_named(state, &table.name).map(|entry| entry.restore.or(entry.restored));
+            if existing.is_none() && table.started_ms == 0 {
+                is_complete = false;
+                // The places of the next table depend on those of this one.
+                let Some(saved) = entries.iter().find(|entry| entry.table == table.table && !has_started)
+                else {
+                    continue;
+                };
+                if can_wait && saved.replicas > state.serving_nodes().count() as u32 {
+                    problem = format!("table {name} has {} replicas: waiting for more nodes", saved.replicas);
+                    continue;
+                }
+                match self
+                    .start_table(state, &name, saved, TableRestore { started_ms: now_ms, ..table.clone() })
+                    .await
+                {
+                    Ok(()) => has_started = true,
+                    Err(Problem(why)) => problem = format!("table {name}: {why}"),
+                }
+            } else if existing.flatten().is_none_or(|restore| restore.started_ms != table.started_ms) {
+                failures.push(format!("table {name} was dropped or created during the restore"));
+            } else {
+                match restores::restore_progress(state, &view.observed(), &name) {
+                    None => bytes += table.bytes,
+                    Some(progress) if progress.is_permanent => {
+                        failures.push(format!("table {name}: {}", progress.problem));
+                    }
                     Some(progress) => {
-                        let fraction = progress.bytes as f64 / progress.total_bytes.max(1) as f64;
-                        bytes += (table_bytes as f64 * fraction.min(1.0)) as u64;
+                        is_complete = false;
+                        bytes += progress.bytes.min(table.bytes);
                         if !progress.problem.is_empty() {
                             problem = format!("table {name}: {}", progress.problem);
                         }
                     }
-                    None => bytes += table_bytes,
                 }
-                continue;
-            }
-            // It was dropped since, which cancels its restore.
-            if job.restored_tables.contains(&saved.name) || job.existing_tables.contains(&saved.name) {
-                bytes += table_bytes;
-                continue;
-            }
-            is_complete = false;
-            // The places of the next table depend on those of this one.
-            if has_started {
-                continue;
-            }
-            if can_wait && saved.replicas > state.serving_nodes().count() as u32 {
-                problem = format!("table {name} has {} replicas: waiting for more nodes", saved.replicas);
-                continue;
-            }
-            match self.start_table(state, (source, job.to.as_str()), &name, saved, now_ms).await {
-                Ok(()) => has_started = true,
-                Err(Problem(why)) => problem = format!("table {name}: {why}"),
             }
         }
+        let total_bytes = job.tables.iter().map(|table| table.bytes).sum();
         self.progress.update(job, |known| {
             (known.bytes, known.total_bytes, known.problem) = (bytes, total_bytes, problem);
         });
         Ok(match (is_complete, has_started) {
-            (true, _) => Step::End(job.failure.clone()),
+            (true, _) => Step::End(join(failures)),
             (false, true) => Step::Next,
             (false, false) => Step::Wait,
         })
@@ -177,24 +177,28 @@ impl JobDriver {
     async fn start_table(
         &self,
         state: &MetaState,
-        (source, to): (&BackupSource, &str),
         name: &TableName,
         saved: &TableEntry,
-        started_ms: u64,
+        restore: TableRestore,
     ) -> Result<(), Problem> {
         self.meta.wait_for_reports(state, clock::now() + ALIVE_TIMEOUT).await;
-        let (mut source, mut saved) = (source.clone(), saved.clone());
-        let mut restore = TableRestore { started_ms, ..TableRestore::default() };
-        if !to.is_empty() && is_continuous(&saved) {
-            let point = self.open(&source)?.restore_point(&saved.name, to).await?;
-            source.backup.clone_from(&point.backup);
-            restore = to_point(restore, &point);
-            saved = point.table;
-        }
-        let restore = TableRestore { source: Some(source), table: saved.table, ..restore };
-        self.propose(restore_command(&self.meta, state, name, &saved, restore)?).await?;
-        Ok(())
+        Ok(self.propose(restore_command(&self.meta, state, name, saved, restore)?).await?)
     }
+}
+
+/// Reads the users and settings, and the definitions of the tables that are not started yet.
+async fn read_definitions(
+    catalog: &Catalog,
+    job: &BackupJob,
+) -> Result<(SavedMetadata, Vec<TableEntry>), BackupError> {
+    let backup = catalog.manifest(&job.source.clone().unwrap_or_default().backup).await?;
+    let increment = if job.increment > 0 { Some(catalog.increment(job.increment).await?) } else { None };
+    let metadata = SavedMetadata::new(&backup, increment.as_ref());
+    let (mut inventory, mut entries) = (Inventory::read(catalog).await?, Vec::new());
+    for table in job.tables.iter().filter(|table| table.started_ms == 0) {
+        entries.push(inventory.entry(table, &metadata).await?);
+    }
+    Ok((metadata, entries))
 }
 
 /// The requests that create a user, or add the credentials that are missing because an earlier
@@ -219,24 +223,20 @@ fn missing_parts(existing: Option<&User>, saved: &User) -> Vec<PutUserRequest> {
     missing.iter().rev().map(|credential| request(Some(credential))).collect()
 }
 
-/// The saved settings that are not set. Those that an object declares come from that object. Security
-/// is only required if all nodes have certificates, because they could not reach each other otherwise.
-fn missing_settings(
-    current: &ClusterSettings,
-    saved: &ClusterSettings,
-    has_certificates: bool,
-) -> Vec<SettingUpdate> {
+/// The saved settings that are not set. Those that an object declares come from that object, but the
+/// security mode is never lowered for lack of one. The new cluster may be a copy, so it gets no backups.
+fn missing_settings(current: &ClusterSettings, saved: &ClusterSettings) -> Vec<SettingUpdate> {
     let mut values: SettingValues =
         current.settings.iter().map(|set| (set.name.clone(), set.value.clone())).collect();
     let mut missing = Vec::new();
-    for setting in saved.settings.iter().filter(|set| set.declared_in.is_empty()) {
-        if setting.name == "backup_store" || values.contains_key(&setting.name) {
+    for setting in saved.settings.iter().filter(|set| set.declared_in.is_empty() || set.name == "security") {
+        if ["backup_store", "backup_name"].contains(&setting.name.as_str())
+            || values.contains_key(&setting.name)
+        {
             continue;
         }
-        let needs_certificates =
-            setting.name == "security" && setting.value.parse::<SecurityMode>() == Ok(SecurityMode::Required);
         values.insert(setting.name.clone(), setting.value.clone());
-        if needs_certificates && !has_certificates || cluster_settings::check(&values).is_err() {
+        if cluster_settings::check(&values).is_err() {
             tracing::warn!(setting = setting.name, "a setting cannot be restored");
             values.remove(&setting.name);
             continue;
@@ -314,14 +314,10 @@ mod tests {
             ("max_connections", "9", ""),
             ("not_a_setting", "1", ""),
             ("scan_page_items", "7", "KVCluster shop/orders"),
-            ("security", "required", ""),
+            ("security", "required", "KVCluster shop/orders"),
             ("slow_operation", "1s", ""),
         ]);
-        let names = |has_certificates| {
-            let missing = missing_settings(&current, &saved, has_certificates);
-            missing.into_iter().map(|setting| setting.name).collect::<Vec<_>>()
-        };
-        assert_eq!(names(true), ["security", "slow_operation"]);
-        assert_eq!(names(false), ["slow_operation"]);
+        let missing = missing_settings(&current, &saved);
+        assert!(missing.iter().map(|setting| &setting.name).eq(["security", "slow_operation"]));
     }
 }

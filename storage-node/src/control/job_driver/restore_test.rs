@@ -1,9 +1,10 @@
 //! Restore tests: the tables of a backup are restored one after the other under hidden names, with one replica
-//! of each partition. The nodes compare the items with the backup before the groups start.
+//! of each partition. The nodes compare the items with the backup, and then apply the changes since.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use backup::Inventory;
 use placement::{NodeId, NodeState, Table, TableName};
 use proto::v1::meta_command::Command;
 use proto::v1::{
@@ -17,8 +18,9 @@ use tokio::time::Instant;
 use super::saving::has_full_disk;
 use super::schedule::set_ms;
 use super::{JobDriver, MAX_JOB_TIME, Problem, SLOW_STEP, Step};
-use crate::control::backups::{new_test, restore_command};
+use crate::control::backups::new_test;
 use crate::control::meta_leader::{ALIVE_TIMEOUT, ClusterView};
+use crate::control::restores::{in_store, restore_command};
 use crate::seams::{clock, runtime};
 
 /// If a node with a part of a hidden table is silent for this long, the table is restored on other nodes.
@@ -31,6 +33,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub struct TestDriver {
     id: String,
     manifest: BackupManifest,
+    /// It has a cache, so a step that was too slow is faster the next time.
+    inventory: Option<Inventory>,
     /// When to try again after an error.
     retry_at: Option<Instant>,
 }
@@ -55,7 +59,12 @@ impl JobDriver {
         let (Some(store), Some(cluster)) = (config.store, state.cluster()) else { return };
         if is_due && state.running_test().is_none() && !self.newest.id.is_empty() {
             let cluster = cluster.to_bytes().to_vec().into();
-            let source = BackupSource { store: store.to_string(), cluster, backup: self.newest.id.clone() };
+            let source = BackupSource {
+                store: store.to_string(),
+                cluster,
+                backup: self.newest.id.clone(),
+                ..BackupSource::default()
+            };
             self.start_scheduled(state, new_test(source, now_ms)).await;
         }
     }
@@ -100,7 +109,7 @@ impl JobDriver {
                 Err(error) if error.is_permanent() => return Ok(Step::End(error.to_string())),
                 manifest => manifest?,
             };
-            self.test = TestDriver { id: test.id.clone(), manifest, retry_at: None };
+            self.test = TestDriver { id: test.id.clone(), manifest, ..TestDriver::default() };
         }
         let tables = &self.test.manifest.tables;
         let tested = state.tested_table().and_then(|table| state.map().tables.get(&table));
@@ -129,15 +138,15 @@ impl JobDriver {
                 return Ok(Step::Wait);
             }
         }
-        match tables.get(next) {
-            Some(table) => self.test_table(test, source, table, state).await,
+        match tables.get(next).cloned() {
+            Some(table) => Box::pin(self.test_table(test, source, &table, state)).await,
             None => Ok(Step::End(String::new())),
         }
     }
 
     /// Starts to restore a table under a hidden name.
     async fn test_table(
-        &self,
+        &mut self,
         test: &BackupJob,
         source: BackupSource,
         table: &BackupTable,
@@ -147,13 +156,17 @@ impl JobDriver {
         let name = TableName::parse(&format!("restore-test-{}", runtime::random_uuid()));
         let name = name.map_err(|error| Problem(error.to_string()))?;
         let saved = TableEntry { replicas: 1, ..table.entry.clone().unwrap_or_default() };
-        let restore = TableRestore {
-            source: Some(source),
-            table: saved.table,
-            started_ms: self.now_ms(state, test),
-            test: test.id.clone(),
-            ..TableRestore::default()
+        let inventory = match self.test.inventory.take() {
+            Some(inventory) => inventory,
+            None => Inventory::read(&self.open(&source)?).await?,
         };
+        let plan = match self.test.inventory.insert(inventory).plan_test(&saved, &source.backup).await {
+            Err(error) if error.is_permanent() => return Ok(Step::End(error.to_string())),
+            plan => plan?,
+        };
+        let started_ms = self.now_ms(state, test);
+        let restore =
+            TableRestore { started_ms, test: test.id.clone(), ..in_store(plan.restore, &source.store) };
         let mut command = restore_command(&self.meta, state, &name, &saved, restore)?;
         if let Command::RestoreTable(RestoreTable { create: Some(create), .. }) = &mut command {
             let partition_bytes = bytes_of(table) / create.partitions.len().max(1) as u64;

@@ -26,8 +26,8 @@ impl NewIncrement {
         let increment = BackupIncrement {
             number: last.number + 1,
             started_ms: started_ms.max(last.started_ms),
-            saved: joined(kept.chain(new)),
-            files: Vec::new(),
+            saved: joined(kept.map(|run| SavedHistory { previous_revision: run.revision, ..run }).chain(new)),
+            ..BackupIncrement::default()
         };
         Self { increment, added: Vec::new() }
     }

@@ -1,8 +1,9 @@
 //! A backup: takes the moment, asks the nodes for missing buckets, and writes the manifest.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
-use backup::{BackupError, Catalog, Store, id};
+use backup::{BackupError, Catalog, Inventory, Store};
 use bytes::Bytes;
 use futures::future::join_all;
 use placement::{NodeId, TableId};
@@ -17,6 +18,7 @@ use super::buckets::{self, Collection};
 use super::{JobDriver, Problem, Step, moment};
 use crate::control::meta_leader::ClusterView;
 use crate::seams::clock;
+use crate::seams::simulation::{self, Rule};
 
 /// How often a common moment of all partitions is tried. Then partitions without it get their own.
 const MOMENT_ATTEMPTS: u32 = 3;
@@ -53,8 +55,8 @@ impl JobDriver {
         let mut backup = match known {
             Some(backup) => backup,
             None => match self.begin_backup(job, state).await? {
-                Some(backup) => backup,
-                None => return Ok(Step::End(String::new())),
+                ControlFlow::Continue(backup) => backup,
+                ControlFlow::Break(failure) => return Ok(Step::End(failure)),
             },
         };
         let step = match backup.collection.manifest(&backup.draft) {
@@ -65,20 +67,31 @@ impl JobDriver {
         Ok(step)
     }
 
-    /// Begins a backup, or continues that of an earlier metadata leader. None: it is complete.
-    async fn begin_backup(&self, job: &BackupJob, state: &MetaState) -> Result<Option<Backup>, Problem> {
+    /// Begins a backup, or continues that of an earlier metadata leader. It can also end, as in [`Step::End`].
+    async fn begin_backup(
+        &self,
+        job: &BackupJob,
+        state: &MetaState,
+    ) -> Result<ControlFlow<String, Backup>, Problem> {
         let source = job.source.clone().unwrap_or_default();
-        Store::create_folder(&source.store.parse()?)?;
+        Store::create_folder(&source.store.parse()?, state.cluster())?;
         let catalog = self.open(&source)?;
+        let cannot_continue = |error| Ok(ControlFlow::Break(format!("the backup cannot continue: {error}")));
         match catalog.manifest(&job.id).await {
             Ok(_) => {
                 catalog.discard_draft(&job.id).await?;
-                return Ok(None);
+                return Ok(ControlFlow::Break(String::new()));
             }
             Err(BackupError::NotFound(_)) => {}
+            Err(error) if error.is_permanent() => return cannot_continue(error),
             Err(error) => return Err(error.into()),
         }
-        let draft = match catalog.draft(&job.id).await? {
+        // All files of a backup have the same key.
+        let draft = match catalog.with_current_key().draft(&job.id).await {
+            Err(error) if error.is_permanent() => return cannot_continue(error),
+            draft => draft?,
+        };
+        let draft = match draft {
             Some(draft) => draft,
             None => {
                 let draft = self.take_moment(job, &catalog).await?;
@@ -86,12 +99,9 @@ impl JobDriver {
                 catalog.begin(&draft).await?
             }
         };
-        let mut previous = previous_backup(&catalog, &job.id).await?;
-        if is_doubtful(state.restore_tests(), &previous) {
-            previous.clear();
-        }
+        let previous = Box::pin(previous_backup(&catalog, &job.id)).await?;
         let files = catalog.data_files(&job.id).await?;
-        Ok(Some(Backup {
+        Ok(ControlFlow::Continue(Backup {
             id: job.id.clone(),
             moment: moment_id(&job.id, draft.moment_ms),
             collection: Collection::new(&draft, files),
@@ -130,6 +140,8 @@ impl JobDriver {
                         tables: tables.into_iter().map(table).collect(),
                         settings: Some(state.settings().clone()),
                         users: state.users_message(),
+                        cluster_name: self.stores.config().name.unwrap_or_default(),
+                        meta_revision: state.map().revision.0,
                     });
                 }
             }
@@ -272,34 +284,17 @@ impl Backup {
     }
 }
 
-/// The newest complete backup before this one. Empty: there is none, or its files cannot be used any more.
+/// The newest complete backup before this one. Empty: there is none, it is damaged, or it has another key.
 async fn previous_backup(catalog: &Catalog, id: &str) -> Result<String, BackupError> {
+    let mut inventory = Inventory::read(&catalog.with_current_key()).await?;
     // If the clock was wrong, an earlier backup can have a later id.
-    let previous = catalog.ids().await?.into_iter().find(|other| other.as_str() < id);
+    let previous = inventory.ids().iter().find(|other| other.as_str() < id).cloned();
     let Some(previous) = previous else { return Ok(String::new()) };
-    let check = async {
-        catalog.check_files(&catalog.manifest(&previous).await?).await?;
-        // Otherwise, new backups would use the old files without encryption after it was switched on.
-        catalog.has_current_encryption(&previous).await
-    };
-    let checked = check.await;
-    match checked {
-        Ok(true) => Ok(previous),
-        Ok(false) | Err(BackupError::NotFound(_) | BackupError::Damaged { .. } | BackupError::Key(_)) => {
-            Ok(String::new())
-        }
-        Err(error) => Err(error),
-    }
-}
-
-/// Whether a restore test has failed since the start of a backup, and no later test of it was successful. Its
-/// files may be damaged, so that the next backup must save all data again. `tests` begin with the newest one.
-fn is_doubtful(tests: &[BackupJob], id: &str) -> bool {
-    let Some(started_ms) = id::started_ms(id) else { return false };
-    let is_of_backup = |test: &BackupJob| test.source.as_ref().is_some_and(|source| source.backup == id);
-    let ended = tests.iter().filter(|test| test.ended_ms != 0);
-    let mut later = ended.take_while(|test| !test.failure.is_empty() || !is_of_backup(test));
-    later.any(|test| !test.failure.is_empty() && started_ms <= test.ended_ms)
+    let is_usable = inventory.manifest(&previous).await?.is_ok_and(|manifest| {
+        inventory.damage_in(&manifest.tables).is_none()
+            || !simulation::is_enabled(Rule::DamagedFilesAreSavedAgain)
+    });
+    Ok(if is_usable { previous } else { String::new() })
 }
 
 /// The id of a moment. It follows from the draft, so that the next metadata leader finds the pinned
@@ -310,7 +305,7 @@ fn moment_id(job: &str, moment_ms: u64) -> Bytes {
 }
 
 /// The tables that a backup has: all that clients can see.
-fn tables_of(state: &MetaState) -> Vec<TableEntry> {
+pub(super) fn tables_of(state: &MetaState) -> Vec<TableEntry> {
     let entries = state.map().tables.keys().filter_map(|table| state.table_entry(*table));
     entries.filter(|entry| entry.restore.is_none()).collect()
 }
@@ -335,7 +330,6 @@ pub(super) fn has_full_disk(view: &ClusterView, node: NodeId) -> bool {
 mod tests {
     use backup::StoreUrl;
     use placement::ClusterId;
-    use proto::v1::BackupSource;
 
     use super::*;
 
@@ -355,24 +349,8 @@ mod tests {
             open().finish(&BackupManifest { source, ..BackupManifest::default() }).await.unwrap();
         }
         assert_eq!(previous_backup(&open(), second).await.unwrap(), first, "the other one has a wrong clock");
-        std::fs::write(credentials.path().join("encryption_key"), "0a".repeat(32)).unwrap();
+        std::fs::write(credentials.path().join("encryption_key"), "0a".repeat(32) + "\nnone").unwrap();
         assert_eq!(previous_backup(&open(), second).await.unwrap(), "");
-    }
-
-    #[test]
-    fn a_failed_restore_test_counts_until_the_same_backup_is_successful() {
-        let [first, second, _] = BACKUPS;
-        let test = |backup: &str, failure: &str| BackupJob {
-            source: Some(BackupSource { backup: backup.to_owned(), ..BackupSource::default() }),
-            ended_ms: id::started_ms(second).unwrap() + 1,
-            failure: failure.to_owned(),
-            ..BackupJob::default()
-        };
-        let failed = test(second, "bucket 5 is damaged");
-        assert!(is_doubtful(&[test(first, ""), failed.clone()], second), "an older backup proves nothing");
-        assert!(!is_doubtful(&[test(second, ""), failed.clone()], second));
-        assert!(!is_doubtful(&[failed], BACKUPS[2]), "it has saved all data again");
-        assert!(!is_doubtful(&[], ""));
     }
 
     #[test]

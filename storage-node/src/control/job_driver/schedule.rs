@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use backup::{Catalog, StoreUrl, id};
+use backup::{Catalog, Inventory, StoreUrl, id};
 use proto::BACKUP_CLUSTER_VERSION;
 use proto::v1::meta_command::Command;
 use proto::v1::{BackupJob, StartJob};
@@ -111,18 +111,24 @@ impl JobDriver {
     /// again.
     pub(super) async fn delete_expired(&self, job: &BackupJob, catalog: &Catalog) {
         let deletion = async {
-            let ids = catalog.ids().await?;
-            let state = self.meta.state().await?;
-            let keep = self.stores.config().keep;
-            let mut expired = keep.map(|keep| keep.expired(&ids, job.started_ms)).unwrap_or_default();
-            expired.retain(|id| restored_from(&state, id).is_none() && !is_tested(&state, id));
-            if !expired.is_empty() || catalog.has_drafts().await? {
-                tracing::info!(?expired, "old and failed backups are deleted");
-                catalog.delete(&expired, catalog.files().await?).await?;
+            let inventory = Inventory::read(catalog).await?;
+            let mut expired = match self.stores.config().keep {
+                Some(keep) => inventory.expired(keep, job.started_ms).await?,
+                None => Vec::new(),
+            };
+            if expired.is_empty() && !catalog.has_drafts().await? {
+                return Ok(());
             }
-            Ok::<_, Problem>(())
+            let fence = async {
+                self.check_is_current(job).await?;
+                let state = self.meta.state().await?;
+                expired.retain(|id| restored_from(&state, id).is_none() && !is_tested(&state, id));
+                tracing::info!(?expired, "old and failed backups are deleted");
+                Ok::<_, Problem>(expired)
+            };
+            catalog.delete_fenced(fence).await?
         };
-        if let Err(Problem(problem)) = deletion.await {
+        if let Err(Problem(problem)) = Box::pin(deletion).await {
             tracing::warn!(problem, "old backups cannot be deleted");
         }
     }

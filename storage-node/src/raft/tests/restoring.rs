@@ -181,7 +181,12 @@ async fn add_increment(catalog: &Catalog, number: u64, key: &'static str, value:
         }
         None => Change::Removed(key.into()),
     };
-    let change = BackupChange { bucket: bucket.into(), clock_ms: UNTIL_MS, change: Some(change) };
+    let change = BackupChange {
+        bucket: bucket.into(),
+        clock_ms: UNTIL_MS,
+        revision: SAVED_REVISION + number,
+        change: Some(change),
+    };
     let file = BackupFile {
         path: format!("changes/0/{number}"),
         table: SAVED_TABLE,
@@ -230,7 +235,7 @@ async fn a_restored_group_elects_a_leader_and_sends_snapshots() {
     let written = world.hosts.iter().filter_map(|host| item(host, "key-1")).map(|item| item.version).max();
     assert!(written.unwrap() > 50_000_000, "a version may be used twice: {written:?}");
 
-    world.apply_meta(Command::ShowTable(ShowTable { table: 2 }));
+    world.apply_meta(Command::ShowTable(ShowTable { items: None, table: 2 }));
     let order = Move::Add { partition: RESTORED, to: node_id(4) };
     world.apply_meta(Command::StartMoves(StartMoves { moves: vec![(&order).into()], expected_revision: 0 }));
     let (id, from) = world.meta.active_moves().map(|record| (record.id, record.stage)).next().unwrap();

@@ -240,7 +240,7 @@ fn restore(items: &[(Bucket, Item)], backup_ms: u64, changes: &[BackupChange], u
     for (bucket, item) in items {
         let change = Some(Change::Put(item.clone()));
         let bucket = bucket.0.into();
-        base.add(BackupChange { bucket, clock_ms: backup_ms, change }, &owned, &restore);
+        base.add(BackupChange { bucket, clock_ms: backup_ms, revision: 0, change }, &owned, &restore);
     }
     engine.write(base.into_changes(&*engine, RESTORED).unwrap()).unwrap();
     for step in changes.chunks(5) {

@@ -357,13 +357,17 @@ fn kind_of(problem: problem::Kind) -> Option<Kind> {
         | Cause::DiskFailing
         | Cause::ReplicasDiffer => Some(Kind::Disk),
         Cause::WriteQueueFull | Cause::FailedOperations | Cause::SlowOperations => Some(Kind::Operations),
-        Cause::BackupOverdue | Cause::RestoreTestOverdue | Cause::ContinuousBackupLate => Some(Kind::Backup),
+        Cause::BackupOverdue
+        | Cause::RestoreTestOverdue
+        | Cause::ContinuousBackupLate
+        | Cause::BackupDamaged => Some(Kind::Backup),
         Cause::Unknown
         | Cause::UnderReplicated
         | Cause::MissingMetaVoters
         | Cause::PartitionsStarting
         | Cause::SettingsPendingRestart
         | Cause::BackupFailed
+        | Cause::OldBackupDamaged
         | Cause::RestoreTestFailed => None,
     }
 }

@@ -1,12 +1,14 @@
 //! The record of the running or last job: a backup, or the restore of a whole cluster. Restore tests have
 //! their own record, so that a long one does not delay backups.
 
+use proto::restore::job_summary;
 use proto::v1::cluster_event::Kind;
 use proto::v1::meta_result::Outcome;
-use proto::v1::{BackupJob, EndJob, MetaDone, StartJob};
+use proto::v1::{BackupJob, EndJob, MetaDone, StartJob, TableRestore};
 
 use super::records::RecordKey;
 use super::rejection::Rejection;
+use super::restores::is_same_request;
 use super::state::{CommandOutcome, MetaState};
 
 impl MetaState {
@@ -45,12 +47,13 @@ impl MetaState {
         Ok(CommandOutcome::done())
     }
 
-    /// Records that the restore of the cluster has started with a table. Otherwise, it would restore the
-    /// table again after it was dropped.
-    pub(super) fn record_restored_table(&mut self, name: String) {
-        let running = self.job.as_mut().filter(|job| job.is_restore && job.ended_ms == 0);
-        if let Some(job) = running.filter(|job| !job.restored_tables.contains(&name)) {
-            job.restored_tables.push(name);
+    /// Records that the restore of the cluster has started or completed a table. Otherwise, it would restore
+    /// the table again after it was dropped.
+    pub(super) fn record_restored_table(&mut self, name: &str, restore: &TableRestore) {
+        let running = self.job.as_mut().filter(|job| job.ended_ms == 0);
+        let mut tables = running.into_iter().flat_map(|job| &mut job.tables);
+        if let Some(table) = tables.find(|table| table.name == name && is_same_request(table, restore)) {
+            table.clone_from(restore);
             self.mark_changed(RecordKey::Job);
         }
     }
@@ -67,6 +70,7 @@ impl MetaState {
         job.ended_ms = end.ended_ms.max(1);
         job.failure = end.failure;
         let message = match job.failure.as_str() {
+            "" if job.is_restore => format!("the cluster was restored: {}", job_summary(job)),
             "" => format!("{} was completed", description(job)),
             why => format!("{} has failed: {why}", description(job)),
         };

@@ -235,7 +235,7 @@ impl MapCache {
     pub fn to_map_response(&self, cluster: ClusterId, leaders: &Leaders) -> MapResponse {
         let table = |(id, table): (&TableId, &Table)| {
             let details = self.tables.get(id).filter(|details| details.restore.is_none())?;
-            Some(details.entry(table))
+            Some(proto::v1::TableEntry { restored: None, ..details.entry(table) })
         };
         let partition =
             |partition: &Partition| convert::partition_entry(partition, leaders.get(&partition.id).copied());

@@ -51,7 +51,7 @@ struct Rule {
 
 /// All kinds of problems. Among those with the same severity, the first is the most important.
 /// `docs/observability.md` has the same table.
-const RULES: [Rule; 24] = [
+const RULES: [Rule; 26] = [
     Rule {
         kind: Kind::NoMetadataLeader,
         severities: &[(5 * SECOND, Severity::Critical)],
@@ -186,11 +186,25 @@ const RULES: [Rule; 24] = [
         advice: "`trilith backup now` starts one, or says why the running one is stuck.",
     },
     Rule {
+        kind: Kind::BackupDamaged,
+        severities: &[(0, Severity::Warning)],
+        one: "the newest backup or the changes since cannot be restored",
+        several: "",
+        advice: "A new backup starts by itself. Check the backup store and the `encryption_key`.",
+    },
+    Rule {
+        kind: Kind::OldBackupDamaged,
+        severities: &[(0, Severity::Info)],
+        one: "an earlier backup is damaged",
+        several: "",
+        advice: "`trilith backup list` shows it. Delete it, or repair the file and verify it.",
+    },
+    Rule {
         kind: Kind::RestoreTestFailed,
         severities: &[(0, Severity::Warning)],
         one: "the last restore test has failed",
         several: "",
-        advice: "`trilith backup now` saves all data again. Then run `trilith backup test`.",
+        advice: "After damage, a new backup starts by itself. Then run `trilith backup test`.",
     },
     Rule {
         kind: Kind::RestoreTestOverdue,
@@ -381,10 +395,10 @@ impl ProblemList {
         self.update_from(find(state, observed), state.map(), observed.now_ms);
         let failed =
             [(Kind::BackupFailed, state.failed_backup()), (Kind::RestoreTestFailed, state.failed_test())];
-        for (kind, job) in failed {
-            let Some(job) = job else { continue };
+        let failed = failed.into_iter().filter_map(|(kind, job)| Some((kind, job?.failure.clone())));
+        for (kind, why) in failed.chain(observed.reports.backup_damage.clone()) {
             let failed = self.problems.iter_mut().filter(|problem| problem.kind() == kind);
-            failed.for_each(|problem| problem.message = format!("{}: {}", problem.message, job.failure));
+            failed.for_each(|problem| problem.message = format!("{}: {why}", problem.message));
         }
         for problem in &mut self.problems {
             let Some(details) = damage::details(state, observed.reports, problem) else { continue };
@@ -560,6 +574,9 @@ fn find(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<Symptom> {
     }
     if let Some(age_ms) = reports.overdue_test_ms {
         symptoms.push(Symptom { kind: Kind::RestoreTestOverdue, subject: Subject::MetaGroup, age_ms });
+    }
+    if let Some((kind, _)) = reports.backup_damage {
+        symptoms.push(Symptom { kind, subject: Subject::MetaGroup, age_ms: 0 });
     }
     if let Some(age_ms) = reports.late_changes_ms {
         symptoms.push(Symptom { kind: Kind::ContinuousBackupLate, subject: Subject::MetaGroup, age_ms });

@@ -33,6 +33,8 @@ pub struct Reports {
     /// For how long the newest changes of tables with continuous backup cannot be restored. None: they can,
     /// or there are no such tables.
     pub late_changes_ms: Option<u64>,
+    /// A damaged or missing file in the backup store, and the problem that it causes.
+    pub backup_damage: Option<(proto::v1::problem::Kind, String)>,
 }
 
 /// What the metadata leader knows about the newest complete backup.

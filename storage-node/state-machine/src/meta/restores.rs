@@ -9,11 +9,15 @@
 //!
 //! Dropping the table cancels the restore.
 
+use bytes::Bytes;
 use placement::{NodeId, NodeState, TableId, TableName};
+use proto::restore::table_summary;
 use proto::v1::cluster_event::Kind;
 use proto::v1::index_status::State;
 use proto::v1::meta_result::Outcome;
-use proto::v1::{MetaDone, RestoreProgress, RestoreTable, ShowTable, TableEntry, TableRestore};
+use proto::v1::{
+    BackupSource, DropTable, MetaDone, RestoreProgress, RestoreTable, ShowTable, TableEntry, TableRestore,
+};
 
 use super::records::RecordKey;
 use super::rejection::Rejection;
@@ -30,26 +34,42 @@ impl MetaState {
         if restore.source.is_none() {
             return Err(Rejection::Invalid("a restore needs the source of its backup".to_owned()));
         }
-        let is_test = !restore.test.is_empty();
-        let outcome = self.add_table(&create, Some(restore))?;
-        if !outcome.already && !is_test {
-            self.record_restored_table(create.name);
+        let outcome = self.add_table(&create, Some(restore.clone()))?;
+        if !outcome.already {
+            self.record_restored_table(&create.name, &restore);
         }
         Ok(outcome)
+    }
+
+    /// Drops a table, unless it has become visible.
+    pub(super) fn cancel_restore(&mut self, table: TableId) -> Result<CommandOutcome, Rejection> {
+        match self.map.tables.get(&table).filter(|_| self.is_being_restored(table)) {
+            Some(table) => self.drop_table(&DropTable { name: table.name.to_string() }),
+            None => Ok(CommandOutcome::already(Outcome::Done(MetaDone {}))),
+        }
     }
 
     /// Makes a restored table visible.
     pub(super) fn show_table(&mut self, show: ShowTable) -> CommandOutcome {
         let id = TableId(show.table);
-        if !self.is_being_restored(id) {
+        let details = self.tables.get_mut(&id);
+        let Some((restore, details)) = details.and_then(|details| Some((details.restore.take()?, details)))
+        else {
             return CommandOutcome::already(Outcome::Done(MetaDone {}));
-        }
-        if let Some(details) = self.tables.get_mut(&id) {
-            details.restore = None;
-        }
+        };
+        let restore = TableRestore { items: show.items, ..restore };
+        // All users of the table can read this.
+        let source = restore.source.clone().map(|source| BackupSource { store: String::new(), ..source });
+        details.restored =
+            Some(TableRestore { source, start: Bytes::new(), end: Bytes::new(), ..restore.clone() });
         self.mark_changed(RecordKey::Table(id));
         if let Some(name) = self.map.tables.get(&id).map(|table| table.name.to_string()) {
-            self.end_event(Kind::Backup, &name, format!("table {name} was restored"));
+            self.record_restored_table(&name, &restore);
+            self.end_event(
+                Kind::Backup,
+                &name,
+                format!("table {name} was restored: {}", table_summary(&restore)),
+            );
         }
         CommandOutcome::done()
     }
@@ -76,23 +96,29 @@ impl MetaState {
     }
 }
 
+/// Whether two restores ask for the same state. The newest state can have advanced between them.
+pub fn is_same_request(one: &TableRestore, other: &TableRestore) -> bool {
+    let request = |restore: &TableRestore| {
+        let TableRestore { source, table, start, end, to, test, .. } = restore.clone();
+        let BackupSource { cluster, backup, .. } = source.unwrap_or_default();
+        (cluster, to.is_empty().then_some(backup), table, start, end, to, test)
+    };
+    request(one) == request(other)
+}
+
 /// Handles a restore request for an existing table. It succeeds if the same restore is active.
 pub(super) fn check_existing_restore(
     restore: &TableRestore,
     name: TableName,
     entry: TableEntry,
 ) -> Result<CommandOutcome, Rejection> {
-    let is_same = entry.restore.as_ref().is_some_and(|active| {
-        // A repeated request has a later time.
-        *restore == TableRestore { started_ms: restore.started_ms, ..active.clone() }
-    });
-    if is_same {
+    if entry.restore.as_ref().is_some_and(|active| is_same_request(active, restore)) {
         return Ok(CommandOutcome::already(Outcome::Table(entry)));
     }
     Err(Rejection::TableExists { name, difference: ", and a restore never replaces a table".to_owned() })
 }
 
-/// The restored tables that are complete: each partition has a leader, and each index is built.
+/// The restored tables that are complete: each partition has a leader and is counted, and each index is built.
 pub fn complete_tables(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<TableId> {
     let mut tables: Vec<_> =
         state.map().tables.values().filter(|table| state.is_being_restored(table.id)).collect();
@@ -103,7 +129,12 @@ pub fn complete_tables(state: &MetaState, observed: &ObservedReports<'_>) -> Vec
     let groups = observed.reports.groups(&alive);
     tables.retain(|table| {
         let partitions = state.map().partitions_of(table.id);
-        partitions.iter().all(|partition| groups.leader(partition.id).is_some())
+        let is_counted = |partition| {
+            let mut reports =
+                alive.iter().filter_map(|node| observed.reports.restore_on(*node, partition)).peekable();
+            reports.peek().is_none() || reports.any(|report| report.items.is_some())
+        };
+        partitions.iter().all(|partition| groups.leader(partition.id).is_some() && is_counted(partition.id))
             // An index whose build fails for this data would otherwise hide the table forever.
             && status::indexes(state, observed, &table.name)
                 .iter()
@@ -122,7 +153,7 @@ pub fn restore_progress(
     let table = state.map().table_named(table)?.id;
     let started_ms = state.tables.get(&table)?.restore.as_ref()?.started_ms;
     let alive = observed.alive();
-    let mut progress = RestoreProgress::default();
+    let mut progress = RestoreProgress { items: Some(0), ..RestoreProgress::default() };
     for partition in state.map().partitions_of(table) {
         let nodes = partition.replicas.iter().map(|replica| replica.node);
         let reports: Vec<_> = nodes
@@ -130,14 +161,21 @@ pub fn restore_progress(
             .filter_map(|node| Some((node, observed.reports.restore_on(node, partition.id)?)))
             .collect();
         // The slowest replica counts.
-        progress.bytes += reports.iter().map(|(_, report)| report.bytes).min().unwrap_or_default();
-        progress.total_bytes +=
-            reports.iter().map(|(_, report)| report.total_bytes).max().unwrap_or_default();
-        if progress.problem.is_empty()
-            && let Some((node, report)) = reports.iter().find(|(_, report)| !report.problem.is_empty())
+        let total_bytes = reports.iter().map(|(_, report)| report.total_bytes).max().unwrap_or_default();
+        let incomplete = reports.iter().filter(|(_, report)| report.items.is_none());
+        progress.bytes += incomplete.map(|(_, report)| report.bytes).min().unwrap_or(total_bytes);
+        progress.total_bytes += total_bytes;
+        let items = reports.iter().find_map(|(_, report)| report.items);
+        progress.items = progress.items.zip(items).map(|(sum, items)| sum + items);
+        // A majority of the replicas is enough to complete the partition.
+        let failed = reports.iter().filter(|(_, report)| report.is_permanent).count();
+        let is_permanent = 2 * failed >= partition.replicas.len();
+        let problems = reports.iter().filter(|(_, report)| !report.problem.is_empty());
+        if (progress.problem.is_empty() || is_permanent)
+            && let Some((node, report)) = problems.max_by_key(|(_, report)| report.is_permanent)
         {
             progress.problem = format!("{}: {}", state.name_of(*node), report.problem);
-            progress.is_permanent = report.is_permanent;
+            progress.is_permanent = is_permanent;
         }
         let silence_ms = |node: NodeId| observed.reports.silence_ms(node, observed.now_ms);
         let silent = partition.voters().find(|voter| silence_ms(voter.node) > observed.alive_within_ms);

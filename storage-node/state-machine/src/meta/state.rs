@@ -109,6 +109,8 @@ pub struct TableDetails {
     pub settings: Option<TableSettings>,
     /// How the table is being restored; none: it is complete.
     pub restore: Option<TableRestore>,
+    /// How the table was restored; none: it was created empty.
+    pub restored: Option<TableRestore>,
 }
 
 /// The bootstrap data of a partition: the state from which every new replica starts.
@@ -301,6 +303,7 @@ impl MetaState {
             Command::StartJob(start) => self.start_job(start),
             Command::EndJob(end) => Ok(self.end_job(end)),
             Command::RestoreTable(restore) => self.restore_table(restore),
+            Command::CancelRestore(cancel) => self.cancel_restore(TableId(cancel.table)),
             Command::ShowTable(show) => Ok(self.show_table(show)),
             Command::StartRecovery(start) => self.start_recovery(start),
             Command::RecordRecovery(record) => self.record_recovery(record),
@@ -557,6 +560,7 @@ impl TableDetails {
             max_partitions: entry.max_partitions,
             settings: entry.settings.clone(),
             restore: entry.restore.clone(),
+            restored: entry.restored.clone(),
         }
     }
 
@@ -567,6 +571,7 @@ impl TableDetails {
             min_partitions: self.min_partitions,
             max_partitions: self.max_partitions,
             restore: self.restore.clone(),
+            restored: self.restored.clone(),
             ..convert::table_entry(table, self.partitions, &self.owner, self.settings.clone())
         }
     }

@@ -105,6 +105,7 @@ impl MetaState {
                 max_partitions: create.max_partitions,
                 settings,
                 restore,
+                restored: None,
             },
         );
         self.mark_changed(RecordKey::Table(id));

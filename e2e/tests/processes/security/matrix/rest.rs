@@ -70,7 +70,7 @@ const RIGHTS: &[(&str, Level, &str)] = &[
     ("GET /api/v1/cluster/backups", Level::Admin, ""),
     ("POST /api/v1/cluster/backups", Level::Admin, ""),
     ("GET /api/v1/cluster/backups/{id}", Level::Admin, ""),
-    ("POST /api/v1/cluster/backups/{id}/restore", Level::Admin, r#"{"table":"orders"}"#),
+    ("POST /api/v1/cluster/restores", Level::Admin, r#"{"table":"orders"}"#),
     ("POST /api/v1/cluster/backups/{id}/test", Level::Admin, ""),
     ("DELETE /api/v1/cluster/moves/{id}", Level::Admin, ""),
     ("POST /api/v1/cluster/nodes/{node}/drain", Level::Admin, ""),

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use bytes::Bytes;
-use proto::v1::{DescribeTableRequest, KeyCount, KeyCounting, PartitionStatus, ReplicaRole, RestoreProgress};
+use proto::v1::{
+    DescribeTableRequest, KeyCount, KeyCounting, PartitionStatus, ReplicaRole, RestoreProgress, TableRestore,
+};
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -94,6 +96,8 @@ pub struct StatsView {
     pub partitions: Vec<PartitionView>,
     /// The progress of the restore from a backup, while the table is invisible to clients; otherwise null.
     pub restore: Option<RestoreView>,
+    /// The state to which the table was restored; null if it was created empty.
+    pub restored: Option<RestoredState>,
 }
 
 /// The number of keys in a table.
@@ -127,6 +131,32 @@ pub struct StatsParams {
 pub struct DescribeParams {
     /// `false` leaves out the list of partitions. Default: `true`.
     pub partitions: Option<bool>,
+}
+
+/// The state to which a table is restored.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoredState {
+    /// The ID of the backup.
+    pub backup: String,
+    /// The table has all changes up to this time, in milliseconds since 1970.
+    pub time: u64,
+    /// The number of restored items; null until the restore is complete.
+    pub items: Option<u64>,
+    /// Why later changes are missing; null if none are known.
+    pub left_out: Option<String>,
+}
+
+impl From<TableRestore> for RestoredState {
+    fn from(table: TableRestore) -> Self {
+        let left_out = Some(table.left_out).filter(|why| !why.is_empty());
+        Self {
+            backup: table.source.unwrap_or_default().backup,
+            time: table.time_ms,
+            items: table.items,
+            left_out,
+        }
+    }
 }
 
 /// The progress of a restore.
@@ -210,6 +240,7 @@ pub async fn describe(api: &Api, name: String, counting: KeyCounting, query: &Qu
         let label = if leader.name.is_empty() { &leader.id } else { &leader.name };
         *leaders.entry(label.clone()).or_default() += 1;
     }
+    let restored = described.table.as_ref().and_then(|table| table.restored.clone()).map(Into::into);
     let shown = StatsView {
         table: TableView::from(described.table.unwrap_or_default()),
         approximate_bytes: partitions.iter().map(|partition| partition.approximate_bytes).sum(),
@@ -220,6 +251,7 @@ pub async fn describe(api: &Api, name: String, counting: KeyCounting, query: &Qu
         leaders,
         partitions: if with_partitions { partitions } else { Vec::new() },
         restore: described.restore.map(Into::into),
+        restored,
     };
     json(StatusCode::OK, &shown)
 }

@@ -20,12 +20,18 @@ fn restore(of: u32, started_ms: u64) -> Command {
         vec![IndexSettings { name: "by-age".into(), path: "$.age".into(), ..IndexSettings::default() }];
     create.min_partitions = 1;
     let source = BackupSource { backup: "20261223T030000Z-1f0c".to_owned(), ..BackupSource::default() };
-    let restore = TableRestore { source: Some(source), table: of, started_ms, ..TableRestore::default() };
+    let restore = TableRestore {
+        source: Some(source),
+        table: of,
+        name: "orders".to_owned(),
+        started_ms,
+        ..TableRestore::default()
+    };
     Command::RestoreTable(RestoreTable { create: Some(create), restore: Some(restore) })
 }
 
 fn show() -> Command {
-    Command::ShowTable(ShowTable { table: 1 })
+    Command::ShowTable(ShowTable { table: 1, items: Some(5) })
 }
 
 fn name() -> TableName {
@@ -83,7 +89,7 @@ fn nodes_find_a_restored_table_only_once_it_is_shown() {
     }
     assert_consistent(&state);
     assert!(apply(&mut state, show()).already);
-    assert!(apply(&mut state, Command::ShowTable(ShowTable { table: 99 })).already);
+    assert!(apply(&mut state, Command::ShowTable(ShowTable { table: 99, items: Some(5) })).already);
 }
 
 #[test]
@@ -108,7 +114,7 @@ fn a_table_that_is_being_restored_can_only_be_dropped() {
     must(&mut state, Command::DropTable(DropTable { name: "orders".to_owned() }));
     assert!(state.map().partitions.is_empty());
     must(&mut state, restore(8, STARTED_MS));
-    must(&mut state, Command::ShowTable(ShowTable { table: 2 }));
+    must(&mut state, Command::ShowTable(ShowTable { table: 2, items: Some(5) }));
     must(&mut state, Command::AlterTable(alter));
 }
 
@@ -116,13 +122,16 @@ fn a_table_that_is_being_restored_can_only_be_dropped() {
 #[test]
 fn the_restore_of_a_cluster_records_its_tables() {
     let mut state = cluster(3);
-    let job = BackupJob { id: "a".to_owned(), is_restore: true, ..BackupJob::default() };
+    let Command::RestoreTable(planned) = restore(7, 0) else { unreachable!() };
+    let tables = planned.restore.into_iter().collect();
+    let job = BackupJob { id: "a".to_owned(), is_restore: true, tables, ..BackupJob::default() };
     must(&mut state, Command::StartJob(StartJob { job: Some(job) }));
-    for of in [7, 8] {
-        must(&mut state, restore(of, STARTED_MS));
-        must(&mut state, Command::DropTable(DropTable { name: "orders".to_owned() }));
-        assert_eq!(state.running_job().unwrap().restored_tables, ["orders"]);
-    }
+    must(&mut state, restore(7, STARTED_MS));
+    must(&mut state, show());
+    must(&mut state, Command::DropTable(DropTable { name: "orders".to_owned() }));
+    must(&mut state, restore(8, STARTED_MS + 5));
+    let table = &state.running_job().unwrap().tables[0];
+    assert_eq!((table.table, table.started_ms, table.items), (7, STARTED_MS, Some(5)));
     let records = state.records().into_iter();
     let loaded = MetaState::load(records.filter_map(|change| Some((change.key, change.value?)))).unwrap();
     assert_eq!(loaded, state);
@@ -156,7 +165,10 @@ fn the_progress_is_that_of_the_slowest_replicas() {
     must(&mut state, restore(7, STARTED_MS));
     let at = |bytes| RestoreProgress { bytes, total_bytes: 100, ..RestoreProgress::default() };
     let damaged = RestoreProgress { problem: "a file is damaged".to_owned(), is_permanent: true, ..at(20) };
-    let restores = [(1, 1, at(100)), (2, 1, at(30)), (3, 1, at(60)), (1, 2, at(100)), (3, 2, damaged)];
+    let restores =
+        [(1, 1, at(100)), (2, 1, at(30)), (3, 1, at(60)), (2, 2, damaged.clone()), (3, 2, damaged)];
+    let minority = restore_progress(&state, &observed(&observe(&restores[..4], &[])), &name()).unwrap();
+    assert!(!minority.is_permanent);
     let reports = observe(&restores, &[]);
     let progress = restore_progress(&state, &observed(&reports), &name()).unwrap();
     // 50 of 200 bytes in 10 seconds.
@@ -166,6 +178,7 @@ fn the_progress_is_that_of_the_slowest_replicas() {
         left_ms: 30_000,
         problem: "node-3: a file is damaged".to_owned(),
         is_permanent: true,
+        items: None,
     };
     assert_eq!(progress, expected);
     let unknown = restore_progress(&state, &observed(&Reports::starting_at(0)), &name()).unwrap();

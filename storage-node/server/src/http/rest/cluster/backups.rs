@@ -14,6 +14,7 @@ use utoipa_axum::routes;
 use crate::http::rest::api_docs::ClusterChangeProblems;
 use crate::http::rest::body::{self, Media};
 use crate::http::rest::problem::{Kind, Problem};
+use crate::http::rest::stats::RestoredState;
 use crate::http::rest::tables::MAX_ADMIN_BODY_BYTES;
 use crate::http::rest::url::{self, Query};
 use crate::http::rest::{Api, ApiResult, json, values};
@@ -46,6 +47,10 @@ pub struct BackupView {
     pub bytes: u64,
     /// The running or last restore test of the backup; null if there was none recently.
     pub last_test: Option<JobView>,
+    /// The latest time to which tables with continuous backup can be restored, in milliseconds since 1970.
+    pub restorable_until: Option<u64>,
+    /// A damaged or missing file of the backup, or of the changes since; null if none is known.
+    pub damage: Option<String>,
 }
 
 /// A complete backup with its tables.
@@ -115,6 +120,10 @@ pub struct RestoreInput {
     /// The name of the new table. Default: the same name. An existing table is never replaced.
     #[schema(min_length = 1, max_length = 128, pattern = "^[A-Za-z0-9_][A-Za-z0-9._-]*$")]
     name: Option<String>,
+    /// A time such as `2026-12-21T11:59:00Z`, the name of a mark, or `latest`. Default: the newest saved state.
+    to: Option<String>,
+    /// Restores the state in this backup. With `to`, it only selects the table that had the name then.
+    backup: Option<String>,
 }
 
 /// A restore that has started.
@@ -122,6 +131,8 @@ pub struct RestoreInput {
 pub struct StartedRestore {
     /// The name of the new table. `GET /api/v1/tables/{table}` shows its progress.
     pub table: String,
+    /// The state that is being restored.
+    pub state: RestoredState,
 }
 
 /// The backup in the path.
@@ -171,6 +182,8 @@ impl From<BackupSummary> for BackupView {
             items: backup.items,
             bytes: backup.bytes,
             last_test: backup.last_test.map(Into::into),
+            restorable_until: Some(backup.restorable_until_ms).filter(|until_ms| *until_ms > 0),
+            damage: non_empty(backup.damage),
         }
     }
 }
@@ -235,31 +248,38 @@ async fn describe(api: Api, request: Request) -> ApiResult {
     json(StatusCode::OK, &BackupDetails { backup: backup.into(), tables })
 }
 
-/// Restore a table of a backup
+/// Restore a table
 ///
 /// The table is invisible to clients until it is complete. Dropping it cancels the restore.
 #[utoipa::path(
-    post, path = "/cluster/backups/{id}/restore", tag = "cluster", operation_id = "restoreTable",
-    params(BackupInPath),
+    post, path = "/cluster/restores", tag = "cluster", operation_id = "restoreTable",
     request_body(content = RestoreInput, content_type = "application/json"),
     responses((status = 202, body = StartedRestore, description = "The restore has started"), ClusterChangeProblems)
 )]
 async fn restore(api: Api, request: Request) -> ApiResult {
     let (parts, body) = request.into_parts();
     Query::parse(&parts, &[])?;
-    let source = source_in(url::full_path(&parts))?;
     Media::require_json(&parts.headers)?;
     let body = body::read(&parts, body, MAX_ADMIN_BODY_BYTES).await?;
-    let RestoreInput { table, name } = values::read_json(&body)?;
+    let RestoreInput { table, name, to, backup } = values::read_json(&body)?;
     let name = name.unwrap_or_else(|| table.clone());
     // Without a name, the request would restore the whole cluster.
     if table.is_empty() || name.is_empty() {
         return Err(Problem::invalid("a table needs a name"));
     }
-    let request =
-        RestoreRequest { name: name.clone(), source: Some(source), table, ..RestoreRequest::default() };
-    let _: RestoreResponse = api.admin("Restore", &request).await?;
-    json(StatusCode::ACCEPTED, &StartedRestore { table: name })
+    let source = Some(BackupSource { backup: backup.unwrap_or_default(), ..BackupSource::default() });
+    let request = RestoreRequest {
+        name: name.clone(),
+        source,
+        table,
+        to: to.unwrap_or_default(),
+        ..RestoreRequest::default()
+    };
+    let started: RestoreResponse = api.admin("Restore", &request).await?;
+    json(
+        StatusCode::ACCEPTED,
+        &StartedRestore { table: name, state: started.table.unwrap_or_default().into() },
+    )
 }
 
 /// Test a backup
