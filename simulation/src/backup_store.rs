@@ -1,5 +1,5 @@
-//! A backup store in memory, which all nodes share. It can be slow, fail, and lose its responses, but it
-//! never damages an object.
+//! A backup store in memory, which all nodes share. It can be slow, fail, and lose its responses. It
+//! damages an object only on request.
 
 use std::fmt;
 use std::path::Path;
@@ -12,7 +12,7 @@ use object_store::memory::InMemory;
 use object_store::path::Path as ObjectPath;
 use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
-    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    ObjectStoreExt as _, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use parking_lot::Mutex;
 use storage_node::backups::OpenStore;
@@ -54,18 +54,49 @@ impl fmt::Display for StoreFault {
 pub struct BackupStore {
     objects: InMemory,
     fault: Arc<Mutex<Option<StoreFault>>>,
+    /// The `encryption_key` of all nodes.
+    keys: Arc<Mutex<String>>,
     bug: Option<Bug>,
 }
 
 impl BackupStore {
     /// Creates an empty store.
     pub fn new(bug: Option<Bug>) -> Self {
-        Self { objects: InMemory::new(), fault: Arc::default(), bug }
+        Self {
+            objects: InMemory::new(),
+            fault: Arc::default(),
+            keys: Arc::new(Mutex::new("none".to_owned())),
+            bug,
+        }
     }
 
     /// Begins a fault, or ends it.
     pub fn set_fault(&self, fault: Option<StoreFault>) {
         *self.fault.lock() = fault;
+    }
+
+    /// Gives all nodes a new key.
+    pub fn change_key(&self, key: u128, keep_earlier: bool) {
+        let mut keys = self.keys.lock();
+        *keys = format!("{key:032x}\n{}", if keep_earlier { keys.as_str() } else { "" });
+    }
+
+    /// The objects in a folder.
+    pub async fn paths(&self, folder: &str) -> Result<Vec<ObjectPath>> {
+        self.objects.list(Some(&folder.into())).map_ok(|object| object.location).try_collect().await
+    }
+
+    /// Changes a byte of an object.
+    pub async fn damage(&self, path: &ObjectPath, position: usize) -> Result<()> {
+        let mut bytes = self.objects.get(path).await?.bytes().await?.to_vec();
+        let position = position % bytes.len();
+        bytes[position] = bytes[position].wrapping_add(1);
+        self.objects.put(path, bytes.into()).await.map(drop)
+    }
+
+    /// Deletes an object.
+    pub async fn lose(&self, path: &ObjectPath) -> Result<()> {
+        self.objects.delete(path).await
     }
 
     /// Waits until a request arrives. Fails if the store does not execute it.
@@ -115,7 +146,7 @@ fn failure(why: &'static str) -> Error {
 
 impl OpenStore for BackupStore {
     fn open(&self, _: &StoreUrl, _: Option<&Path>) -> Result<Store, BackupError> {
-        Ok(Store::with_objects(Arc::new(self.clone())))
+        Store::with_objects(Arc::new(self.clone())).with_keys(self.keys.lock().as_bytes())
     }
 }
 

@@ -41,6 +41,12 @@ pub enum Bug {
     LostIncrement,
     /// A restore to a time includes later changes.
     LaterChangesRestored,
+    /// A restore without a time leaves out the changes since the backup.
+    RestoreWithoutChanges,
+    /// New backups refer to a file that is known to be damaged.
+    DamagedFileReused,
+    /// The backup of a table that was created again hides the dropped table.
+    DroppedTableHidden,
     /// The log of a replica is deleted together with its damaged state.
     RepairForgetsLog,
     /// The vote of a replica is deleted together with its damaged state.
@@ -83,6 +89,9 @@ impl Bug {
             Self::UncheckedClock => Some(Rule::ClocksAreCompared),
             Self::LeaseTooLong => Some(Rule::FollowersLimitLease),
             Self::LaterChangesRestored => Some(Rule::RestoresEndAtTheirTime),
+            Self::RestoreWithoutChanges => Some(Rule::RestoresIncludeChanges),
+            Self::DamagedFileReused => Some(Rule::DamagedFilesAreSavedAgain),
+            Self::DroppedTableHidden => Some(Rule::AmbiguousRestoresFail),
             Self::RepairFromOldCopy => Some(Rule::CopiesReachTheLog),
             Self::RepairFromDamagedReplica => Some(Rule::CopiesAreFromHealthyReplicas),
             Self::DigestsOfDifferentEntries => Some(Rule::DigestsAreOfOneEntry),
@@ -99,6 +108,11 @@ impl Bug {
     /// Whether only a cluster with backups shows it.
     pub(crate) fn needs_backups(self) -> bool {
         matches!(self, Self::LostIncrement | Self::LaterChangesRestored)
+    }
+
+    /// Whether only a run of restores shows it.
+    pub fn needs_restores(self) -> bool {
+        matches!(self, Self::RestoreWithoutChanges | Self::DamagedFileReused | Self::DroppedTableHidden)
     }
 
     /// Whether only a run with damaged data and scrubs shows it.

@@ -64,8 +64,8 @@ pub struct Clients {
 impl Clients {
     /// Waits for the cluster, runs a workload, and checks the data at the end.
     pub async fn run(self: Rc<Self>) -> turmoil::Result {
-        let client = self.connect()?;
-        self.wait_for_nodes(&client.admin()).await?;
+        let client = connect(self.nodes)?;
+        wait_for_nodes(&client.admin(), self.nodes).await?;
         // Known bugs are found by the workload that records a history, and restores are compared with it.
         if self.bug.is_none() && !self.has_backups && self.seed.is_multiple_of(2) {
             self.run_index_workload(&client).await?;
@@ -73,12 +73,6 @@ impl Clients {
             Box::pin(self.run_history_workload(&client)).await?;
         }
         Ok(())
-    }
-
-    fn connect(&self) -> Result<Client, client::Error> {
-        let options = Options { connect: Some(network::connect_lazily), ..Options::default() };
-        let nodes = (1..=self.nodes).map(|node| format!("node-{node}:{GRPC_PORT}"));
-        Client::connect_lazy(nodes.collect(), options)
     }
 
     /// Creates a client that connects to a single node.
@@ -145,7 +139,7 @@ impl Clients {
         let adding = adding.start_with(&ways, Arc::clone(&history), self.pause);
         // Readers have clients of their own, so that they do not learn of new leaders from the
         // writers. A client with a single node keeps using it even if that node is isolated.
-        let ways = [self.connect()?, Self::connect_to(1)?];
+        let ways = [connect(self.nodes)?, Self::connect_to(1)?];
         let reading = reading.start_with(&ways, Arc::clone(&history), self.pause);
         let brief = client.table(HISTORY_TABLE).with_deadline(Duration::from_secs(4));
         let endings = expiry::check_expiry(brief, StdRng::seed_from_u64(self.seed.wrapping_add(1)));
@@ -191,15 +185,6 @@ impl Clients {
         self.trace.say(what);
     }
 
-    async fn wait_for_nodes(&self, admin: &Admin) -> anyhow::Result<()> {
-        until("all nodes have joined", RECOVERY_TIMEOUT, async || {
-            let joined = admin.list_nodes(ListNodesRequest::default()).await?.nodes.len();
-            ensure!(joined == self.nodes, "{joined} of {} nodes have joined", self.nodes);
-            Ok(())
-        })
-        .await
-    }
-
     /// Requests random administrative changes one after the other. They are allowed to fail.
     async fn run_admin_changes(&self, admin: &Admin, table: &str) -> anyhow::Result<()> {
         let mut random = StdRng::seed_from_u64(self.seed);
@@ -235,6 +220,23 @@ impl Clients {
             self.trace.say(format_args!("admin: {change}: {outcome}"));
         }
     }
+}
+
+/// Creates a client of all nodes.
+pub fn connect(nodes: usize) -> Result<Client, client::Error> {
+    let options = Options { connect: Some(network::connect_lazily), ..Options::default() };
+    let nodes = (1..=nodes).map(|node| format!("node-{node}:{GRPC_PORT}"));
+    Client::connect_lazy(nodes.collect(), options)
+}
+
+/// Waits until the cluster has formed.
+pub async fn wait_for_nodes(admin: &Admin, nodes: usize) -> anyhow::Result<()> {
+    until("all nodes have joined", RECOVERY_TIMEOUT, async || {
+        let joined = admin.list_nodes(ListNodesRequest::default()).await?.nodes.len();
+        ensure!(joined == nodes, "{joined} of {nodes} nodes have joined");
+        Ok(())
+    })
+    .await
 }
 
 /// Checks that a key can be read and written after the faults, and then has the new value.

@@ -11,6 +11,7 @@
 //!     ├─ faults        the schedule, generated before the run
 //!     ├─ damage        damaged and silently changed data, in some runs
 //!     └─ checks        invariants that must always hold
+//!   restores           another kind of run: backups, damage in the store, and lost clusters
 //!   bugs               known bugs that can be injected, to test the simulation
 //! ```
 //!
@@ -39,6 +40,7 @@ mod faults;
 mod moments;
 mod network;
 mod panics;
+mod restores;
 mod site;
 mod state_disk;
 mod trace;
@@ -67,6 +69,11 @@ pub fn run(seed: u64, bug: Option<Bug>) -> anyhow::Result<Outcome> {
 /// write.
 pub fn run_hot_table(seed: u64) -> anyhow::Result<Outcome> {
     run_on_thread(seed, move |folder, trace| world::run_hot_table(seed, folder, trace))
+}
+
+/// Runs successive clusters with one backup store, and compares their restores with a model.
+pub fn run_restores(seed: u64, bug: Option<Bug>) -> anyhow::Result<Outcome> {
+    run_on_thread(seed, move |folder, trace| world::restores::run(seed, bug, folder, trace))
 }
 
 fn run_on_thread(

@@ -29,6 +29,9 @@ struct Arguments {
     /// A file to save the progress to, and to resume from.
     #[arg(long, value_name = "FILE")]
     progress: Option<PathBuf>,
+    /// Simulate backups, damage in their store and lost clusters, instead of faults of nodes.
+    #[arg(long)]
+    restores: bool,
     /// Inject a known bug.
     #[arg(long)]
     bug: Option<Bug>,
@@ -50,7 +53,9 @@ fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         tracing_subscriber::fmt().with_env_filter(filter).without_time().with_writer(std::io::stderr).init();
     }
     let (seed, started) = (arguments.seed, Instant::now());
-    let Outcome { error: wrong, lines, checksum: sum } = simulation::run(seed, arguments.bug)?;
+    let has_restores = arguments.restores || arguments.bug.is_some_and(Bug::needs_restores);
+    let simulate = if has_restores { simulation::run_restores } else { simulation::run };
+    let Outcome { error: wrong, lines, checksum: sum } = simulate(seed, arguments.bug)?;
     let took = started.elapsed().as_secs_f64();
     let mut out = std::io::stdout().lock();
     if arguments.trace || wrong.is_some() {
@@ -66,8 +71,13 @@ fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 
 impl Arguments {
     fn reproduce_command(&self, seed: u64) -> String {
-        let bug = self.bug.map(|bug| format!(" ARGS=\"--bug {}\"", name_of(bug))).unwrap_or_default();
-        format!("to reproduce: make simulate SEED={seed} RUNS=1{bug}")
+        format!("to reproduce: make simulate SEED={seed} RUNS=1 ARGS=\"{}\"", self.kind_of_run().join(" "))
+    }
+
+    /// The arguments that change a run.
+    fn kind_of_run(&self) -> Vec<String> {
+        let bug = self.bug.map(|bug| format!("--bug={}", name_of(bug)));
+        self.restores.then(|| "--restores".to_owned()).into_iter().chain(bug).collect()
     }
 }
 

@@ -11,7 +11,7 @@ use std::{env, fs, io, thread};
 
 use anyhow::Context as _;
 
-use super::{Arguments, name_of};
+use super::Arguments;
 
 /// The state of all runs.
 struct Seeds {
@@ -110,7 +110,7 @@ fn work(arguments: &Arguments, seeds: &Mutex<Seeds>) -> anyhow::Result<()> {
 fn run_alone(arguments: &Arguments, seed: u64) -> anyhow::Result<Output> {
     let mut run = Command::new(env::current_exe()?);
     run.args(["--runs", "1", "--seed", &seed.to_string()]);
-    run.args(arguments.bug.iter().flat_map(|bug| ["--bug".to_owned(), name_of(*bug)]));
+    run.args(arguments.kind_of_run());
     run.args(arguments.log.iter().flat_map(|log| ["--log", log]));
     run.args(arguments.trace.then_some("--trace"));
     run.output().context("cannot start the simulation")

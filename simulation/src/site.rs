@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use backup::Retention;
 use placement::ClusterId;
 use proto::v1::Addresses;
 use server::grpc;
@@ -29,6 +30,8 @@ use crate::network;
 
 /// The gRPC port for clients.
 pub const GRPC_PORT: u16 = 7400;
+/// The name of all clusters in the backup store.
+pub const BACKUP_NAME: &str = "shop/orders";
 const PEER_PORT: u16 = 7401;
 /// Small, so that logs are purged many times in a run.
 const LOG_BUFFER_BYTES: usize = 64 << 10;
@@ -48,6 +51,10 @@ pub struct Site {
     pub must_restart: Cell<bool>,
     /// The time between two scrubs; none: there are none.
     pub scrub_interval: Cell<Option<Duration>>,
+    /// The cluster that the first node creates.
+    pub cluster: Cell<ClusterId>,
+    /// Which backups are kept; none: all.
+    pub backup_keep: Cell<Option<Retention>>,
     /// A moment that this node has just taken.
     pub moment: RefCell<Option<Moment>>,
     folder: PathBuf,
@@ -111,6 +118,8 @@ impl Site {
             may_have_damage: Cell::new(false),
             must_restart: Cell::new(false),
             scrub_interval: Cell::new(None),
+            cluster: Cell::new(CLUSTER),
+            backup_keep: Cell::new(None),
             moment: RefCell::default(),
             folder,
             first: number == 1,
@@ -184,7 +193,7 @@ impl Site {
     async fn work(&self, node: &Arc<Node>) {
         if self.first {
             // After a crash, this either finishes the creation or finds the existing cluster.
-            while node.init(Some(CLUSTER)).await.is_err() {
+            while node.init(Some(self.cluster.get())).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -225,6 +234,8 @@ impl Site {
         config.storage.scrub_interval = self.scrub_interval.get();
         if self.backup_store.is_some() {
             config.backup.store = Some("s3://simulation".parse()?);
+            config.backup.name = Some(BACKUP_NAME.to_owned());
+            config.backup.keep = self.backup_keep.get();
         }
         config.timing.election_timeout_max = self.election_timeout;
         config.timing.hibernate_after = HIBERNATE_AFTER.max(self.election_timeout * 2);

@@ -24,6 +24,7 @@ use crate::site::Site;
 use crate::trace::Trace;
 use crate::{network, panics};
 
+pub mod restores;
 mod silent_change;
 
 /// The duration of the workload.

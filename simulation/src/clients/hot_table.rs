@@ -26,9 +26,9 @@ const STABLE_TIME: Duration = Duration::from_secs(90);
 impl Clients {
     /// Uses a table until all nodes lead a part of it. Clients of an even seed read, the others write.
     pub async fn run_hot_table(&self) -> anyhow::Result<()> {
-        let client = self.connect()?;
+        let client = super::connect(self.nodes)?;
         let admin = client.admin().with_deadline(RECOVERY_TIMEOUT);
-        self.wait_for_nodes(&admin).await?;
+        super::wait_for_nodes(&admin, self.nodes).await?;
         let request = CreateTableRequest {
             name: TABLE.to_owned(),
             replicas: 3,

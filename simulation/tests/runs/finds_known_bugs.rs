@@ -129,3 +129,21 @@ fn finds_a_repair_from_a_damaged_replica() -> anyhow::Result<()> {
 fn finds_digests_of_different_entries() -> anyhow::Result<()> {
     is_found("digests-of-different-entries", 1, 40)
 }
+
+#[test]
+#[ignore = "make test-bugs"]
+fn finds_a_restore_without_the_saved_changes() -> anyhow::Result<()> {
+    is_found("restore-without-changes", 1, 100)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
+fn finds_a_backup_that_refers_to_a_damaged_file() -> anyhow::Result<()> {
+    is_found("damaged-file-reused", 1, 100)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
+fn finds_a_dropped_table_that_a_new_one_hides() -> anyhow::Result<()> {
+    is_found("dropped-table-hidden", 1, 100)
+}

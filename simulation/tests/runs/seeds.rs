@@ -25,3 +25,14 @@ fn forty_seeds_have_no_errors_and_cover_hibernation_without_a_node() -> anyhow::
     ensure!(log.lines().any(is_incomplete), "no group hibernated while a node did not respond");
     Ok(())
 }
+
+#[test]
+fn the_restores_of_five_seeds_equal_the_model() -> anyhow::Result<()> {
+    simulate(&["--restores", "--runs", "5", "--at-once", "1"]).map(drop)
+}
+
+#[test]
+#[ignore = "make test-simulation"]
+fn the_restores_of_500_seeds_equal_the_model() -> anyhow::Result<()> {
+    simulate(&["--restores", "--runs", "500"]).map(drop)
+}

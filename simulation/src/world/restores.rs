@@ -1,0 +1,79 @@
+//! The nodes of a run of [`crate::restores`]. They restart or are lost when the scenario says so.
+
+use std::cell::{Cell, RefCell};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use storage_node::seams::simulation;
+
+use super::{ELECTION_TIMEOUT, START_DATE, World};
+use crate::backup_store::BackupStore;
+use crate::bugs::Bug;
+use crate::checks::Checks;
+use crate::network;
+use crate::restores::{Outage, Setup, cluster_id, run_scenario};
+use crate::site::Site;
+use crate::trace::Trace;
+
+/// Long, because these runs mostly wait.
+const TICK: Duration = Duration::from_millis(5);
+const MAX_RUN_DURATION: Duration = Duration::from_secs(1_800);
+
+/// Runs a seed.
+pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> anyhow::Result<()> {
+    simulation::begin(seed, network::NETWORK);
+    simulation::disable_rule(bug.and_then(Bug::disabled_rule));
+    let mut random = StdRng::seed_from_u64(seed);
+    let nodes = if random.random_ratio(1, 4) { 3 } else { 1 };
+    let keep = random.random_bool(0.5).then(|| format!("last={}", random.random_range(1..=2)));
+    trace.say(format_args!("{nodes} nodes, backup_keep {keep:?}"));
+    let keep = keep.map(|keep| keep.parse()).transpose()?;
+    let mut sim = turmoil::Builder::new()
+        .rng_seed(seed)
+        .epoch(UNIX_EPOCH + START_DATE)
+        .simulation_duration(MAX_RUN_DURATION)
+        .tick_duration(TICK)
+        .min_message_latency(Duration::ZERO)
+        .max_message_latency(TICK)
+        .tcp_capacity(4096)
+        .build();
+    let store = BackupStore::new(bug);
+    let new_sites = |cluster: u8| -> Vec<_> {
+        let site = |number| {
+            let folder = folder.join(format!("{cluster}-{number}"));
+            let site = Site::new(number, folder, ELECTION_TIMEOUT, Some(store.clone()), bug);
+            site.cluster.set(cluster_id(cluster));
+            site.backup_keep.set(keep);
+            site
+        };
+        (1..=nodes).map(site).collect()
+    };
+    let sites = new_sites(1);
+    let current = Rc::new(RefCell::new(sites.clone()));
+    for (number, site) in sites.iter().enumerate() {
+        let current = Rc::clone(&current);
+        sim.host(site.name.clone(), move || Rc::clone(&current.borrow()[number]).run());
+    }
+    let (outage, trace) = (Rc::new(Cell::new(None)), Rc::clone(trace));
+    let setup = Setup {
+        nodes,
+        has_retention: keep.is_some(),
+        store: store.clone(),
+        outage: Rc::clone(&outage),
+        trace: Rc::clone(&trace),
+    };
+    sim.client("clients", async move { Ok(Box::pin(run_scenario(setup, random)).await?) });
+    let mut world = World { sim, sites, backup_store: None, trace, checks: Checks::default(), steps: 0 };
+    while !world.step()? {
+        let Some(outage) = outage.take() else { continue };
+        if let Outage::Loss { successor } = outage {
+            (world.sites, world.checks) = (new_sites(successor), Checks::default());
+            current.replace(world.sites.clone());
+        }
+        (0..nodes).for_each(|node| world.restart(node));
+    }
+    Ok(())
+}
