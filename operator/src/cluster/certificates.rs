@@ -22,11 +22,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crds::KVCluster;
-use crds::cluster::{Certificates as DeclaredCertificates, Security};
+use crds::cluster::{Certificates as DeclaredCertificates, Retention, Security};
 use futures::future::join_all;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{Api, Resource, ResourceExt};
 use parking_lot::Mutex;
 use proto::PEER_NAME;
@@ -103,6 +103,8 @@ pub struct ClusterCertificates {
     /// The CAs that clients need to trust. None: they could not be read yet.
     pub client_authorities: Option<ByteString>,
     declared: DeclaredCertificates,
+    /// The UID and the retention policy of the `KVCluster`. They determine the owner of the Secrets.
+    ownership: (Option<String>, Retention),
     /// The certificates between nodes.
     peers: Data,
     /// Whether all nodes have loaded them.
@@ -151,8 +153,10 @@ pub async fn refresh(context: &Context, cluster: &KVCluster, now: i64) -> Result
     let Some(security) = security(cluster) else { return Ok(()) };
     let key = caches::namespaced_name(cluster);
     let known = context.certificates.get(&key);
-    let is_current =
-        |known: &ClusterCertificates| known.declared == security.certificates && now < known.read_again_at;
+    let ownership = (cluster.uid(), cluster.spec.claim_retention.when_deleted);
+    let is_current = |known: &ClusterCertificates| {
+        known.declared == security.certificates && known.ownership == ownership && now < known.read_again_at
+    };
     if known.as_ref().is_some_and(is_current) {
         return Ok(());
     }
@@ -181,6 +185,7 @@ pub async fn refresh(context: &Context, cluster: &KVCluster, now: i64) -> Result
         tls,
         client_authorities,
         declared: security.certificates,
+        ownership,
         are_loaded: known.is_some_and(|known| known.are_loaded && known.peers == peers),
         peers,
         are_replaced,
@@ -199,7 +204,7 @@ async fn roll_out(
     known: Option<&ClusterCertificates>,
     now: i64,
 ) -> Result<Option<Data>, Error> {
-    let mut secret = owned_secret(cluster, names::certificate(&cluster.name_any(), Purpose::Peers));
+    let mut secret = empty_secret(cluster, names::certificate(&cluster.name_any(), Purpose::Peers));
     let present = objects::get_ours(&context.client, &secret).await?;
     // If the Secret was deleted, the nodes still use its content.
     let stored = present.as_ref().and_then(|present| present.data.clone());
@@ -253,31 +258,40 @@ async fn read_or_renew(
         };
         return Ok(api.get(&name).await.map_err(rejected)?.data.unwrap_or_default());
     }
-    let mut secret = owned_secret(cluster, name);
+    let mut secret = empty_secret(cluster, name);
     let present = objects::get_ours(&context.client, &secret).await?;
     let data = present.as_ref().and_then(|present| present.data.clone()).unwrap_or_default();
     let hosts = purpose.hosts(&namespace, &cluster_name);
     let renewed = match Authority::read(&data) {
         Some(authority) => authority.renew(hosts, now)?,
-        None if is_paused(&cluster.metadata) => None,
+        None if is_paused(&cluster.metadata) => return Ok(data),
         None => Some(Authority::create(hosts, now)?),
     };
-    let Some(renewed) = renewed else { return Ok(data) };
-    let data = renewed.into_data();
+    let is_renewed = renewed.is_some();
+    let data = renewed.map_or(data, Authority::into_data);
     secret.data = Some(data.clone());
     objects::apply_secret(&context.client, present.as_ref(), &secret).await?;
-    tracing::info!(cluster = cluster_name, secret = secret.name_any(), "certificate renewed");
+    if is_renewed {
+        tracing::info!(cluster = cluster_name, secret = secret.name_any(), "certificate renewed");
+    }
     Ok(data)
 }
 
-/// A Secret that Kubernetes deletes together with the cluster.
-fn owned_secret(cluster: &KVCluster, name: String) -> Secret {
+/// The CAs live as long as the data: Kubernetes deletes their Secrets with the cluster only if the claims are
+/// deleted too.
+fn owner(cluster: &KVCluster) -> Option<OwnerReference> {
+    cluster
+        .controller_owner_ref(&())
+        .filter(|_| cluster.spec.claim_retention.when_deleted == Retention::Delete)
+}
+
+fn empty_secret(cluster: &KVCluster, name: String) -> Secret {
     Secret {
         metadata: ObjectMeta {
             name: Some(name),
             namespace: cluster.namespace(),
             labels: Some(labels::of_cluster(&cluster.name_any())),
-            owner_references: cluster.controller_owner_ref(&()).map(|owner| vec![owner]),
+            owner_references: owner(cluster).map(|owner| vec![owner]),
             ..ObjectMeta::default()
         },
         type_: Some("Opaque".to_owned()),

@@ -217,14 +217,17 @@ pub async fn get_ours<K: ManagedObject>(client: &Client, declared: &K) -> Result
     }
 }
 
-/// Applies a Secret if its data differs from the present one. It gets no hash of its content, because
-/// more clients can read annotations than Secrets.
+/// Applies a Secret if its data or owner differs from the present one. It gets no hash of its content,
+/// because more clients can read annotations than Secrets.
 pub async fn apply_secret(
     client: &Client,
     present: Option<&Secret>,
     declared: &Secret,
 ) -> Result<(), ObjectError> {
-    if present.is_some_and(|present| present.data == declared.data) {
+    let is_same = |present: &Secret| {
+        present.data == declared.data && present.owner_references() == declared.owner_references()
+    };
+    if present.is_some_and(is_same) {
         return Ok(());
     }
     let mut secret = declared.clone();
