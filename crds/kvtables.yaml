@@ -219,7 +219,7 @@ spec:
                 minimum: -2147483647.0
                 type: integer
               restore:
-                description: Creates the table from a backup, {} for the newest one, instead of empty. A table that exists is not changed. It can only be set when the KVTable is created.
+                description: Creates a missing table from a backup, {} for the newest saved state. A table that exists is not changed. Any other value than {} applies only if it is set while the table is missing.
                 properties:
                   backup:
                     description: 'The id of the backup, in the store of the cluster. Default: the newest one.'
@@ -231,6 +231,11 @@ spec:
                     maxLength: 128
                     minLength: 1
                     pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]*$
+                    type: string
+                  to:
+                    description: 'A time such as 2026-12-21T11:59:00Z, the name of a mark, or latest. Default: the newest saved state, or the moment of the backup if one is named.'
+                    maxLength: 128
+                    minLength: 1
                     type: string
                 type: object
               split:
@@ -280,8 +285,6 @@ spec:
               rule: '!has(self.split) || !has(self.split.upTo) || self.partitions <= self.split.upTo'
             - message: 'the name of a table cannot change: create another KVTable'
               rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
-            - message: 'restore can only be set when the KVTable is created, and removed later: create another KVTable'
-              rule: '!has(self.restore) || has(oldSelf.restore) && self.restore == oldSelf.restore'
           status:
             description: The observed state of a table.
             properties:
@@ -398,6 +401,26 @@ spec:
                 maximum: 9007199254740992.0
                 minimum: -9007199254740992.0
                 type: integer
+              observedRestore:
+                description: The value of spec.restore when the table last existed. It does not bring back old data again.
+                properties:
+                  backup:
+                    description: 'The id of the backup, in the store of the cluster. Default: the newest one.'
+                    maxLength: 64
+                    minLength: 1
+                    type: string
+                  table:
+                    description: 'The name of the table in the backup. Default: the name of this table.'
+                    maxLength: 128
+                    minLength: 1
+                    pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]*$
+                    type: string
+                  to:
+                    description: 'A time such as 2026-12-21T11:59:00Z, the name of a mark, or latest. Default: the newest saved state, or the moment of the backup if one is named.'
+                    maxLength: 128
+                    minLength: 1
+                    type: string
+                type: object
               operations:
                 description: The number of operations of clients that succeeded since the start of each node.
                 format: int64
@@ -410,11 +433,14 @@ spec:
                 maximum: 9007199254740992.0
                 minimum: -9007199254740992.0
                 type: integer
+              restored:
+                description: 'If the table is from a backup: the restored time, the number of items, and what was left out.'
+                type: string
               size:
                 description: The same size in readable form, such as 1.2 GiB.
                 type: string
               tableId:
-                description: The id of the table in its cluster. Ids are never reused.
+                description: The id of the table in its cluster. Ids are never reused. It stays if the table is dropped.
                 format: int64
                 maximum: 9007199254740992.0
                 minimum: -9007199254740992.0

@@ -114,8 +114,8 @@ pub const NODES_SUFFIX: &str = "-nodes";
         "message": "a setting must not be in both backup and config: remove it from config",
     },
     {
-        "rule": "!has(self.restore) || has(oldSelf.restore) && self.restore == oldSelf.restore",
-        "message": "restore can only be set when the cluster is created, and removed later: to restore a table of this cluster, create a KVTable with spec.restore; to correct the backup of a cluster without data, delete the KVCluster and create it again",
+        "rule": "!has(self.restore) || has(self.restore.store) || has(self.backup) || has(self.config) && 'backup_store' in self.config",
+        "message": "restore needs a store: set backup.store or restore.store",
     },
 ]))]
 pub struct KVClusterSpec {
@@ -168,12 +168,12 @@ pub struct KVClusterSpec {
     /// this field stays Open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<Security>,
-    /// Backups of the cluster. Default: none.
+    /// Backups of the cluster. A cluster without tables first restores the newest data of its namespace and
+    /// name, if the store has any. It is not Ready until then. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,
-    /// Creates the cluster from a backup, for example after a disaster. The cluster is not Ready, and
-    /// gets no other tables and users, until all data is restored. It can only be set when the cluster is
-    /// created. If claims of an earlier cluster with tables exist, their data is used instead.
+    /// Selects other data than the newest of this namespace and name: an earlier state, another store, or
+    /// none. It never replaces tables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
     /// Listeners for clients, and their Service.
@@ -188,8 +188,8 @@ pub struct KVClusterSpec {
     #[schemars(extend(
         "maxProperties" = 64,
         "x-kubernetes-validations" = [{
-            "rule": "self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'certificates', 'security', 'snapshot_bytes_per_second']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))",
-            "message": "data, name, zone, host, join, port_offset, exit_with_parent, listen_* and advertise_* are set by the operator; for certificates and security use spec.security, for snapshot_bytes_per_second rebalance.bytesPerSecond",
+            "rule": "self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'certificates', 'security', 'snapshot_bytes_per_second']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))",
+            "message": "data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for certificates and security use spec.security, for snapshot_bytes_per_second rebalance.bytesPerSecond",
         }],
     ))]
     pub config: BTreeMap<String, SettingValue>,

@@ -48,7 +48,7 @@ names! {
         Secure,
         /// Backups are scheduled, and none has failed or is overdue.
         BackedUp,
-        /// The cluster has all data of the backup from which it was created.
+        /// The cluster has restored its saved data, or there is none to restore.
         Restored,
         /// The backup is complete.
         Complete,
@@ -94,10 +94,14 @@ names! {
         Restoring,
         /// The backup cannot be restored. The message names the cause.
         RestoreFailed,
+        /// The table has existed, but the cluster no longer has it.
+        TableMissing,
         /// The backup is being created, or waits for another one.
         BackingUp,
         /// The last backup has failed.
         BackupFailed,
+        /// A file of the newest backup, or of the changes since, is damaged or missing.
+        BackupDamaged,
         /// The newest backup is older than the schedule allows.
         BackupOverdue,
         /// The newest changes of tables with continuous backup cannot be restored.

@@ -76,10 +76,6 @@ pub use values::{ValueConstraint, Values};
         "rule": "has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)",
         "message": "the name of a table cannot change: create another KVTable",
     },
-    {
-        "rule": "!has(self.restore) || has(oldSelf.restore) && self.restore == oldSelf.restore",
-        "message": "restore can only be set when the KVTable is created, and removed later: create another KVTable",
-    },
 ]))]
 pub struct KVTableSpec {
     /// The KVCluster that stores the table, in the same namespace. Cannot change.
@@ -96,8 +92,8 @@ pub struct KVTableSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9_.-]*$"), length(min = 1, max = 128))]
     pub name: Option<String>,
-    /// Creates the table from a backup, {} for the newest one, instead of empty. A table that exists is
-    /// not changed. It can only be set when the KVTable is created.
+    /// Creates a missing table from a backup, {} for the newest saved state. A table that exists is not
+    /// changed. Any other value than {} applies only if it is set while the table is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<TableRestore>,
     /// The minimum number of partitions. Each has its own leader. The cluster splits a partition when

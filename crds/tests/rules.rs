@@ -392,12 +392,12 @@ fn a_schema_requires_json_values() {
 }
 
 #[test]
-fn a_restore_is_chosen_at_creation_and_can_be_removed() {
+fn a_restore_needs_a_store_and_can_be_corrected() {
     let restore = |backup: &str| json!({ "store": "s3://company/backups", "backup": backup });
     let table = |backup: Option<&str>| {
         let mut table = KVTable::new("orders", KVTableSpec::of_cluster("kv"));
         table.spec.restore =
-            backup.map(|backup| TableRestore { backup: Some(backup.to_owned()), table: None });
+            backup.map(|backup| TableRestore { backup: Some(backup.to_owned()), ..TableRestore::default() });
         table
     };
     let cluster = |backup: Option<&str>| {
@@ -405,21 +405,13 @@ fn a_restore_is_chosen_at_creation_and_can_be_removed() {
         cluster.spec.restore = backup.map(|backup| serde_json::from_value(restore(backup)).unwrap());
         cluster
     };
-    for (new, old, is_allowed) in [
-        (Some("1"), Some("1"), true),
-        (None, Some("1"), true),
-        (Some("1"), None, false),
-        (Some("2"), Some("1"), false),
-    ] {
-        let errors = [
-            cluster_errors(&cluster(new), Some(&cluster(old))),
-            table_errors(&table(new), Some(&table(old))),
-        ];
-        for error in errors {
-            assert_eq!(error.is_empty(), is_allowed, "{old:?} to {new:?}: {error}");
-            assert!(is_allowed || error.contains("restore can only be set when"), "{error}");
-        }
+    for (new, old) in [(None, Some("1")), (Some("1"), None), (Some("2"), Some("1"))] {
+        assert_eq!(cluster_errors(&cluster(new), Some(&cluster(old))), "");
+        assert_eq!(table_errors(&table(new), Some(&table(old))), "");
     }
+    let mut without_store = cluster(Some("1"));
+    without_store.spec.restore.as_mut().unwrap().store = None;
+    assert!(cluster_errors(&without_store, None).contains("restore needs a store"));
     assert_eq!(cluster_errors(&cluster(Some("1")), None), "");
     assert_eq!(table_errors(&table(Some("1")), None), "");
 }

@@ -44,6 +44,7 @@ pub const RUN: &[Rule] = &[
     rule("kv.trilith.dev", "kvbackups/status", &["patch"], Scope::Watched),
     // The operator can only read Secrets whose names it knows. They are deleted with their owners.
     rule("", "secrets", &["get", "create", "patch"], Scope::Watched),
+    rule("", "namespaces", &["get"], Scope::Watched),
     rule("apps", "statefulsets", MANAGE_AND_DELETE, Scope::Watched),
     rule("", "pods", &["get", "list", "watch", "patch", "delete"], Scope::Watched),
     rule("", "persistentvolumeclaims", MANAGE_AND_DELETE, Scope::Watched),

@@ -21,7 +21,9 @@ use crate::cluster::certificates::Certificates;
 use crate::cluster::context::Context;
 use crate::dataplane::{Connections, NamespacedName};
 use crate::runtime::backoff::Backoff;
-use crate::runtime::caches::{Caches, ClusterScopedCaches, WatchScope, Watches, includes_namespace};
+use crate::runtime::caches::{
+    Caches, ClusterScopedCaches, WatchScope, Watches, in_namespace_of, includes_namespace,
+};
 use crate::runtime::events::Events;
 use crate::runtime::http::{self, Readiness};
 use crate::runtime::lease::{LeaderElection, LeaseLost};
@@ -162,6 +164,7 @@ async fn run_controllers(
             let context = Arc::new(Context {
                 client,
                 caches,
+                table_queue: watches.tables.clone(),
                 connections: links,
                 events,
                 metrics,
@@ -230,7 +233,7 @@ async fn route_changes(
 async fn run_scope(
     context: Arc<Context>,
     watched: WatchScope,
-    Watches { clusters: cluster_queue, tables: table_queue, tasks: mut watches }: Watches,
+    Watches { clusters: cluster_queue, tables: table_queue, users: user_queue, tasks: mut watches }: Watches,
     changed: mpsc::Receiver<NamespacedName>,
     stop: CancellationToken,
 ) -> Result<(), Error> {
@@ -269,8 +272,15 @@ async fn run_scope(
             }
             std::future::ready(())
         });
-    let users = Controller::new(watched.api::<KVUser>(&context.client), watcher::Config::default())
+    let users = Controller::new(watched.api::<KVUser>(&context.client), watcher::Config::default());
+    let all_users = users.store();
+    let users = users
         .with_config(config())
+        .reconcile_on(user_queue.into_stream().flat_map(move |cluster| {
+            let affected =
+                all_users.state_filter(|user| in_namespace_of(user, &user.spec.cluster) == cluster);
+            futures::stream::iter(affected).map(|user| ObjectRef::from_obj(user.as_ref()))
+        }))
         .graceful_shutdown_on(stop.clone().cancelled_owned())
         .run(user::controller::reconcile, user::controller::on_error, Arc::clone(&context))
         .for_each(|result| {

@@ -48,6 +48,10 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, create, patch]
+  # The deletion of a namespace drops no tables, users or backups.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
   # For owner references that block the deletion of the owner.
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters/finalizers, kvusers/finalizers]

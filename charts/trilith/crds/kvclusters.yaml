@@ -57,7 +57,7 @@ spec:
             description: The desired state of a cluster.
             properties:
               backup:
-                description: 'Backups of the cluster. Default: none.'
+                description: 'Backups of the cluster. A cluster without tables first restores the newest data of its namespace and name, if the store has any. It is not Ready until then. Default: none.'
                 properties:
                   credentials:
                     description: 'The Secret with the credentials of the store, such as aws_access_key_id and aws_secret_access_key, and optionally with encryption_key, which encrypts the backups. Changed values apply without a restart. Default: the identity of the ServiceAccount.'
@@ -116,8 +116,8 @@ spec:
                 maxProperties: 64
                 type: object
                 x-kubernetes-validations:
-                - message: data, name, zone, host, join, port_offset, exit_with_parent, listen_* and advertise_* are set by the operator; for certificates and security use spec.security, for snapshot_bytes_per_second rebalance.bytesPerSecond
-                  rule: self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'certificates', 'security', 'snapshot_bytes_per_second']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))
+                - message: data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for certificates and security use spec.security, for snapshot_bytes_per_second rebalance.bytesPerSecond
+                  rule: self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'certificates', 'security', 'snapshot_bytes_per_second']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))
               engine:
                 default:
                   backgroundBytesPerSecond: '0'
@@ -3848,25 +3848,39 @@ spec:
                     type: string
                 type: object
               restore:
-                description: Creates the cluster from a backup, for example after a disaster. The cluster is not Ready, and gets no other tables and users, until all data is restored. It can only be set when the cluster is created. If claims of an earlier cluster with tables exist, their data is used instead.
+                description: 'Selects other data than the newest of this namespace and name: an earlier state, another store, or none. It never replaces tables.'
                 properties:
                   backup:
                     description: 'The id of the backup. Default: the newest one.'
                     maxLength: 64
                     minLength: 1
                     type: string
+                  clusterId:
+                    description: Confirms this section for the cluster with this status.clusterId. This is needed if the store of spec.backup has backups of this namespace and name. A later cluster restores the newest of them.
+                    maxLength: 36
+                    pattern: ^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$
+                    type: string
                   credentials:
                     description: 'The Secret with the credentials of the store, and with the encryption_key of the backup. Default: that of spec.backup.'
                     maxLength: 253
                     minLength: 1
                     type: string
+                  mode:
+                    description: Whether a feature is enabled. An enum instead of a boolean, so that a third value can be added.
+                    enum:
+                    - Enabled
+                    - Disabled
+                    type: string
                   store:
-                    description: 'The URL of the store, as in spec.backup. If it has backups of several clusters, append # and the UUID of one of them.'
+                    description: 'The URL of the store. To select one of its clusters, append # and the UUID. Default: the store of spec.backup, and the last cluster of this namespace and name.'
                     maxLength: 1024
                     pattern: ^(file|s3|gs|az|abfss)://[^\s#]+(#[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})?$
                     type: string
-                required:
-                - store
+                  to:
+                    description: 'A time such as 2026-12-21T11:59:00Z, the name of a mark, or latest. Default: the newest saved state, or the moment of the backup if one is named.'
+                    maxLength: 128
+                    minLength: 1
+                    type: string
                 type: object
               security:
                 description: 'Encryption and authentication. Default: Required for new clusters; a cluster that is older than this field stays Open.'
@@ -4044,8 +4058,8 @@ spec:
               rule: (has(self.security) && has(self.security.encryptionKey)) == (has(oldSelf.security) && has(oldSelf.security.encryptionKey))
             - message: 'a setting must not be in both backup and config: remove it from config'
               rule: '!has(self.backup) || !has(self.config) || !(''backup_store'' in self.config) && !(has(self.backup.credentials) && ''backup_credentials'' in self.config) && !(has(self.backup.schedule) && ''backup_schedule'' in self.config) && !(has(self.backup.keep) && ''backup_keep'' in self.config) && !(has(self.backup.testSchedule) && ''backup_test_schedule'' in self.config)'
-            - message: 'restore can only be set when the cluster is created, and removed later: to restore a table of this cluster, create a KVTable with spec.restore; to correct the backup of a cluster without data, delete the KVCluster and create it again'
-              rule: '!has(self.restore) || has(oldSelf.restore) && self.restore == oldSelf.restore'
+            - message: 'restore needs a store: set backup.store or restore.store'
+              rule: '!has(self.restore) || has(self.restore.store) || has(self.backup) || has(self.config) && ''backup_store'' in self.config'
           status:
             description: The observed state of a cluster.
             properties:
@@ -4059,7 +4073,7 @@ spec:
                 minimum: -9007199254740992.0
                 type: integer
               conditions:
-                description: The conditions Ready, Available, Progressing, Degraded, Balanced, Secure and BackedUp, and Restored if spec.restore was set.
+                description: The conditions Ready, Available, Progressing, Degraded, Balanced, Secure and BackedUp, and Restored if spec.backup or spec.restore was set.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -4402,6 +4416,9 @@ spec:
                 type: object
               readyNodes:
                 description: Ready nodes and declared nodes, such as 3/3.
+                type: string
+              restoreHash:
+                description: The hash of the backup store and of spec.restore for which the condition Restored is True.
                 type: string
               rolledBack:
                 description: The last change that was rolled back, because a node did not become ready with it.

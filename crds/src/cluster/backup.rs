@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::Switch;
+
 /// Where and when a cluster is backed up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -34,19 +36,28 @@ pub struct Backup {
     pub test_schedule: Option<String>,
 }
 
-/// The backup from which a new cluster gets its tables, settings and users.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// Which data a cluster without tables gets, instead of the newest of its namespace and name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Restore {
-    /// The URL of the store, as in spec.backup. If it has backups of several clusters, append # and the
-    /// UUID of one of them.
+    /// Confirms this section for the cluster with this status.clusterId. This is needed if the store of
+    /// spec.backup has backups of this namespace and name. A later cluster restores the newest of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$"), length(max = 36))]
+    pub cluster_id: Option<String>,
+    /// Disabled restores nothing: the cluster continues with the data that it has, if any. Default: Enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<Switch>,
+    /// The URL of the store. To select one of its clusters, append # and the UUID. Default: the store of
+    /// spec.backup, and the last cluster of this namespace and name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(
         regex(
             pattern = r"^(file|s3|gs|az|abfss)://[^\s#]+(#[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})?$"
         ),
         length(max = 1024)
     )]
-    pub store: String,
+    pub store: Option<String>,
     /// The Secret with the credentials of the store, and with the encryption_key of the backup. Default:
     /// that of spec.backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,4 +67,9 @@ pub struct Restore {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub backup: Option<String>,
+    /// A time such as 2026-12-21T11:59:00Z, the name of a mark, or latest. Default: the newest saved state,
+    /// or the moment of the backup if one is named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 128))]
+    pub to: Option<String>,
 }

@@ -19,7 +19,7 @@ pub struct KVClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// The conditions Ready, Available, Progressing, Degraded, Balanced, Secure and BackedUp, and
-    /// Restored if spec.restore was set.
+    /// Restored if spec.backup or spec.restore was set.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),
@@ -32,6 +32,9 @@ pub struct KVClusterStatus {
     /// The id of the cluster. All its volume claims carry it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
+    /// The hash of the backup store and of spec.restore for which the condition Restored is True.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_hash: Option<String>,
     /// The image for all nodes. If the spec sets none, it was chosen once, so that an operator
     /// upgrade restarts no nodes.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -4,6 +4,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::TableRestore;
+
 /// The observed state of a table.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -21,9 +23,15 @@ pub struct KVTableStatus {
     /// The name of the table for clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The id of the table in its cluster. Ids are never reused.
+    /// The id of the table in its cluster. Ids are never reused. It stays if the table is dropped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table_id: Option<i64>,
+    /// If the table is from a backup: the restored time, the number of items, and what was left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored: Option<String>,
+    /// The value of spec.restore when the table last existed. It does not bring back old data again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_restore: Option<TableRestore>,
     /// The number of partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partitions: Option<i64>,

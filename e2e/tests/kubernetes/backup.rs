@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use anyhow::ensure;
-use crds::cluster::{Backup, Restore, Retention};
+use crds::cluster::{Backup, Retention};
 use crds::{KVBackup, KVBackupSpec, KVCluster, KVTable};
 use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, samples};
@@ -66,7 +66,6 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.recreate_namespace().await?;
     stage.log("the namespace is lost");
     stage.kube.set_fault(FAULT).await?;
-    orders.spec.restore = Some(Restore { store: store.url(), credentials: None, backup: None });
     stage.declare(&credentials(&store)?).await?;
     stage.declare(&orders).await?;
     stage.declare(&people(&Value::Null)?).await?;

@@ -1,11 +1,11 @@
 //! Scenario 16. All claims and pods of a cluster are deleted. The status says that the data is lost,
-//! and no empty cluster takes its place. A new `KVCluster` starts again.
+//! and no empty cluster takes its place. A new `KVCluster` and a new `KVTable` start again.
 
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use crds::KVCluster;
 use crds::annotations::{NODE_ID, PAUSED};
+use crds::{KVCluster, KVTable};
 use e2e::kubernetes::conditions::HasConditions as _;
 use e2e::kubernetes::{Stage, pods, samples};
 use e2e::until::until_every;
@@ -68,6 +68,10 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     })
     .await?;
     stage.declare(&orders).await?;
+    stage.await_reason::<KVTable>("default", ("Ready", "False", "TableMissing", "")).await?;
+    stage.delete::<KVTable>("default").await?;
+    stage.await_gone::<KVTable>("default").await?;
+    stage.declare(&samples::table("default", "orders")).await?;
     stage.await_ready("orders", "default").await?;
     stage.log("a new KVCluster starts again without the data");
     Ok(())

@@ -17,7 +17,6 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolumeClaim, Pod};
 use kube::api::{ListParams, PostParams};
 use kube::{Api, Resource, ResourceExt};
 use parking_lot::Mutex;
-use proto::v1::RestoreRequest;
 use serde_json::json;
 
 use super::context::Context;
@@ -254,10 +253,9 @@ impl Executor<'_> {
                 let (address, of) = (self.current_address(pod).await?, self.current_address(member).await?);
                 self.connection()?.join(&address, &of).await.map_err(data_plane)
             }
-            Step::Restore { source } => {
-                let request = RestoreRequest { source: Some(source.clone()), ..RestoreRequest::default() };
+            Step::Restore(request) => {
                 let member = self.connection()?.member().await.map_err(data_plane)?;
-                member.restore(request).await.map_err(data_plane)
+                member.restore(request.as_ref().clone()).await.map_err(data_plane)
             }
             Step::Drain { node, .. } => self.connection()?.drain(*node).await.map_err(data_plane),
             Step::Undrain { node, .. } => self.connection()?.undrain(*node).await.map_err(data_plane),

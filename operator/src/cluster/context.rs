@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::jiff::Timestamp;
-use kube::Client;
+use kube::{Api, Client};
 use parking_lot::Mutex;
 
 use super::certificates::Certificates;
 use crate::dataplane::{Connections, NamespacedName};
 use crate::faults::Fault;
 use crate::runtime::backoff::Backoff;
-use crate::runtime::caches::Caches;
+use crate::runtime::caches::{Caches, TableSelector};
 use crate::runtime::events::Events;
 use crate::runtime::metrics::Metrics;
+use crate::runtime::work_queue::WorkQueue;
 
 /// The shared state of the reconcilers.
 pub struct Context {
@@ -20,6 +22,8 @@ pub struct Context {
     pub client: Client,
     /// The watched Kubernetes objects.
     pub caches: Caches,
+    /// The tables to reconcile.
+    pub table_queue: WorkQueue<TableSelector>,
     /// The connections to Trilith clusters.
     pub connections: Connections,
     /// Publishes Events.
@@ -62,6 +66,17 @@ pub struct Monitored {
 }
 
 impl Context {
+    /// Whether a cluster exists, and neither it nor its namespace is being deleted. Only then does a deleted
+    /// resource delete its table, user or backup: the next cluster restores them. Kubernetes deletes the
+    /// resources of a namespace in any order.
+    pub async fn cluster_remains(&self, key: &NamespacedName) -> Result<bool, kube::Error> {
+        if self.caches.cluster(key).is_none_or(|cluster| cluster.metadata.deletion_timestamp.is_some()) {
+            return Ok(false);
+        }
+        let namespace = Api::<Namespace>::all(self.client.clone()).get_opt(&key.namespace).await?;
+        Ok(namespace.and_then(|namespace| namespace.metadata.deletion_timestamp).is_none())
+    }
+
     /// Removes all state of a deleted cluster.
     pub fn forget(&self, key: &NamespacedName) {
         self.connections.forget(key);

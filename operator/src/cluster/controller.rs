@@ -21,13 +21,14 @@ use super::context::{Context, Monitored};
 use super::intent::Intent;
 use super::observe::{self, ClusterState};
 use super::owned_objects;
-use super::plan::{Plan, Problem, Step, plan, plan_deletion};
+use super::plan::{Plan, Problem, Restore, Step, plan, plan_deletion, restore_state};
 use super::stateful_sets;
 use super::status::{Facts, Report, deletion_report, invalid_report, metrics_refresh_in, status, tag};
 use super::validate::{Invalid, ValidCluster, is_paused, validate};
 use crate::dataplane::NamespacedName;
 use crate::runtime::caches;
 use crate::runtime::objects::{self, ObjectError};
+use crate::table;
 
 /// The interval between reconciles of an idle cluster.
 pub const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
@@ -59,7 +60,7 @@ async fn reconcile_at(resource: Arc<KVCluster>, context: &Context, now: Timestam
     let key = caches::namespaced_name(&*resource);
     let mut found = observe::objects(&context.caches, &resource, now.as_second());
     if resource.metadata.deletion_timestamp.is_some() {
-        return reconcile_deletion(&resource, context, &found, now).await;
+        return Box::pin(reconcile_deletion(&resource, context, &found, now)).await;
     }
     let resource = declare_security(context, resource, &found).await?;
     let certified = certificates::refresh(context, &resource, now.as_second()).await;
@@ -81,12 +82,17 @@ async fn reconcile_at(resource: Arc<KVCluster>, context: &Context, now: Timestam
     observe::query_data_plane(&context.connections, &key, tls, &mut found).await;
     if let Some(view) = found.observed.data.known() {
         context.certificates.observe(&key, view);
+        table::controller::queue_outdated(context, &key, &view.tables);
     }
     certificates::refresh_files(context, &key).await;
 
     let intent = Intent::from(&cluster);
+    if let Some(Restore::Searching(own)) = restore_state(&intent, &found.observed) {
+        found.observed.predecessor =
+            Box::pin(observe::find_predecessor(&context.connections, &key, &own)).await;
+    }
     let plan = plan(&intent, &found.observed);
-    let (outcome, refused) = execute(&resource, context, &cluster, &found, &plan).await;
+    let (outcome, refused) = Box::pin(execute(&resource, context, &cluster, &found, &plan)).await;
     let refused = refused.or_else(|| Some((Reason::CertificatesMissing, certified.err()?.to_string())));
 
     let facts = Facts {
@@ -232,6 +238,10 @@ async fn reconcile_deletion(
     // The current policy counts: if it was changed to Retain, the data is kept.
     let delete = resource.spec.claim_retention.when_deleted == crds::cluster::Retention::Delete;
     let paused = is_paused(&resource.metadata);
+    // The Secrets of the CAs must lose their owner before it is gone.
+    if !delete && let Err(error) = certificates::refresh(context, resource, now.as_second()).await {
+        tracing::warn!(%error, cluster = key.name, "cannot keep the certificates");
+    }
     let plan = if paused { Plan::default() } else { plan_deletion(&found.observed, delete) };
     let hands = Executor::new(context, resource, None, found, &plan);
     let outcome = hands.execute().await;
@@ -304,7 +314,6 @@ async fn publish_new_problems(
     let is_problem = |condition: &&Condition| match condition.type_.as_str() {
         "Degraded" => condition.status == "True",
         "BackedUp" => condition.status == "False" && condition.reason != Reason::NoBackups.as_str(),
-        "Restored" => condition.reason == Reason::RestoreFailed.as_str(),
         _ => false,
     };
     for found in after.conditions.iter().filter(is_problem) {

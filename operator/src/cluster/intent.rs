@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 
 use crds::cluster::{ClusterVersion, RebalanceMode, Retention, SecurityMode};
 use placement::ClusterId;
-use proto::v1::BackupSource;
 
 use super::objects::{inputs, names};
 use super::observed::Seat;
-use super::validate::{Fence, ValidCluster};
+use super::validate::{Fence, RestoreSources, ValidCluster};
 use super::windows::Windows;
 
 /// The desired state of a cluster.
@@ -46,8 +45,8 @@ pub struct Intent {
     pub claims_when_scaled: Retention,
     /// How the nodes treat plain connections and anonymous clients.
     pub security: SecurityMode,
-    /// The backup from which a new cluster is restored.
-    pub restore: Option<BackupSource>,
+    /// Where the cluster gets its data from.
+    pub restore: Option<RestoreSources>,
     /// The resource that declares the settings. The data plane rejects changes from elsewhere and
     /// names this resource.
     pub declared_in: String,

@@ -18,6 +18,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Api, Client, ResourceExt};
 use placement::{ClusterId, NodeId};
+use proto::v1::BackupSource;
 
 use super::annotations::{FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, TRIED_MACHINES};
 use super::machines;
@@ -27,8 +28,8 @@ use super::objects::{
     ports::{GRPC, PEER},
 };
 use super::observed::{
-    Claim, FailedChange, IMAGE_PULL_FAILED, Identity, Machine, Observed, Pod, Recorded, RestartRequests,
-    Running, Seat, Set, Volume,
+    Claim, FailedChange, IMAGE_PULL_FAILED, Identity, Machine, Observed, Pod, Predecessor, Recorded,
+    RestartRequests, Running, Seat, Set, Volume,
 };
 use super::stateful_sets;
 use super::validate::ValidCluster;
@@ -136,8 +137,23 @@ pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
         machines,
         data: DataPlane::Unknown,
         recorded: recorded(status),
+        predecessor: Predecessor::Unknown,
     };
     ClusterState { observed, sets, hosts, cluster_id, ..ClusterState::default() }
+}
+
+/// Asks the nodes which cluster has the newest backups of a name.
+pub async fn find_predecessor(
+    connections: &Connections,
+    key: &NamespacedName,
+    own: &BackupSource,
+) -> Predecessor {
+    let Some(connection) = connections.get(key) else { return Predecessor::Unknown };
+    let Ok(member) = connection.member().await else { return Predecessor::Unknown };
+    match member.last_saved_cluster(own).await {
+        Ok(found) => found.map_or(Predecessor::Absent, Predecessor::Found),
+        Err(error) => Predecessor::Error(stable_message(&error)),
+    }
 }
 
 /// What the previous status has recorded about the data plane.
@@ -156,7 +172,7 @@ fn recorded(status: KVClusterStatus) -> Recorded {
         |type_| find_condition(&status.conditions, type_).is_some_and(|condition| condition.status == "True");
     Recorded {
         is_secure: holds(ConditionType::Secure),
-        is_restored: holds(ConditionType::Restored),
+        restore_hash: status.restore_hash,
         cluster_version: status.cluster_version.and_then(|version| u32::try_from(version).ok()),
         members: members.filter_map(|node| Some((node.id?.parse().ok()?, node.name))).collect(),
         unavailable_since,

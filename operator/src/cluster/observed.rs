@@ -29,6 +29,22 @@ pub struct Observed {
     pub data: DataPlane,
     /// What the status has recorded.
     pub recorded: Recorded,
+    /// The last cluster that has saved backups under this namespace and name.
+    pub predecessor: Predecessor,
+}
+
+/// The result of the search for a cluster's name in its backup store.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum Predecessor {
+    /// The store was not asked.
+    #[default]
+    Unknown,
+    /// The search has failed, for this reason.
+    Error(String),
+    /// The store responds, and has no backup with the name.
+    Absent,
+    /// This cluster has the newest backups. It can be the cluster itself.
+    Found(ClusterId),
 }
 
 /// What the status has recorded about the data plane. It is needed while the cluster does not
@@ -39,8 +55,8 @@ pub struct Recorded {
     pub cluster_version: Option<u32>,
     /// Whether the cluster requires TLS and authentication.
     pub is_secure: bool,
-    /// Whether the cluster has all data of the backup from which it was created.
-    pub is_restored: bool,
+    /// The hash of the sources from which the cluster has nothing more to restore.
+    pub restore_hash: Option<String>,
     /// The names of the nodes in the cluster, by id.
     pub members: BTreeMap<NodeId, String>,
     /// Since when the cluster has not been available, in seconds since 1970; 0 if volumes are

@@ -15,7 +15,7 @@ use super::apply::Outcome;
 use super::intent::Intent;
 use super::observe::ClusterState;
 use super::observed::{Identity, Pod, Volume};
-use super::plan::{DrainReason, Operation, Plan, Step, plan_id};
+use super::plan::{DrainReason, Operation, Plan, Restore, Step, plan_id, restore_state};
 use super::validate::ValidCluster;
 use crate::runtime::status_metrics;
 
@@ -60,18 +60,21 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
     } else {
         before.metrics_updated_at.clone()
     };
-    // An unfinished restore is no longer wanted without `spec.restore`.
+    // An unfinished restore is no longer wanted without a store.
     let is_wanted = |known: &&Condition| {
         intent.restore.is_some()
             || known.type_ != ConditionType::Restored.as_str()
             || known.status == ConditionStatus::True.as_str()
     };
     let known: Vec<Condition> = before.conditions.iter().filter(is_wanted).cloned().collect();
+    let is_restored =
+        matches!(restore_state(intent, observed), Some(Restore::Complete(_) | Restore::Recorded));
     KVClusterStatus {
         observed_generation: Some(cluster.generation),
         conditions: merge_conditions(&known, &report.findings, cluster.generation, now),
         summary: Some(report.summary),
         cluster_id: Some(found.cluster_id.to_string()),
+        restore_hash: intent.restore.as_ref().filter(|_| is_restored).map(|sources| sources.hash.clone()),
         image: Some(cluster.image.clone()),
         current_image: if current { Some(cluster.image.clone()) } else { before.current_image.clone() },
         engine: if current {

@@ -21,13 +21,14 @@ use k8s_openapi::api::core::v1::LocalObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::Resource;
 use placement::ClusterId;
-use proto::v1::BackupSource;
 
 use super::windows::{Window, Windows};
 
 mod backup;
 mod engine;
 mod volume_mounts;
+
+pub use backup::{BACKUP_NAME, BACKUP_STORE, RestoreChoice, RestoreSources};
 
 /// A validated cluster.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent choices")]
@@ -61,8 +62,8 @@ pub struct ValidCluster {
     pub starts_secure: bool,
     /// The Secret with the credentials of backup stores.
     pub backup_credentials: Option<String>,
-    /// The backup from which a new cluster is restored.
-    pub restore: Option<BackupSource>,
+    /// Where the cluster gets its data from.
+    pub restore: Option<RestoreSources>,
     /// The listeners for clients, and their Service.
     pub listeners: Listeners,
     /// Settings that nodes read when they start, including those from `engine`. The operator sets
@@ -190,7 +191,8 @@ pub struct Problem {
 pub struct Invalid(pub Vec<Problem>);
 
 /// Settings that the operator sets itself.
-const RESERVED_SETTINGS: [&str; 11] = [
+const RESERVED_SETTINGS: [&str; 12] = [
+    BACKUP_NAME,
     "data",
     "name",
     "zone",
@@ -207,7 +209,7 @@ const RESERVED_SETTINGS: [&str; 11] = [
 const RUNTIME_SETTINGS: [&str; 8] = [
     "backup_keep",
     "backup_schedule",
-    "backup_store",
+    BACKUP_STORE,
     "backup_test_schedule",
     "min_free_disk_percent",
     "log_level",
@@ -233,7 +235,8 @@ pub fn validate(
     let pools = problems.pools(&name, &spec.pools);
     let config = problems.settings(&spec.config);
     let config = problems.backup(spec.backup.as_ref(), config);
-    let restore = spec.restore.as_ref().map(|restore| problems.restore(restore, spec.backup.as_ref()));
+    let namespace = cluster.metadata.namespace.clone().unwrap_or_default();
+    let restore = problems.restore(spec, format!("{namespace}/{name}"));
     let (live, config): (BTreeMap<_, _>, BTreeMap<_, _>) = problems
         .engine(&spec.engine, &spec.pools, config)
         .into_iter()
@@ -252,7 +255,7 @@ pub fn validate(
     let is_required = security.as_ref().is_some_and(|security| security.mode == SecurityMode::Required);
     Ok(ValidCluster {
         name,
-        namespace: cluster.metadata.namespace.clone().unwrap_or_default(),
+        namespace,
         uid,
         owner,
         generation: cluster.metadata.generation.unwrap_or_default(),
@@ -351,12 +354,13 @@ pub fn security(cluster: &KVCluster) -> Option<Security> {
     cluster.spec.security.clone().or_else(created)
 }
 
-/// Whether a new cluster does not have all data of its backup yet. It gets no tables and users until then,
+/// Whether a cluster may still have data to restore. It gets no tables and users until then,
 /// because they may be in the backup.
 pub fn is_being_restored(cluster: &KVCluster) -> bool {
     let status = cluster.status.as_ref();
     let restored = status.and_then(|status| find_condition(&status.conditions, ConditionType::Restored));
-    cluster.spec.restore.is_some() && restored.is_none_or(|restored| restored.status != "True")
+    let has_source = cluster.spec.restore.is_some() || backup::store(&cluster.spec).is_some();
+    has_source && restored.is_none_or(|restored| restored.status != "True")
 }
 
 fn was_created_secure(cluster: &KVCluster) -> bool {

@@ -13,7 +13,7 @@ use proto::v1;
 use super::connection::{IDENTITY_TIMEOUT, cluster_id};
 
 /// The deadline of calls that use a backup store. Nodes repeat requests to a store for 20 s.
-const STORE_TIMEOUT: Duration = Duration::from_secs(25);
+const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node that has just confirmed that it belongs to the cluster. It is for immediate use only.
 #[derive(Debug, Clone)]
@@ -69,6 +69,17 @@ impl Member {
             Err(Error::NotFound(_)) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// The last cluster with the name of a source. None: the store responds, and has no backup of one.
+    pub async fn last_saved_cluster(&self, source: &v1::BackupSource) -> Result<Option<ClusterId>, Error> {
+        let request = v1::ListBackupsRequest { source: Some(source.clone()) };
+        let backups = match self.store_admin().list_backups(request).await {
+            Err(Error::NotFound(_)) => return Ok(None),
+            response => response?.backups,
+        };
+        let newest = backups.into_iter().find_map(|backup| backup.source).unwrap_or_default();
+        cluster_id(&newest.cluster).map(Some)
     }
 
     /// Deletes a backup. Idempotent.

@@ -20,4 +20,5 @@ pub use member::Member;
 pub use peer_tls::{BadCertificate, PeerTls, verify_peer};
 pub use view::{
     ClusterView, DataPlane, Index, MoveView, NodeView, ProposedMove, SettingView, TableView, percent,
+    restore_target,
 };

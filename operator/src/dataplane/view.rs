@@ -196,6 +196,16 @@ pub fn percent(bytes: u64, total_bytes: u64) -> u8 {
     u8::try_from(percent.min(100)).unwrap_or(100)
 }
 
+/// The state that a restore asks for, in words.
+pub fn restore_target(backup: &str, to: &str) -> String {
+    match (backup, to) {
+        ("", "") => "the newest saved state".to_owned(),
+        ("", to) => format!("the state at {to}"),
+        (backup, "") => format!("backup {backup}"),
+        (backup, to) => format!("backup {backup} with the changes up to {to}"),
+    }
+}
+
 impl DataPlane {
     /// The meta group's view, if it is known.
     pub fn known(&self) -> Option<&ClusterView> {

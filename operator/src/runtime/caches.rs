@@ -114,6 +114,8 @@ pub struct Watches {
     pub clusters: WorkQueue<NamespacedName>,
     /// The tables to reconcile.
     pub tables: WorkQueue<TableSelector>,
+    /// The clusters whose users are reconciled.
+    pub users: WorkQueue<NamespacedName>,
     /// The tasks that update the caches. None of them should end.
     pub tasks: JoinSet<()>,
 }
@@ -168,8 +170,11 @@ impl Caches {
         ));
         let (filter, clusters, tables) =
             (ChangeFilter::default(), cluster_queue.clone(), table_queue.clone());
+        let user_queue = WorkQueue::default();
+        let users = user_queue.clone();
         let on_cluster = move |event: WatchEvent<KVCluster>| {
             if let Some(cluster) = filter.changed(&event, namespaced_name, table_inputs) {
+                users.add(cluster.clone());
                 tables.add(TableSelector { cluster, table: None });
             }
             if let WatchEvent::Applied(cluster) | WatchEvent::Deleted(cluster) = event {
@@ -209,7 +214,7 @@ impl Caches {
             machines: cluster_scoped.machines.clone(),
             pods,
         };
-        (caches, Watches { clusters: cluster_queue, tables: table_queue, tasks })
+        (caches, Watches { clusters: cluster_queue, tables: table_queue, users: user_queue, tasks })
     }
 
     /// Waits until all caches contain the initial list.

@@ -59,6 +59,10 @@ impl From<Error> for Failure {
         match error {
             // The message has the numbers.
             Error::ResourceExhausted(message) => Self { reason: Reason::Blocked, message },
+            // The step may have been executed.
+            other if other.is_unreachable() => {
+                Self { reason: Reason::Unreachable, message: stable_message(&other) }
+            }
             other => Self::rejected(stable_message(&other)),
         }
     }
@@ -132,6 +136,7 @@ async fn execute_step(context: &Context, table: &KVTable, step: &Step) -> Result
                 name: name.clone(),
                 source: Some(BackupSource { backup, ..BackupSource::default() }),
                 table: from.table.clone().unwrap_or_default(),
+                to: from.to.clone().unwrap_or_default(),
                 ..RestoreRequest::default()
             };
             member(context, table).await?.restore(request).await?;

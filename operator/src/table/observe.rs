@@ -8,9 +8,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use placement::NodeId;
-use proto::v1::{IndexStatus, KeyCount, KeyCounting, PartitionStatus, RestoreProgress};
+use proto::v1::{IndexStatus, KeyCount, KeyCounting, PartitionStatus, RestoreProgress, TableRestore};
 
 use crate::cluster::context::Context;
+use crate::cluster::plan::RESTORE_RETRY_SECONDS;
 use crate::cluster::validate::{is_being_restored, is_paused};
 use crate::dataplane::{TableView, stable_message, table_view};
 use crate::runtime::caches::in_namespace_of;
@@ -29,6 +30,14 @@ pub struct Observed {
     pub indexes: Vec<IndexStatus>,
     /// Set while the table is being restored from a backup.
     pub restore: Option<RestoreProgress>,
+    /// Whether this restore has failed for good, and the next attempt is due.
+    pub is_retry_due: bool,
+    /// How the table was restored, if it is from a backup.
+    pub restored: Option<TableRestore>,
+    /// Whether the status has recorded a table of this resource.
+    pub has_existed: bool,
+    /// The value of `spec.restore` when the table last existed.
+    pub used_restore: Option<crds::table::TableRestore>,
     /// The number of keys, if the status can show a new one.
     pub keys: Option<KeyCount>,
     /// The number of operations on the table.
@@ -77,6 +86,8 @@ pub async fn observe(context: &Context, table: &KVTable, now: Timestamp) -> Opti
     let mut observed = Observed {
         claimants: claimants(context, table),
         paused: is_paused(&table.metadata),
+        has_existed: table.status.as_ref().is_some_and(|status| status.table_id.is_some()),
+        used_restore: table.status.as_ref().and_then(|status| status.observed_restore.clone()),
         ..Observed::default()
     };
     let Some(cluster) = context.caches.cluster(&key) else { return Some(observed) };
@@ -135,6 +146,12 @@ pub async fn observe(context: &Context, table: &KVTable, now: Timestamp) -> Opti
     observed.cluster = Cluster::Reachable;
     observed.alive = member.alive();
     if let Some(described) = described {
+        let entry = described.table.as_ref();
+        let started_ms =
+            entry.and_then(|entry| entry.restore.as_ref()).map_or(0, |restore| restore.started_ms);
+        observed.is_retry_due = described.restore.as_ref().is_some_and(|progress| progress.is_permanent)
+            && now.as_second() - (started_ms / 1000).cast_signed() >= RESTORE_RETRY_SECONDS;
+        observed.restored = entry.and_then(|entry| entry.restored.clone());
         observed.table = described.table.map(table_view);
         observed.partitions = described.partitions;
         observed.indexes = described.indexes;

@@ -13,7 +13,7 @@ use proto::v1::{HistorySettings, ValueSettings};
 use super::indexes::{Difference, difference};
 use super::observe::{Claimant, Cluster, Observed};
 use super::validate::ValidTable;
-use crate::dataplane::TableView;
+use crate::dataplane::{TableView, restore_target};
 
 /// One step of a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -111,10 +111,11 @@ pub fn plan(table: &ValidTable, observed: &Observed, cluster: &str, has_finalize
                 let message = format!("KVCluster {cluster} is unavailable and gets no new tables: {why}");
                 plan.problem = Some((Reason::ClusterNotReady, message));
             }
-            (None, None) => plan.steps.push(match table.restore.clone() {
-                Some(from) => Step::Restore { name: table.name.to_string(), from },
-                None => Step::Create(table.clone()),
-            }),
+            (None, None) => match restore(table, observed) {
+                Some(step) => plan.steps.push(step),
+                None if observed.has_existed => plan.problem = Some(table_missing(table)),
+                None => plan.steps.push(Step::Create(table.clone())),
+            },
         }
         return plan;
     };
@@ -124,6 +125,9 @@ pub fn plan(table: &ValidTable, observed: &Observed, cluster: &str, has_finalize
     }
     // Its settings are those of the backup until it is complete.
     if observed.restore.is_some() {
+        if observed.is_retry_due && observed.unavailable.is_none() {
+            plan.steps.extend(restore(table, observed));
+        }
         return plan;
     }
     if let Some(why) = immutable_difference(table, present) {
@@ -172,6 +176,23 @@ pub fn plan_deletion(table: &ValidTable, observed: &Observed) -> Plan {
             )),
         },
     }
+}
+
+/// The declared restore. One that was left in the spec does not bring back its old data again.
+fn restore(table: &ValidTable, observed: &Observed) -> Option<Step> {
+    let from = table.restore.clone()?;
+    let is_wanted = from == TableRestore::default() || table.restore != observed.used_restore;
+    is_wanted.then(|| Step::Restore { name: table.name.to_string(), from })
+}
+
+fn table_missing(table: &ValidTable) -> (Reason, String) {
+    let remark = if table.restore.is_some() { ", and spec.restore is from before that" } else { "" };
+    let message = format!(
+        "table {} was dropped or lost{remark}: set spec.restore to {{}} for its newest saved state, or delete \
+         the KVTable and apply it again for an empty table",
+        table.name
+    );
+    (Reason::TableMissing, message)
 }
 
 fn paused() -> Plan {
@@ -261,8 +282,8 @@ impl fmt::Display for Step {
             ),
             Self::Restore { name, from } => {
                 let table = from.table.as_ref().unwrap_or(name);
-                let backup = from.backup.as_deref().unwrap_or("the newest one");
-                write!(f, "create table {name} from table {table} of a backup: {backup}")
+                let [backup, to] = [&from.backup, &from.to].map(|text| text.as_deref().unwrap_or_default());
+                write!(f, "create table {name} from table {table} in {}", restore_target(backup, to))
             }
             Self::Alter { name, change } => write!(f, "alter table {name}{change}"),
             Self::Drop { name } => write!(f, "drop table {name}"),

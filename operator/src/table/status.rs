@@ -9,6 +9,7 @@ use crds::table::status::{IndexState, IndexStatus as ShownIndex, KeyCount, Unhea
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use placement::NodeId;
+use proto::restore::table_summary;
 use proto::v1::history_settings::Keep;
 use proto::v1::{HistorySettings, IndexStatus, PartitionStatus, index_status::State};
 
@@ -47,11 +48,18 @@ pub fn status(
     let fresh = old && known && present.is_some() && metrics != before_metrics;
     let (bytes_shown, keys, key_count, operations) = if fresh { metrics } else { before_metrics };
     let findings = findings(observed, plan, outcome, &unhealthy);
+    let is_taken = matches!(plan.problem, Some((Reason::NameTaken, _)));
+    let own = present.filter(|_| !is_taken && observed.restore.is_none());
     KVTableStatus {
         observed_generation: Some(generation),
         conditions: merge_conditions(&before.conditions, &findings, generation, now),
         name: Some(table.name.to_string()),
-        table_id: if known { present.map(|table| i64::from(table.id)) } else { before.table_id },
+        table_id: own.map(|table| i64::from(table.id)).or(before.table_id),
+        restored: if known { observed.restored.as_ref().map(table_summary) } else { before.restored.clone() },
+        observed_restore: table
+            .restore
+            .clone()
+            .filter(|_| own.is_some() || table.restore == before.observed_restore),
         partitions: if known { present.map(|table| i64::from(table.partitions)) } else { before.partitions },
         healthy_partitions: known
             .then(|| count(observed.partitions.len() - unhealthy.len()))
@@ -114,6 +122,9 @@ fn findings(
     use ConditionType::{Degraded, Progressing, Ready};
     let held = outcome.blocked.as_ref().map(|(step, failure)| match failure.reason {
         Reason::Blocked => (failure.reason, failure.message.clone()),
+        _ if matches!(step, Step::Restore { .. }) && failure.reason == Reason::Rejected => {
+            (Reason::RestoreFailed, format!("{step}: {}", failure.message))
+        }
         reason => (reason, format!("failed: {step}: {}", failure.message)),
     });
     let restoring = observed.restore.as_ref().map(|restore| {
@@ -139,7 +150,9 @@ fn findings(
         Step::AddFinalizer | Step::RemoveFinalizer => None,
     });
     let current = current.or_else(|| restoring.clone()).or_else(|| split_or_merge(observed));
-    let stuck = held.clone().or_else(|| plan.problem.clone());
+    let failed = observed.restore.as_ref().filter(|restore| restore.is_permanent);
+    let failed = failed.map(|restore| (Reason::RestoreFailed, restore.problem.clone()));
+    let stuck = held.clone().or_else(|| plan.problem.clone()).or(failed);
     let usable = observed.table.is_some() && restoring.is_none();
     // A table that serves requests stays ready if a change was rejected. `Progressing` shows the
     // rejection.
@@ -168,7 +181,8 @@ fn findings(
             finding(Progressing, ConditionStatus::False, Reason::Idle, "no operation is in progress")
         }
     };
-    let degraded = match (&observed.cluster, &broken) {
+    let lost = stuck.filter(|(reason, _)| matches!(reason, Reason::TableMissing | Reason::RestoreFailed));
+    let degraded = match (&observed.cluster, &lost.or(broken)) {
         (Cluster::Reachable, Some((reason, message))) => {
             finding(Degraded, ConditionStatus::True, *reason, message)
         }

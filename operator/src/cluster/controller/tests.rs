@@ -857,6 +857,50 @@ async fn a_new_cluster_is_ready_once_its_backup_is_restored() {
     assert_eq!(admin.script.lock().orders.len(), 1);
 }
 
+#[tokio::test]
+async fn a_cluster_starts_empty_only_if_its_store_responds_and_has_no_predecessor() {
+    let (server, admin, pods, mut resource, now) = settled(1).await;
+    // Returns whether the cluster is ready, and whether it writes backups.
+    let mut apply = async |store: &str| {
+        resource.spec.backup = Some(serde_json::from_value(json!({ "store": store })).unwrap());
+        for _ in 0..2 {
+            let context = context(&server, pods.clone(), claims(&server));
+            reconcile_at(Arc::new(resource.clone()), &context, now).await.unwrap();
+            resource.status = serde_json::from_value(server.object(PATH).unwrap()["status"].clone()).unwrap();
+        }
+        let conditions = &resource.status.as_ref().unwrap().conditions;
+        let ready = conditions.iter().find(|condition| condition.type_ == "Ready").unwrap();
+        let settings = admin.script.lock().settings.clone();
+        (ready.reason.clone(), settings.iter().flat_map(|status| &status.set).any(|set| set.value == store))
+    };
+    admin.script.lock().backup_error = Some(tonic::Status::failed_precondition("the store does not respond"));
+    assert_eq!(apply("s3://company/typo").await, ("RestoreFailed".to_owned(), false));
+    assert!(server.events().contains(&"Warning RestoreFailed".to_owned()));
+    admin.script.lock().backup_error = None;
+    assert_eq!(apply("s3://company/typo").await, ("AsDeclared".to_owned(), true));
+
+    admin.script.lock().predecessor = Some(node(7));
+    assert_eq!(apply("s3://company/backups").await, ("Restoring".to_owned(), false));
+    admin.script.lock().status.job.as_mut().unwrap().job.as_mut().unwrap().ended_ms = 1;
+    assert_eq!(apply("s3://company/backups").await, ("AsDeclared".to_owned(), true));
+    assert_eq!(admin.script.lock().orders, ["restore s3://company/backups"]);
+    assert!(server.object(PATH).unwrap()["status"].to_string().contains("0 items of 0 tables as of"));
+}
+
+#[tokio::test]
+async fn the_authorities_are_deleted_only_together_with_the_claims() {
+    let server = ApiServer::default();
+    let context = context(&server, Vec::new(), Vec::new());
+    for retention in [crds::cluster::Retention::Retain, crds::cluster::Retention::Delete] {
+        let mut cluster = secure();
+        cluster.spec.claim_retention.when_deleted = retention;
+        reconcile_at(Arc::new(cluster), &context, Timestamp::now()).await.unwrap();
+        let secrets: Vec<Secret> = server.of_kind("secrets");
+        let has_owner: Vec<_> = secrets.iter().map(|secret| !secret.owner_references().is_empty()).collect();
+        assert_eq!(has_owner, [retention == crds::cluster::Retention::Delete; 3]);
+    }
+}
+
 /// The status of such a pod does not say why it does not start.
 #[tokio::test]
 async fn a_missing_secret_of_the_backup_store_is_reported() {

@@ -40,7 +40,7 @@ use std::fmt;
 use crds::conditions::Reason;
 
 pub use rebalance::plan_id;
-pub use restore::{Restore, restore_state};
+pub use restore::{RESTORE_RETRY_SECONDS, Restore, restore_state};
 pub use security::{current_mode, obstacle as security_obstacle};
 pub use spread::shared_machine;
 pub use step::{DrainReason, Gate, Step};

@@ -6,9 +6,10 @@ use std::fmt;
 
 use crds::ByteQuantity;
 use placement::{Move, NodeId};
-use proto::v1::BackupSource;
+use proto::v1::RestoreRequest;
 
 use crate::cluster::observed::Seat;
+use crate::dataplane::restore_target;
 
 /// One step of a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -145,10 +146,7 @@ pub enum Step {
         pod: String,
     },
     /// Starts to restore all data of a backup.
-    Restore {
-        /// The backup.
-        source: BackupSource,
-    },
+    Restore(Box<RestoreRequest>),
     /// Drains a node.
     Drain {
         /// The node.
@@ -418,10 +416,10 @@ impl fmt::Display for Step {
             Self::DeleteStatefulSet { pool } => write!(f, "delete the empty pool {pool}"),
             Self::Init { pod } => write!(f, "create the cluster on {pod}"),
             Self::Join { pod } => write!(f, "join {pod} to the cluster"),
-            Self::Restore { source } => match source.backup.as_str() {
-                "" => write!(f, "restore the newest backup in {}", source.store),
-                backup => write!(f, "restore backup {backup} in {}", source.store),
-            },
+            Self::Restore(request) => {
+                let source = request.source.clone().unwrap_or_default();
+                write!(f, "restore {} in {}", restore_target(&source.backup, &request.to), source.store)
+            }
             Self::Drain { name, why, .. } => write!(f, "drain {name}: {why}"),
             Self::Undrain { name, .. } => write!(f, "undrain {name}"),
             Self::Remove { node, name } => write!(f, "remove {name} ({node})"),

@@ -181,6 +181,10 @@ fn cause(facts: Facts<'_>) -> Option<(Reason, String)> {
             Some((reason_of(problem), problem.message.clone()))
         })
         .or_else(|| Some((Reason::SharedMachine, shared_machine(facts.intent, &facts.found.observed)?)))
+        .or_else(|| {
+            let failed = restored(facts).filter(|restored| restored.reason == Reason::RestoreFailed)?;
+            Some((failed.reason, failed.message))
+        })
         .or_else(|| planned(&[Reason::VolumeCannotGrow]))
 }
 
@@ -228,7 +232,8 @@ fn reason_of(problem: &Problem) -> Reason {
         | Kind::MissingMetaVoters
         | Kind::SettingsPendingRestart
         | Kind::Unknown => Reason::Unhealthy,
-        Kind::BackupFailed | Kind::BackupDamaged | Kind::OldBackupDamaged => Reason::BackupFailed,
+        Kind::BackupFailed => Reason::BackupFailed,
+        Kind::BackupDamaged | Kind::OldBackupDamaged => Reason::BackupDamaged,
         Kind::BackupOverdue => Reason::BackupOverdue,
         Kind::ContinuousBackupLate => Reason::ContinuousBackupLate,
         Kind::RestoreTestFailed => Reason::RestoreTestFailed,
@@ -381,13 +386,13 @@ fn secure(facts: Facts<'_>) -> Option<Finding> {
     Some(finding(ConditionType::Secure, holds, reason, message))
 }
 
-/// None: the spec declares no restore, or the status has recorded its end. While the cluster does not
+/// None: the spec has no store, or the status has recorded the result. While the cluster does not
 /// respond, the previous condition stays.
 fn restored(facts: Facts<'_>) -> Option<Finding> {
     view(&facts)?;
     let say = |holds, reason, message: String| finding(ConditionType::Restored, holds, reason, message);
     let observed = &facts.found.observed;
-    let state = restore_state(facts.intent, observed).filter(|_| !observed.recorded.is_restored)?;
+    let state = restore_state(facts.intent, observed)?;
     let blocked = facts.outcome.blocked.as_ref();
     if let Some(blocked) = blocked.filter(|blocked| matches!(blocked.step, Step::Restore { .. })) {
         // Without a response, the restore may have started.
@@ -396,15 +401,22 @@ fn restored(facts: Facts<'_>) -> Option<Finding> {
         return Some(say(ConditionStatus::False, reason, format!("{}: {}", blocked.step, blocked.why)));
     }
     let (reason, message) = match state {
-        Restore::Complete => {
-            let message = "the cluster has its data".to_owned();
+        Restore::Recorded => return None,
+        // The status keeps the result of an earlier restore.
+        Restore::Complete(None) if observed.recorded.restore_hash.is_some() => return None,
+        Restore::Complete(result) => {
+            let message =
+                result.unwrap_or_else(|| "the cluster continues with the data on its volumes".to_owned());
             return Some(say(ConditionStatus::True, Reason::AsDeclared, message));
         }
         Restore::WaitsForNodes => {
             let nodes = facts.intent.nodes();
             (Reason::Restoring, format!("the restore starts when all {nodes} declared nodes have joined"))
         }
-        Restore::Due => (Reason::Restoring, "the restore starts".to_owned()),
+        Restore::Searching(own) => {
+            (Reason::Restoring, format!("searching for backups of {}", own.cluster_name))
+        }
+        Restore::Due(_) => (Reason::Restoring, "the restore starts".to_owned()),
         Restore::Running(job) => {
             let source = job.job.as_ref().and_then(|job| job.source.as_ref());
             let backup = source.map(|source| source.backup.as_str()).unwrap_or_default();
@@ -417,10 +429,7 @@ fn restored(facts: Facts<'_>) -> Option<Finding> {
                 format!("restoring backup {backup}: {} %{problem}", percent(job.bytes, job.total_bytes)),
             )
         }
-        Restore::Failed(job) => {
-            let advice = "to use the cluster as it is, remove spec.restore";
-            (Reason::RestoreFailed, format!("{}; {advice}", job.failure))
-        }
+        Restore::Blocked(why) => (Reason::RestoreFailed, why),
     };
     Some(say(ConditionStatus::False, reason, message))
 }

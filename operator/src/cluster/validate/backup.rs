@@ -1,14 +1,49 @@
-//! Converts the backup section of the spec to node settings, and the restore section to the source of
-//! the backup.
+//! Converts the backup section of the spec to node settings, and both it and the restore section to the
+//! sources of the cluster's data.
 
 use std::collections::BTreeMap;
 
 use crds::KVClusterSpec;
+use crds::Switch;
 use crds::cluster::{Backup, Restore};
 use placement::ClusterId;
-use proto::v1::BackupSource;
+use proto::restore::LATEST;
+use proto::v1::{BackupSource, RestoreRequest};
+use serde_json::json;
 
 use super::{Problems, Setting};
+
+/// The setting with the URL of the store.
+pub const BACKUP_STORE: &str = "backup_store";
+/// The setting by which the next cluster finds the backups.
+pub const BACKUP_NAME: &str = "backup_name";
+
+/// Where a cluster gets its data from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreSources {
+    /// The backups of its namespace and name. None: it creates no backups.
+    pub own: Option<BackupSource>,
+    /// What the spec selects instead of their newest state.
+    pub choice: Option<RestoreChoice>,
+    /// The hash of both.
+    pub hash: String,
+}
+
+/// Other data than the newest of a namespace and name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreChoice {
+    /// None: nothing is restored.
+    pub request: Option<RestoreRequest>,
+    /// The cluster for which the choice is confirmed.
+    pub cluster: Option<ClusterId>,
+}
+
+/// The store to which a cluster writes its backups. It can also be in `config`.
+pub(super) fn store(spec: &KVClusterSpec) -> Option<String> {
+    let of_config = || Some(json!(spec.config.get(BACKUP_STORE)?).as_str()?.trim().to_owned());
+    let store = spec.backup.as_ref().map(|backup| backup.store.clone()).or_else(of_config);
+    store.filter(|store| !store.is_empty() && store != "off")
+}
 
 /// The Secret with the credentials of backup stores. A node has only one.
 pub(super) fn credentials(spec: &KVClusterSpec) -> Option<&str> {
@@ -25,7 +60,7 @@ impl Problems {
     ) -> BTreeMap<String, Setting> {
         let Some(given) = given else { return settings };
         let declared = [
-            ("store", "backup_store", Some(&given.store)),
+            ("store", BACKUP_STORE, Some(&given.store)),
             ("schedule", "backup_schedule", given.schedule.as_ref()),
             ("keep", "backup_keep", given.keep.as_ref()),
             ("testSchedule", "backup_test_schedule", given.test_schedule.as_ref()),
@@ -47,8 +82,50 @@ impl Problems {
         self.add(format!("spec.config[{name}]"), message);
     }
 
-    /// The backup that a new cluster is restored from.
-    pub(super) fn restore(&mut self, given: &Restore, backup: Option<&Backup>) -> BackupSource {
+    /// The sources of a cluster whose backups have this name. None: it has no store.
+    pub(super) fn restore(&mut self, spec: &KVClusterSpec, cluster_name: String) -> Option<RestoreSources> {
+        let store = store(spec);
+        let hash = format!("{:08x}", crc32c::crc32c(json!([store, spec.restore]).to_string().as_bytes()));
+        let own = store.map(|store| BackupSource { store, cluster_name, ..BackupSource::default() });
+        let choice = spec.restore.as_ref().and_then(|given| {
+            self.restore_credentials(given, spec.backup.as_ref());
+            self.restore_choice(given, own.as_ref())
+        });
+        (own.is_some() || choice.is_some()).then_some(RestoreSources { own, choice, hash })
+    }
+
+    /// None: the section selects the newest state of the own backups, which is the default.
+    fn restore_choice(&mut self, given: &Restore, own: Option<&BackupSource>) -> Option<RestoreChoice> {
+        let cluster = given.cluster_id.as_ref().and_then(|id| self.cluster_id("spec.restore.clusterId", id));
+        if given.mode == Some(Switch::Disabled) {
+            return Some(RestoreChoice { request: None, cluster });
+        }
+        let other = given.store.as_deref().filter(|store| own.is_none_or(|own| own.store != *store));
+        let Some(mut source) = other.map(|url| self.restore_source(url)).or_else(|| own.cloned()) else {
+            self.add("spec.restore.store", "is needed without spec.backup");
+            return None;
+        };
+        source.backup = given.backup.clone().unwrap_or_default();
+        let to = given.to.clone().unwrap_or_default();
+        let is_default = Some(&source) == own && (to.is_empty() || to == LATEST);
+        let request = RestoreRequest { source: Some(source), to, ..RestoreRequest::default() };
+        (!is_default).then_some(RestoreChoice { request: Some(request), cluster })
+    }
+
+    fn restore_source(&mut self, url: &str) -> BackupSource {
+        let (store, cluster) = match url.split_once('#') {
+            Some((store, id)) => (store, self.cluster_id("spec.restore.store", id)),
+            None => (url, None),
+        };
+        let cluster = cluster.map(|id| id.to_bytes().to_vec().into()).unwrap_or_default();
+        BackupSource { store: store.to_owned(), cluster, ..BackupSource::default() }
+    }
+
+    fn cluster_id(&mut self, field: &str, text: &str) -> Option<ClusterId> {
+        text.parse().inspect_err(|_| self.add(field, format!("{text:?} is not the UUID of a cluster"))).ok()
+    }
+
+    fn restore_credentials(&mut self, given: &Restore, backup: Option<&Backup>) {
         let of_backup = backup.and_then(|backup| backup.credentials.as_ref());
         if let (Some(own), Some(other)) = (&given.credentials, of_backup)
             && own != other
@@ -58,17 +135,6 @@ impl Problems {
                  the same, or set spec.backup once the cluster is restored, and remove spec.restore then"
             );
             self.add("spec.restore.credentials", message);
-        }
-        let (store, cluster) = given.store.split_once('#').unwrap_or((given.store.as_str(), ""));
-        let id = cluster.parse::<ClusterId>().ok();
-        if id.is_none() && !cluster.is_empty() {
-            self.add("spec.restore.store", format!("{cluster:?} is not the UUID of a cluster"));
-        }
-        BackupSource {
-            cluster_name: String::new(),
-            store: store.to_owned(),
-            cluster: id.map(|id| id.to_bytes().to_vec().into()).unwrap_or_default(),
-            backup: given.backup.clone().unwrap_or_default(),
         }
     }
 }

@@ -292,7 +292,7 @@ fn the_store_of_a_restore_can_name_a_cluster() {
     let of = |store: &str| cluster(json!({ "pools": [{ "name": "a" }], "restore": { "store": store } }));
     let named = of("s3://company/backups?region=x#7a1c8f0e-52b4-4d0e-9c6f-2f1f0a3b4c5d");
     let valid = validate(&named, DEFAULT, None).unwrap();
-    let source = valid.restore.unwrap();
+    let source = valid.restore.unwrap().choice.unwrap().request.unwrap().source.unwrap();
     assert_eq!((source.store.as_str(), source.cluster.len()), ("s3://company/backups?region=x", 16));
     // It is the id of the cluster in these tests.
     assert_eq!(source.cluster, valid.uid.to_bytes().to_vec());

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
+use crds::table::TableRestore;
 use crds::{KVCluster, KVClusterSpec, KVClusterStatus, KVTableSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use placement::ClusterId;
@@ -12,7 +13,6 @@ use tonic::Status;
 use uuid::Uuid;
 
 use super::*;
-use crate::dataplane::NamespacedName;
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
 use crate::runtime::caches::Caches;
 
@@ -298,12 +298,12 @@ async fn a_table_is_created_from_a_backup_and_never_empty_instead() {
     let restored = |server: &ApiServer| {
         let mut table = declared(server);
         table.spec.restore =
-            Some(crds::table::TableRestore { backup: None, table: Some("sales".to_owned()) });
+            Some(TableRestore { table: Some("sales".to_owned()), ..TableRestore::default() });
         table
     };
     admin.script.lock().backup_error = Some(Status::not_found("the backup has no table sales"));
     reconcile_at(&restored(&server), &context, now()).await.unwrap();
-    assert_eq!(condition(&server, "Ready"), ("False".to_owned(), "Rejected".to_owned()));
+    assert_eq!(condition(&server, "Ready"), ("False".to_owned(), "RestoreFailed".to_owned()));
 
     admin.script.lock().backup_error = None;
     for _ in 0..3 {
@@ -324,10 +324,68 @@ async fn a_cluster_that_is_being_restored_gets_no_new_tables() {
     let mut context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     let key = NamespacedName { namespace: "shop".to_owned(), name: "kv".to_owned() };
     let mut cluster = KVCluster::clone(&context.caches.cluster(&key).unwrap());
-    let restore = serde_json::json!({ "store": "s3://company/backups" });
-    cluster.spec.restore = Some(serde_json::from_value(restore).unwrap());
+    let backup = serde_json::json!({ "store": "s3://company/backups" });
+    cluster.spec.backup = Some(serde_json::from_value(backup).unwrap());
     context.caches.clusters = store(vec![cluster]);
     reconcile_at(&declared(&server), &context, now()).await.unwrap();
     assert!(admin.script.lock().orders.is_empty());
     assert_eq!(condition(&server, "Ready"), ("False".to_owned(), "ClusterNotReady".to_owned()));
+}
+
+#[tokio::test]
+async fn a_dropped_table_does_not_return_empty() {
+    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
+    for _ in 0..2 {
+        reconcile_at(&declared(&server), &context, now()).await.unwrap();
+    }
+    admin.script.lock().tables.clear();
+    for _ in 0..3 {
+        reconcile_at(&declared(&server), &context, now()).await.unwrap();
+    }
+    assert_eq!(admin.script.lock().orders, ["create orders"]);
+    assert_eq!(condition(&server, "Ready"), ("False".to_owned(), "TableMissing".to_owned()));
+    assert_eq!(condition(&server, "Degraded"), ("True".to_owned(), "TableMissing".to_owned()));
+    assert!(server.events().contains(&"Warning TableMissing".to_owned()));
+}
+
+#[tokio::test]
+async fn a_restore_to_a_mark_can_be_corrected_and_applies_once() {
+    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
+    let restore_to = async |mark: &str| {
+        for _ in 0..2 {
+            let mut table = declared(&server);
+            table.spec.restore = Some(TableRestore { to: Some(mark.to_owned()), ..TableRestore::default() });
+            reconcile_at(&table, &context, now()).await.unwrap();
+        }
+        condition(&server, "Ready").1
+    };
+    admin.script.lock().restore_failure = "a file is damaged".to_owned();
+    assert_eq!(restore_to("tuesday").await, "RestoreFailed");
+    restore_to("monday").await;
+    let restored = admin.script.lock().tables[0].restore.take().unwrap();
+    assert_eq!(restored.to, "monday");
+    admin.script.lock().tables[0].restored = Some(proto::v1::TableRestore { items: Some(7), ..restored });
+    assert_eq!(restore_to("monday").await, "AsDeclared");
+    assert!(declared(&server).status.unwrap().restored.unwrap().starts_with("7 items as of"));
+
+    admin.script.lock().tables.clear();
+    admin.script.lock().restore_failure.clear();
+    assert_eq!(restore_to("monday").await, "TableMissing");
+    assert_eq!(restore_to("friday").await, "Restoring");
+}
+
+#[tokio::test]
+async fn a_deleted_namespace_drops_no_table() {
+    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
+    reconcile_at(&declared(&server), &context, now()).await.unwrap();
+    server.terminate_namespace("shop");
+    let mut table = deleted(declared(&server));
+    table.metadata.finalizers = Some(vec![FINALIZER.to_owned()]);
+    table.spec.deletion_policy = crds::cluster::Retention::Delete;
+    reconcile_at(&table, &context, now()).await.unwrap();
+    assert_eq!(admin.script.lock().orders, ["create orders"]);
+    assert_eq!(server.object(PATH).unwrap()["metadata"]["finalizers"], serde_json::json!([]));
 }

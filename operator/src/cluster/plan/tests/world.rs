@@ -441,9 +441,13 @@ impl World {
             Step::Join { pod } => {
                 self.join(pod);
             }
-            Step::Restore { source } => {
-                let job =
-                    BackupJob { is_restore: true, source: Some(source.clone()), ..BackupJob::default() };
+            Step::Restore(request) => {
+                let job = BackupJob {
+                    is_restore: true,
+                    source: request.source.clone(),
+                    to: request.to.clone(),
+                    ..BackupJob::default()
+                };
                 self.view_mut().job =
                     Some(StartBackupResponse { job: Some(job), ..StartBackupResponse::default() });
             }
@@ -669,9 +673,12 @@ impl World {
         let members = view.nodes.values().map(|node| (node.id, node.name.clone())).collect();
         let fenced = self.observed.pods.iter().filter(|pod| pod.fenced);
         let fenced = fenced.map(|pod| pod.name.clone()).collect();
-        let is_restored = restore_state(&self.intent, &self.observed) == Some(Restore::Complete);
+        let is_restored = matches!(
+            restore_state(&self.intent, &self.observed),
+            Some(Restore::Complete(_) | Restore::Recorded)
+        );
         self.observed.recorded = Recorded {
-            is_restored,
+            restore_hash: self.intent.restore.clone().filter(|_| is_restored).map(|sources| sources.hash),
             cluster_version: Some(view.cluster_version),
             members,
             fenced,

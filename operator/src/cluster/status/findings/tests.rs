@@ -185,6 +185,15 @@ fn a_cluster_without_a_recent_backup_is_ready() {
 }
 
 #[test]
+fn only_damage_of_the_newest_backup_changes_a_condition() {
+    let report = Case::healthy().with_problem(Kind::BackupDamaged, Severity::Warning).report();
+    assert_eq!(condition(&report, ConditionType::BackedUp), (ConditionStatus::False, Reason::BackupDamaged));
+    assert_eq!(condition(&report, ConditionType::Ready).0, ConditionStatus::True);
+    let report = Case::healthy().with_problem(Kind::OldBackupDamaged, Severity::Info).report();
+    assert_eq!(report, Case::healthy().report());
+}
+
+#[test]
 fn a_lost_machine_is_named_during_an_update() {
     let mut case = Case::rolling().with_problem(Kind::NodeUnreachable, Severity::Info);
     let report = case.report();
