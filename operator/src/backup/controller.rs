@@ -8,13 +8,12 @@ use client::Error as ClientError;
 use crds::annotations::FINALIZER;
 use crds::cluster::Retention;
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
-use crds::{KVBackup, KVBackupStatus, KVCluster};
+use crds::{KVBackup, KVBackupStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
 use proto::v1::BackupSummary;
-use tokio::sync::Mutex;
 
 use crate::cluster::context::Context;
 use crate::cluster::controller::{Error, RESYNC_INTERVAL};
@@ -25,10 +24,6 @@ use crate::table::status::format_bytes;
 
 /// How often the progress is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A cluster returns its running backup instead of starting another one. So two resources that start at
-/// the same moment would get the same backup, and the deletion of one could delete that of the other.
-static STARTS: Mutex<()> = Mutex::const_new(());
 
 /// The reason and the message of the condition `Complete`.
 type Progress = (Reason, String);
@@ -46,7 +41,7 @@ async fn reconcile_at(backup: &KVBackup, context: &Context, now: Timestamp) -> R
         return Ok(Action::requeue(RESYNC_INTERVAL));
     }
     if backup.metadata.deletion_timestamp.is_some() {
-        return delete(backup, context, &key, cluster.as_deref()).await;
+        return delete(backup, context, &key).await;
     }
     let is_deleted_later = backup.spec.deletion_policy == Retention::Delete;
     objects::set_finalizer(&context.client, backup, is_deleted_later).await?;
@@ -100,7 +95,6 @@ async fn advance(
     now: Timestamp,
 ) -> Result<Progress, ClientError> {
     let Some(id) = status.id.clone() else {
-        let _start = STARTS.lock().await;
         return start(status, &member(context, key).await?).await;
     };
     let member = member(context, key).await?;
@@ -139,11 +133,16 @@ async fn advance(
 /// If the operator stops before the status has the id, the next one starts another backup. The first one
 /// stays in the store, like those of a schedule.
 async fn start(status: &mut KVBackupStatus, member: &Member) -> Result<Progress, ClientError> {
+    let wait_for = |job: &str| (Reason::BackingUp, format!("waiting until job {job} has ended"));
     let last = member.job().and_then(|last| last.job.as_ref());
     if let Some(running) = last.filter(|job| job.ended_ms == 0) {
-        return Ok((Reason::BackingUp, format!("waiting until job {} has ended", running.id)));
+        return Ok(wait_for(&running.id));
     }
-    let job = member.start_backup().await?.job.unwrap_or_default();
+    let response = member.start_backup().await?;
+    let job = response.job.unwrap_or_default();
+    if response.already {
+        return Ok(wait_for(&job.id));
+    }
     status.started_at = time(job.started_ms);
     status.id = Some(job.id);
     Ok((Reason::BackingUp, "the backup is being created".to_owned()))
@@ -162,19 +161,14 @@ fn complete(status: &mut KVBackupStatus, summary: &BackupSummary) -> Progress {
 }
 
 /// Deletes the backup if the policy says so. Without its cluster, it stays in the store.
-async fn delete(
-    backup: &KVBackup,
-    context: &Context,
-    key: &NamespacedName,
-    cluster: Option<&KVCluster>,
-) -> Result<Action, Error> {
+async fn delete(backup: &KVBackup, context: &Context, key: &NamespacedName) -> Result<Action, Error> {
     if !backup.finalizers().iter().any(|finalizer| finalizer == FINALIZER) {
         return Ok(Action::await_change());
     }
     let own = caches::namespaced_name(backup);
-    let exists = cluster.is_some_and(|cluster| cluster.metadata.deletion_timestamp.is_none());
+    let remains = context.cluster_remains(key).await?;
     let id = backup.status.as_ref().and_then(|status| status.id.as_deref());
-    if let Some(id) = id.filter(|_| exists && backup.spec.deletion_policy == Retention::Delete) {
+    if let Some(id) = id.filter(|_| remains && backup.spec.deletion_policy == Retention::Delete) {
         let deleted = async { member(context, key).await?.delete_backup(id).await };
         if let Err(error) = deleted.await {
             let message = format!("the backup is not deleted yet: {}", stable_message(&error));

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use crds::cluster::Pool;
-use crds::{KVBackupSpec, KVClusterSpec};
+use crds::{KVBackupSpec, KVCluster, KVClusterSpec};
 use placement::ClusterId;
 use serde_json::Value;
 use tonic::Status;
@@ -98,4 +98,30 @@ async fn a_rejected_backup_is_tried_again_and_a_failed_one_is_not() {
     let mut events = server.events();
     events.sort();
     assert_eq!(events, ["Warning BackupFailed", "Warning Rejected"]);
+}
+
+#[tokio::test]
+async fn a_deleted_namespace_deletes_no_backup() {
+    let server = ApiServer::default();
+    let (context, admin) = connected(&server).await;
+    reconcile_at(&declared(&server, "first"), &context, Timestamp::now()).await.unwrap();
+    server.terminate_namespace("shop");
+    let mut deleted = declared(&server, "first");
+    deleted.metadata.deletion_timestamp = Some(Time(Timestamp::now()));
+    reconcile_at(&deleted, &context, Timestamp::now()).await.unwrap();
+    assert_eq!(admin.script.lock().orders, ["back up"]);
+    assert_eq!(server.object(&path("first")).unwrap()["metadata"]["finalizers"], serde_json::json!([]));
+}
+
+#[tokio::test]
+async fn a_backup_that_another_caller_has_just_started_is_not_taken() {
+    let (context, admin) = connected(&ApiServer::default()).await;
+    let key = NamespacedName { namespace: "shop".to_owned(), name: "kv".to_owned() };
+    let member = member(&context, &key).await.unwrap();
+    for id in [Some("b1"), None] {
+        let mut status = KVBackupStatus::default();
+        start(&mut status, &member).await.unwrap();
+        assert_eq!(status.id.as_deref(), id);
+    }
+    assert_eq!(admin.script.lock().orders, ["back up"; 2]);
 }
