@@ -57,10 +57,15 @@ pub struct KVUserSpec {
     pub authentication: Authentication,
 }
 
-/// How a user authenticates instead of with a password. The Secret then has no password.
+/// How a user authenticates instead of with a generated password.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Authentication {
+    /// A Secret in the same namespace whose key password has the password. A change applies within five
+    /// minutes, and the previous password stays valid until the next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"), length(min = 1, max = 253))]
+    pub password_secret: Option<String>,
     /// The names of ServiceAccounts in the same namespace. Their pods authenticate with a projected
     /// token for the audience trilith/NAMESPACE/CLUSTER. Each belongs to one user of the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -125,8 +130,8 @@ pub struct KVUserStatus {
         extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"])
     )]
     pub conditions: Vec<Condition>,
-    /// The Secret with the keys username, password, uri, redis-uri and ca.crt. If it is deleted, the user
-    /// gets another password, and the previous one stays valid until the next time.
+    /// The Secret with the keys username, password, endpoint, uri, redis-uri and ca.crt. If it is
+    /// deleted, a generated password changes, and the previous one stays valid until the next time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }

@@ -50,6 +50,12 @@ spec:
                     maxItems: 4
                     type: array
                     x-kubernetes-list-type: set
+                  passwordSecret:
+                    description: A Secret in the same namespace whose key password has the password. A change applies within five minutes, and the previous password stays valid until the next one.
+                    maxLength: 253
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
                   serviceAccounts:
                     description: The names of ServiceAccounts in the same namespace. Their pods authenticate with a projected token for the audience trilith/NAMESPACE/CLUSTER. Each belongs to one user of the cluster.
                     items:
@@ -163,7 +169,7 @@ spec:
                 minimum: -9007199254740992.0
                 type: integer
               secret:
-                description: The Secret with the keys username, password, uri, redis-uri and ca.crt. If it is deleted, the user gets another password, and the previous one stays valid until the next time.
+                description: The Secret with the keys username, password, endpoint, uri, redis-uri and ca.crt. If it is deleted, a generated password changes, and the previous one stays valid until the next time.
                 type: string
             type: object
         required:

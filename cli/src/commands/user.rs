@@ -171,8 +171,8 @@ impl UserCommand {
                     grants: Some(rights.grants()),
                     credential,
                     max_rate,
-                    revoke: false,
                     identities: identities(certificate),
+                    ..PutUserRequest::default()
                 };
                 admin.put_user(request).await?;
                 show_token(&name, token, out)?;

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::secret::{generate, token_credential};
 use crds::annotations::FINALIZER;
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
 use crds::user::{Authentication, Grant, Right};
@@ -15,7 +14,8 @@ use kube::runtime::controller::Action;
 use proto::v1::credential::Kind;
 use proto::{USERS_CLUSTER_VERSION, v1};
 
-use super::secret::{password, secret};
+use super::password::Password;
+use super::secret::secret;
 use super::token_issuer;
 use crate::cluster::context::Context;
 use crate::cluster::controller::{Error, RESYNC_INTERVAL};
@@ -49,12 +49,12 @@ async fn reconcile_at(user: &KVUser, context: &Context, now: Timestamp) -> Resul
         if !user.finalizers().iter().any(|finalizer| finalizer == FINALIZER) {
             return Ok(Action::await_change());
         }
-        // The users of a deleted cluster are gone with it, and one below version 2 never had any.
+        // A cluster below version 2 never had users.
         let version = cluster.as_ref().and_then(|cluster| cluster.status.as_ref()?.cluster_version);
         let has_users = version.is_none_or(|version| version >= i64::from(USERS_CLUSTER_VERSION));
-        match cluster.filter(|cluster| has_users && cluster.metadata.deletion_timestamp.is_none()) {
-            Some(_) => drop_user(user, context, &key).await,
-            None => Ok(()),
+        match has_users && context.cluster_remains(&key).await? {
+            true => drop_user(user, context, &key).await,
+            false => Ok(()),
         }
     } else {
         objects::set_finalizer(&context.client, user, true).await?;
@@ -96,43 +96,58 @@ pub fn on_error(resource: Arc<KVUser>, error: &Error, context: Arc<Context>) -> 
     Action::requeue(context.failing_users.failed(caches::namespaced_name(&*resource)))
 }
 
-/// Stores the Secret first: a password that only the cluster has would be lost.
+/// Stores the Secret first: a password that only the cluster has would be lost. The grants are applied even
+/// if that fails, because they may have been reduced.
 async fn put_user(
     user: &KVUser,
     cluster: &KVCluster,
     context: &Context,
     key: &NamespacedName,
 ) -> Result<(), Obstacle> {
+    let member = member(context, key).await?;
+    let credential = put_secret(user, cluster, context, key).await;
+    let authentication = &user.spec.authentication;
+    let request = v1::PutUserRequest {
+        name: user.name_any(),
+        grants: Some(v1::Grants { grants: user.spec.grants.iter().map(grant).collect() }),
+        credential: credential.as_ref().ok().cloned().flatten(),
+        max_rate: Some(user.spec.max_rate.map_or(0, i32::unsigned_abs)),
+        revoke: !authentication.is_default() && authentication.password_secret.is_none(),
+        identities: Some(v1::Identities { identities: identities(authentication, &key.namespace) }),
+        owner: user.uid().unwrap_or_default(),
+    };
+    member.put_user(request).await.map_err(data_plane)?;
+    if !authentication.service_accounts.is_empty() {
+        let issuer = token_issuer::read(&context.client, key).await;
+        let issuer = issuer.map_err(|error| obstacle(Reason::ObjectRejected, error.to_string()))?;
+        member.put_token_issuer(issuer).await.map_err(data_plane)?;
+    }
+    credential.map(drop)
+}
+
+/// Stores the Secret of a user. Returns the hash of its password, if it has one.
+async fn put_secret(
+    user: &KVUser,
+    cluster: &KVCluster,
+    context: &Context,
+    key: &NamespacedName,
+) -> Result<Option<v1::Credential>, Obstacle> {
     let authorities = context.certificates.get(key).and_then(|certificates| certificates.client_authorities);
     if security(cluster).is_some() && authorities.is_none() {
         return Err(obstacle(Reason::ClusterNotReady, "the cluster has no certificates yet"));
     }
-    let member = member(context, key).await?;
     let rejected = |error: objects::ObjectError| match error {
         objects::ObjectError::NameConflict { .. } => obstacle(Reason::ObjectConflict, error.to_string()),
         error => obstacle(Reason::ObjectRejected, error.to_string()),
     };
     let named = secret(user, cluster, None, None);
     let present = objects::get_ours(&context.client, &named).await.map_err(rejected)?;
-    let authentication = &user.spec.authentication;
-    let has_password = authentication.is_default();
-    let password = has_password.then(|| present.as_ref().and_then(password).unwrap_or_else(generate));
-    let declared = secret(user, cluster, password.as_deref(), authorities);
+    let password = Password::of(&context.client, user, present.as_ref()).await;
+    let password = password.map_err(|error| obstacle(Reason::Invalid, error.to_string()))?;
+    let declared =
+        secret(user, cluster, password.as_ref().map(|password| password.text.as_str()), authorities);
     objects::apply_secret(&context.client, present.as_ref(), &declared).await.map_err(rejected)?;
-    if !authentication.service_accounts.is_empty() {
-        let issuer = token_issuer::read(&context.client, key).await;
-        let issuer = issuer.map_err(|error| obstacle(Reason::ObjectRejected, error.to_string()))?;
-        member.put_token_issuer(issuer).await.map_err(data_plane)?;
-    }
-    let request = v1::PutUserRequest {
-        name: user.name_any(),
-        grants: Some(v1::Grants { grants: user.spec.grants.iter().map(grant).collect() }),
-        credential: password.as_deref().map(token_credential),
-        max_rate: Some(user.spec.max_rate.map_or(0, i32::unsigned_abs)),
-        revoke: !has_password,
-        identities: Some(v1::Identities { identities: identities(authentication, &key.namespace) }),
-    };
-    member.put_user(request).await.map_err(data_plane)
+    Ok(password.map(|password| password.credential))
 }
 
 async fn drop_user(user: &KVUser, context: &Context, key: &NamespacedName) -> Result<(), Obstacle> {

@@ -2,24 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use client::secret::is_generated;
 use crds::{KVCluster, KVUser};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Resource, ResourceExt};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::cluster::certificates::AUTHORITIES;
 use crate::cluster::objects::{labels, names, ports};
 
 /// The key of the password.
 const PASSWORD: &str = "password";
+/// The characters that a password cannot have in a URI.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
-/// The generated password in a Secret. Any other is replaced: the cluster stores a fast hash, and does not
-/// limit how often a client may guess a password with such a hash.
+/// The password in a Secret. Like clients, this ignores white space at the end of a file.
 pub fn password(secret: &Secret) -> Option<String> {
-    let password = String::from_utf8(secret.data.as_ref()?.get(PASSWORD)?.0.clone()).ok();
-    password.filter(|password| is_generated(password))
+    let password = str::from_utf8(&secret.data.as_ref()?.get(PASSWORD)?.0).ok()?.trim_end();
+    (!password.is_empty()).then(|| password.to_owned())
 }
 
 /// The Secret of a user. Without CAs, the nodes of the cluster have no certificates. Without a password,
@@ -34,11 +35,13 @@ pub fn secret(
     let host = format!("{}.{namespace}.svc", names::client_service(&cluster.name_any()));
     let uri = |scheme: &str, port: ports::Port| {
         let encrypted = if authorities.is_some() { "s" } else { "" };
+        let password = password.map(|password| utf8_percent_encode(password, RESERVED));
         let login = password.map(|password| format!("{name}:{password}@")).unwrap_or_default();
         format!("{scheme}{encrypted}://{login}{host}:{}", port.number)
     };
-    // Passwords and names of resources have no characters that a URI reserves.
-    let mut texts = vec![("username", name.clone()), ("uri", uri("http", ports::HTTP))];
+    let endpoint = format!("{host}:{}", ports::GRPC.number);
+    let mut texts =
+        vec![("username", name.clone()), ("endpoint", endpoint), ("uri", uri("http", ports::HTTP))];
     texts.extend(password.map(|password| (PASSWORD, password.to_owned())));
     if cluster.spec.listeners.redis.is_enabled() {
         texts.push(("redis-uri", uri("redis", ports::REDIS)));

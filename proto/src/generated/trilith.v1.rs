@@ -3005,6 +3005,9 @@ pub struct User {
     /// The ServiceAccounts and names in certificates that belong to the user. They are not secret.
     #[prost(message, repeated, tag = "5")]
     pub identities: ::prost::alloc::vec::Vec<Credential>,
+    /// Who has added all its secrets, as in `PutUserRequest`.
+    #[prost(string, tag = "6")]
+    pub owner: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Users {
@@ -3063,6 +3066,10 @@ pub struct PutUserRequest {
     /// Replaces the identities. Absent: unchanged.
     #[prost(message, optional, tag = "6")]
     pub identities: ::core::option::Option<Identities>,
+    /// The UID of the `KVUser` that declares the user. If anyone else has added a secret, all earlier ones are
+    /// removed.
+    #[prost(string, tag = "7")]
+    pub owner: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutUserResponse {}

@@ -2,6 +2,8 @@
 
 use std::net::SocketAddr;
 
+use argon2::{Argon2, PasswordHash, PasswordVerifier as _};
+use client::secret::token_credential;
 use crds::cluster::Pool;
 use crds::{KVClusterSpec, KVUserSpec};
 use k8s_openapi::ByteString;
@@ -13,6 +15,7 @@ use uuid::Uuid;
 use super::*;
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
 use crate::runtime::caches::Caches;
+use crate::user::secret::password;
 
 const PATH: &str = "/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvusers/ann";
 const SECRET: &str = "/api/v1/namespaces/shop/secrets/ann-trilith";
@@ -66,6 +69,7 @@ async fn a_user_keeps_its_password_until_its_secret_is_deleted() {
     let credentials: Vec<_> = users.iter().map(|user| user.credential.clone()).collect();
     assert_eq!(credentials, passwords.iter().map(|text| Some(token_credential(text))).collect::<Vec<_>>());
     assert_eq!(users[0].max_rate, Some(9));
+    assert_eq!(users[0].owner, "ann-1", "secrets of others would stay valid");
     assert_eq!(users[0].grants.as_ref().unwrap().grants[0].table, "orders");
     let status = server.object(PATH).unwrap()["status"].to_string();
     assert!(status.contains("AsDeclared") && !status.contains(&passwords[2]), "{status}");
@@ -119,7 +123,8 @@ async fn a_secret_of_another_owner_is_not_changed() {
     let (context, admin) = connected(&server).await;
     reconcile_at(&user(), &context, Timestamp::now()).await.unwrap();
     assert_eq!(server.object(SECRET), Some(foreign));
-    assert!(admin.script.lock().users.is_empty());
+    let put = admin.script.lock().users[0].clone();
+    assert!(put.grants.is_some() && put.credential.is_none() && !put.revoke, "reduced grants must apply");
     assert!(server.object(PATH).unwrap()["status"].to_string().contains("ObjectConflict"));
 }
 
@@ -138,6 +143,49 @@ async fn a_deleted_user_is_dropped_before_its_finalizer_is_removed() {
     reconcile_at(&user, &context, Timestamp::now()).await.unwrap();
     assert_eq!(admin.script.lock().orders, ["drop user ann"]);
     assert!(!finalizers().contains(FINALIZER));
+}
+
+#[tokio::test]
+async fn a_deleted_namespace_drops_no_user() {
+    let server = ApiServer::default();
+    let mut user = user();
+    user.metadata.deletion_timestamp =
+        Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(Timestamp::now()));
+    server.seed(PATH, &user);
+    server.terminate_namespace("shop");
+    let (context, admin) = connected(&server).await;
+    reconcile_at(&user, &context, Timestamp::now()).await.unwrap();
+    assert!(admin.script.lock().orders.is_empty());
+    assert_eq!(server.object(PATH).unwrap()["metadata"]["finalizers"], serde_json::json!([]));
+}
+
+#[tokio::test]
+async fn a_user_takes_its_password_from_a_declared_secret() {
+    let server = ApiServer::default();
+    let mut user = user();
+    user.spec.authentication.password_secret = Some("own".to_owned());
+    server.seed(PATH, &user);
+    let (context, admin) = connected(&server).await;
+    reconcile_at(&user, &context, Timestamp::now()).await.unwrap();
+    assert!(server.object(PATH).unwrap()["status"].to_string().contains("Secret own cannot be used"));
+    assert_eq!(server.object(SECRET), None, "no password is generated instead");
+
+    let own =
+        serde_json::json!({ "metadata": {}, "data": { "password": ByteString(b"p@ss/word\n".to_vec()) } });
+    server.seed("/api/v1/namespaces/shop/secrets/own", &own);
+    for _ in 0..2 {
+        reconcile_at(&user, &context, Timestamp::now()).await.unwrap();
+    }
+    let users = admin.script.lock().users.clone();
+    assert_eq!(users[1], users[2], "another hash would remove the previous password");
+    assert!(users.iter().all(|user| !user.revoke));
+    let Some(Kind::PasswordArgon2id(hash)) = users[1].credential.clone().unwrap().kind else {
+        panic!("the password has a fast hash")
+    };
+    Argon2::default().verify_password(b"p@ss/word", &PasswordHash::new(&hash).unwrap()).unwrap();
+    let data = serde_json::from_value::<Secret>(server.object(SECRET).unwrap()).unwrap().data.unwrap();
+    assert_eq!(data["uri"].0, b"http://ann:p%40ss%2Fword@kv.shop.svc:7402");
+    assert_eq!(data["endpoint"].0, b"kv.shop.svc:7400");
 }
 
 /// The user may be in the backup.

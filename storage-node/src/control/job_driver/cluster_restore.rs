@@ -210,6 +210,7 @@ fn missing_parts(existing: Option<&User>, saved: &User) -> Vec<PutUserRequest> {
         grants: is_new.then(|| Grants { grants: saved.grants.clone() }),
         credential: credential.cloned(),
         revoke: false,
+        owner: String::new(),
         max_rate: is_new.then_some(saved.max_rate),
         identities: is_new.then(|| Identities { identities: saved.identities.clone() }),
     };
@@ -260,7 +261,14 @@ mod tests {
     fn user(credentials: &[u8]) -> User {
         let credentials = credentials.iter().map(|byte| token(*byte)).collect();
         let identities = vec![Credential { kind: Some(Kind::CertificateName("ann.test".to_owned())) }];
-        User { name: "ann".to_owned(), grants: vec![Grant::default()], credentials, max_rate: 7, identities }
+        User {
+            name: "ann".to_owned(),
+            grants: vec![Grant::default()],
+            credentials,
+            max_rate: 7,
+            identities,
+            ..User::default()
+        }
     }
 
     #[test]

@@ -68,16 +68,22 @@ impl MetaState {
             self.check_identities(&request.name, &identities.identities)?;
             user.identities = identities.identities;
         }
-        if request.revoke {
+        if request.owner.len() > MAX_NAME_BYTES {
+            return Err(limit_exceeded("bytes of an owner", MAX_NAME_BYTES, request.owner.len()));
+        }
+        let is_adopted = !request.owner.is_empty() && request.owner != user.owner;
+        if request.revoke || is_adopted {
             user.credentials.clear();
+        }
+        if is_adopted || request.credential.is_some() {
+            user.owner = request.owner;
         }
         if let Some(credential) = request.credential {
             check_credential(&credential)?;
             // A repeated request adds nothing.
-            if !user.credentials.contains(&credential) {
-                user.credentials.insert(0, credential);
-                user.credentials.truncate(MAX_CREDENTIALS);
-            }
+            user.credentials.retain(|known| *known != credential);
+            user.credentials.insert(0, credential);
+            user.credentials.truncate(MAX_CREDENTIALS);
         }
         if known == Some(&user) {
             return Ok(CommandOutcome::already(Outcome::Done(MetaDone {})));
@@ -248,6 +254,30 @@ mod tests {
         let changes = loaded.changes_since(away.revision());
         apply_changes(&mut away, &changes).unwrap();
         assert!(away.users().is_empty(), "also those that were away, from another metadata leader");
+    }
+
+    #[test]
+    fn an_owner_keeps_only_the_secrets_that_it_has_added() {
+        let mut state = cluster(1);
+        for (owner, added, valid) in [
+            ("", Some(1), vec![1]),
+            ("uid-1", Some(2), vec![2]),
+            ("uid-1", Some(3), vec![3, 2]),
+            ("", None, vec![3, 2]),
+            ("uid-1", Some(2), vec![2, 3]),
+            ("", Some(4), vec![4, 2]),
+            ("uid-1", Some(2), vec![2]),
+            ("uid-2", None, vec![]),
+        ] {
+            let request = PutUserRequest { owner: owner.to_owned(), ..put("ann", added.map(token)) };
+            apply(&mut state, Command::PutUser(request));
+            let valid: Vec<_> = valid.into_iter().map(token).collect();
+            assert_eq!(
+                state.users_message().unwrap().users[0].credentials,
+                valid,
+                "{owner:?} adds {added:?}"
+            );
+        }
     }
 
     fn with_identities(name: &str, kinds: impl IntoIterator<Item = Kind>) -> PutUserRequest {

@@ -1,0 +1,71 @@
+//! The password of a user: a generated one, or that in a declared Secret.
+
+use argon2::password_hash::SaltString;
+use argon2::{Argon2, PasswordHasher as _};
+use client::secret::{generate, is_generated, token_credential};
+use crds::KVUser;
+use k8s_openapi::api::core::v1::Secret;
+use kube::{Api, Client, ResourceExt};
+use proto::v1::Credential;
+use proto::v1::credential::Kind;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::Mutex;
+
+use super::secret::password;
+use crate::runtime::objects::api_error_message;
+
+/// A hash needs 19 MiB of memory, so one is computed at a time.
+static HASHING: Mutex<()> = Mutex::const_new(());
+
+/// A password, and the hash that the cluster stores.
+pub struct Password {
+    pub text: String,
+    pub credential: Credential,
+}
+
+/// Why a declared password cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("the password in Secret {secret} cannot be used: {why}")]
+pub struct Error {
+    secret: String,
+    why: String,
+}
+
+impl Password {
+    /// The password of a user, whose own Secret is `present`. None: it authenticates by other means.
+    pub async fn of(client: &Client, user: &KVUser, present: Option<&Secret>) -> Result<Option<Self>, Error> {
+        let authentication = &user.spec.authentication;
+        let Some(secret) = &authentication.password_secret else {
+            return Ok(authentication.is_default().then(|| Self::generated(present)));
+        };
+        Self::declared(client, user, secret)
+            .await
+            .map(Some)
+            .map_err(|why| Error { secret: secret.clone(), why })
+    }
+
+    /// Any other password in the Secret is replaced: the cluster stores a fast hash, and does not limit how
+    /// often a client may guess a password with such a hash.
+    fn generated(present: Option<&Secret>) -> Self {
+        let text = present.and_then(password).filter(|text| is_generated(text)).unwrap_or_else(generate);
+        Self { credential: token_credential(&text), text }
+    }
+
+    async fn declared(client: &Client, user: &KVUser, secret: &str) -> Result<Self, String> {
+        let api: Api<Secret> = Api::namespaced(client.clone(), &user.namespace().unwrap_or_default());
+        let secret = api.get(secret).await.map_err(|error| api_error_message(&error))?;
+        let text = password(&secret).ok_or("it has no text in the key `password`")?;
+        // With a random salt, each reconcile would add another credential, and remove the previous password.
+        let salt = Sha256::digest(user.uid().unwrap_or_default());
+        let _hashing = HASHING.lock().await;
+        let hashed = tokio::task::spawn_blocking(move || Self::hashed(text, &salt)).await;
+        hashed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+
+    fn hashed(text: String, salt: &[u8]) -> argon2::password_hash::Result<Self> {
+        // The cluster accepts only hashes of the default cost.
+        let hash =
+            Argon2::default().hash_password(text.as_bytes(), &SaltString::encode_b64(salt)?)?.to_string();
+        Ok(Self { text, credential: Credential { kind: Some(Kind::PasswordArgon2id(hash)) } })
+    }
+}
