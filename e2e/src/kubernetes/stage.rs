@@ -51,7 +51,8 @@ impl Stage {
         Ok(stage)
     }
 
-    async fn create_namespace(&self) -> anyhow::Result<()> {
+    /// Creates the namespace of the scenario.
+    pub async fn create_namespace(&self) -> anyhow::Result<()> {
         let api: Api<Namespace> = Api::all(self.kube.client.clone());
         let made: Namespace = serde_json::from_value(json!({
             "metadata": {

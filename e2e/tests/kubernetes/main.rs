@@ -10,11 +10,13 @@ mod cost;
 mod create;
 mod damaged_volume;
 mod delete;
+mod emergencies;
 mod faults;
 mod fence;
 mod full_volume;
 mod lost_claim;
 mod lost_machine;
+mod lost_namespace;
 mod lost_volumes;
 mod network_cut;
 mod operator_upgrade;
@@ -22,6 +24,7 @@ mod out_of_memory;
 mod replaced_machine;
 mod restart;
 mod roll;
+mod runbook;
 mod scale;
 mod security;
 mod shared_machine;
@@ -69,7 +72,7 @@ const fn scenario(number: u32, name: &'static str, needs: Access, run: Run) -> S
     Scenario { number, name, needs, run }
 }
 
-static SCENARIOS: [Scenario; 24] = [
+static SCENARIOS: [Scenario; 26] = [
     scenario(1, "create", Api, |stage| Box::pin(create::run(stage))),
     scenario(2, "scale", Api, |stage| Box::pin(scale::run(stage))),
     scenario(3, "roll", Api, |stage| Box::pin(roll::run(stage))),
@@ -94,6 +97,8 @@ static SCENARIOS: [Scenario; 24] = [
     scenario(22, "backup", Api, |stage| Box::pin(backup::run(stage))),
     scenario(23, "damaged-volume", Volumes, |stage| Box::pin(damaged_volume::run(stage))),
     scenario(24, "full-volume", Volumes, |stage| Box::pin(full_volume::run(stage))),
+    scenario(25, "lost-namespace", Api, |stage| Box::pin(lost_namespace::run(stage))),
+    scenario(26, "emergencies", Api, |stage| Box::pin(emergencies::run(stage))),
 ];
 
 /// Runs only on request, for as long as requested.
