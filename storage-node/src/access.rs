@@ -193,6 +193,11 @@ impl AccessControl {
         });
     }
 
+    /// Applies a stricter mode before the users are known.
+    pub fn raise_mode(&self, mode: SecurityMode) {
+        self.policy.send_modify(|policy| Arc::make_mut(policy).mode = policy.mode.max(mode));
+    }
+
     /// Changes whose tokens are accepted. None: ServiceAccounts cannot authenticate.
     pub fn set_token_issuer(&self, issuer: Option<&Arc<TokenIssuer>>) {
         self.tokens.set_issuer(issuer);

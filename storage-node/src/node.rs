@@ -383,6 +383,7 @@ impl Node {
                 cluster: member.cluster.to_bytes().to_vec().into(),
                 first_node: Some(self.entry(member.node)),
                 first_meta_replica: FIRST_META_REPLICA.0,
+                settings: self.initial_settings(),
             };
             let deadline = clock::now() + Duration::from_secs(10);
             loop {
@@ -425,6 +426,7 @@ impl Node {
             let pending = self.new_identity(None, None)?;
             let request = join::registration(self.entry(pending.node), outside.cluster);
             let registered = join::register(&request, &outside.peers, deadline).await?;
+            self.adopt_security(&registered.settings.unwrap_or_default())?;
             let known = registered
                 .nodes
                 .iter()

@@ -127,7 +127,12 @@ fn key_to_partition() {
     let cluster = Bytes::from_static(&[2; 16]);
     let partitions = vec![NodeList { nodes: vec![node] }; 8];
     for command in [
-        meta_command::Command::InitCluster(InitCluster { cluster, first_node, first_meta_replica: 1 }),
+        meta_command::Command::InitCluster(InitCluster {
+            cluster,
+            first_node,
+            first_meta_replica: 1,
+            settings: None,
+        }),
         meta_command::Command::CreateTable(CreateTable {
             name: "t".to_owned(),
             buckets: 64,

@@ -69,8 +69,8 @@ pub struct Dev {
     /// Do not restart nodes that exit. By default, they are restarted after 2 s.
     #[arg(long)]
     no_restart: bool,
-    /// Create certificates, and start the nodes with this security mode. With `required`, clients
-    /// need a user.
+    /// Create certificates, and set this security mode. With `required`, clients need a user
+    /// [default: open, or the mode that the cluster has]
     #[arg(long, value_name = "MODE", value_parser = ["open", "offered", "required"])]
     security: Option<String>,
 }
@@ -84,10 +84,11 @@ impl Dev {
         let layout = Layout::new(folder.path(), self.nodes, port_offset)?;
         let redis_socket = REDIS_SOCKET_VARIABLES.into_iter().find_map(std::env::var_os);
         let redis_socket = redis_socket.filter(|path| !path.is_empty()).map(PathBuf::from);
-        let layout = layout.with_security(self.security.as_deref()).with_redis_socket(redis_socket);
+        let security = self.security.clone().or_else(|| stored_security(&layout));
+        let layout = layout.with_security(security.as_deref()).with_redis_socket(redis_socket);
         folder.await_previous_nodes(&layout).await;
         layout.check_ports()?;
-        if self.security.is_some() {
+        if security.is_some() {
             create_certificates(&layout)?;
         }
 
@@ -107,7 +108,7 @@ impl Dev {
         let mut supervisor = Supervisor::start(&program, &layout, !self.no_restart);
         let within = global.timeout.unwrap_or(FORMATION_TIMEOUT);
         let formed = tokio::select! {
-            formed = tokio::time::timeout(within, formation::form(&layout, self.partitions)) => {
+            formed = tokio::time::timeout(within, formation::form(&layout, self.partitions, self.security.as_deref())) => {
                 formed.unwrap_or_else(|_| {
                     Err(anyhow::anyhow!(
                         "the cluster is not ready after {}: see the logs in {}/node-*/log",
@@ -136,6 +137,13 @@ impl Dev {
         supervisor.stop().await;
         ready.map(|()| Exit::Done)
     }
+}
+
+/// The security mode in the first node's copy of the cluster settings. None: the cluster is open.
+fn stored_security(layout: &Layout) -> Option<String> {
+    let text = std::fs::read_to_string(layout.nodes().first()?.folder.join("settings.yaml")).ok()?;
+    let copy: serde_yaml::Value = serde_yaml::from_str(&text).ok()?;
+    Some(copy.get("settings")?.get("security")?.as_str()?.to_lowercase()).filter(|mode| mode != "open")
 }
 
 /// Creates new certificates for all nodes, so that they never expire.

@@ -7885,7 +7885,7 @@ pub mod meta_command {
     }
 }
 /// Creates the cluster. A repeated command with the same id has no effect.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InitCluster {
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster: ::prost::bytes::Bytes,
@@ -7894,6 +7894,9 @@ pub struct InitCluster {
     /// The replica id of the first node in group 0.
     #[prost(uint64, tag = "3")]
     pub first_meta_replica: u64,
+    /// The settings that the cluster has from its creation on.
+    #[prost(message, optional, tag = "4")]
+    pub settings: ::core::option::Option<ChangeSettings>,
 }
 /// Registers a node, or updates its addresses and supported version.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9765,6 +9768,9 @@ pub struct RegisterResponse {
     pub meta_leader_address: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "4")]
     pub nodes: ::prost::alloc::vec::Vec<NodeEntry>,
+    /// A node that joins needs the security mode before it serves anything.
+    #[prost(message, optional, tag = "6")]
+    pub settings: ::core::option::Option<ClusterSettings>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchMapRequest {

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! `security` is the exception: all nodes must have the same mode, so that of the cluster wins. The
-//! node's own value applies as long as the cluster has none, for example before the node has joined.
+//! node's own value applies as long as the cluster has none, for example before the node has joined. A
+//! new cluster gets the mode of its first node.
 //!
 //! A node cannot fetch them before it has started, so it keeps a copy of the last ones it received.
 
@@ -23,7 +24,7 @@ use super::{ConfigError, Machine, NodeConfig, Settings, display_value, file, kno
 pub const FILE_NAME: &str = "settings.yaml";
 
 /// The security mode.
-const SECURITY: &str = "security";
+pub const SECURITY: &str = "security";
 /// Settings that running nodes apply immediately.
 const LIVE: [&str; 11] = [
     "backup_keep",

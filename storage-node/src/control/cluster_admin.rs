@@ -246,7 +246,8 @@ impl ClusterAdmin {
         }
         self.propose(Command::RegisterNode(RegisterNode { node: Some(entry) })).await?;
         let nodes = state.map().nodes.keys().filter_map(|node| state.node_entry(*node));
-        Ok(RegisterResponse { cluster: own, nodes: nodes.collect(), ..RegisterResponse::default() })
+        let settings = Some(state.settings().clone());
+        Ok(RegisterResponse { cluster: own, nodes: nodes.collect(), settings, ..RegisterResponse::default() })
     }
 
     async fn status(&self, _: StatusRequest) -> Result<StatusResponse, Failure> {

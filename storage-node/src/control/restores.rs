@@ -290,8 +290,12 @@ mod tests {
             partitions: vec![NodeList { nodes: vec![entry(1).node] }],
             ..CreateTable::default()
         };
-        let init =
-            InitCluster { cluster: vec![5_u8; 16].into(), first_node: Some(entry(1)), first_meta_replica: 1 };
+        let init = InitCluster {
+            cluster: vec![5_u8; 16].into(),
+            first_node: Some(entry(1)),
+            first_meta_replica: 1,
+            settings: None,
+        };
         let mut state = MetaState::default();
         for command in [
             Command::InitCluster(init),

@@ -16,7 +16,7 @@ use state_machine::access::SecurityMode;
 use state_machine::meta::{MetaState, status};
 
 use super::cluster_admin::ClusterAdmin;
-use crate::config::cluster_settings::{self, ClusterSettingError, SettingValues};
+use crate::config::cluster_settings::{self, ClusterSettingError, SECURITY, SettingValues};
 
 impl ClusterAdmin {
     pub(super) async fn list_settings(
@@ -67,6 +67,7 @@ impl ClusterAdmin {
         if request.declared_in.is_empty() {
             self.check_effective(&state, &settings)?;
         }
+        check_security_stays_set(&state, &settings, &request.declared_in)?;
         self.check_certificates(&state, &settings)?;
         let result = self
             .propose(Command::ChangeSettings(ChangeSettings {
@@ -111,7 +112,7 @@ impl ClusterAdmin {
     /// its connections.
     fn check_certificates(&self, state: &MetaState, wanted: &[SettingUpdate]) -> Result<(), Failure> {
         let requires_tls =
-            |name: &str, value: &str| name == "security" && value.parse() == Ok(SecurityMode::Required);
+            |name: &str, value: &str| name == SECURITY && value.parse() == Ok(SecurityMode::Required);
         let is_wanted =
             wanted.iter().any(|set| requires_tls(&set.name, set.value.as_deref().unwrap_or_default()));
         // Otherwise an expired certificate would block all changes of declared settings.
@@ -144,6 +145,27 @@ impl ClusterAdmin {
         let nodes = nodes.filter(|node| alive.contains(&node.id));
         nodes.map(|node| (node.id, status::settings_report(&view.observed(), node.id))).collect()
     }
+}
+
+/// Rejects a reset of the security mode, also by a file that no longer declares it. Each node would
+/// return to the mode with which it was started.
+fn check_security_stays_set(
+    state: &MetaState,
+    wanted: &[SettingUpdate],
+    declared_in: &str,
+) -> Result<(), Failure> {
+    let Some(set) = state.settings().settings.iter().find(|set| set.name == SECURITY) else { return Ok(()) };
+    let is_reset = match wanted.iter().rfind(|update| update.name == SECURITY) {
+        Some(update) => update.value.is_none(),
+        None => !declared_in.is_empty() && set.declared_in == declared_in,
+    };
+    if is_reset && set.value.parse() != Ok(SecurityMode::Open) {
+        let mode = &set.value;
+        return Err(failure::rejected(format!(
+            "security is {mode} and cannot be reset: to lower it, set it to open"
+        )));
+    }
+    Ok(())
 }
 
 /// Trims the text. An empty value resets the setting to its default.

@@ -3,15 +3,39 @@
 use std::sync::Arc;
 
 use placement::Revision;
-use proto::v1::ClusterSettings;
-use state_machine::access::AccessPolicy;
+use proto::failure;
+use proto::v1::{ChangeSettings, ClusterSettings, Failure, SettingUpdate};
+use state_machine::access::{AccessPolicy, SecurityMode};
 use state_machine::meta::MapCache;
 use tokio::sync::watch;
 
 use super::Node;
 use crate::config::NodeConfig;
-use crate::config::cluster_settings::CachedSettings;
+use crate::config::cluster_settings::{CachedSettings, SECURITY};
 use crate::raft::network::throttle::SnapshotThrottle;
+
+impl Node {
+    /// The settings of a cluster that this node creates. The security mode of the node becomes that of
+    /// the cluster, so it does not depend on how other nodes are started.
+    pub(super) fn initial_settings(&self) -> Option<ChangeSettings> {
+        let mode = self.config.security;
+        (mode != SecurityMode::Open).then(|| ChangeSettings {
+            settings: vec![SettingUpdate { name: SECURITY.to_owned(), value: Some(mode.to_string()) }],
+            by: self.config.name.clone(),
+            at_ms: self.clocks.wall_ms(),
+            ..ChangeSettings::default()
+        })
+    }
+
+    /// Applies and stores the security mode of the cluster that this node joins. Otherwise the peer port
+    /// would be open until the first map arrives, also after a restart in between.
+    pub(super) fn adopt_security(&self, settings: &ClusterSettings) -> Result<(), Failure> {
+        let settings = to_cached(settings);
+        let Some(mode) = settings.security() else { return Ok(()) };
+        self.access.raise_mode(mode);
+        self.folder.write_settings(&settings).map_err(|error| failure::internal(error.to_string()))
+    }
+}
 
 /// Watches the cluster settings. Stores a copy for the next start, and applies those that need no
 /// restart.
@@ -22,6 +46,7 @@ pub async fn apply_changes(
 ) {
     let mut current = node.settings.cached_at_start().clone();
     let mut mode = node.config.security;
+    let mut is_first = true;
     loop {
         let received = {
             let map = map.borrow_and_update();
@@ -48,6 +73,16 @@ pub async fn apply_changes(
                     tracing::warn!(%error, "cannot store the copy of the cluster settings");
                 }
                 current = received;
+            }
+            let before = node.access.policy().mode;
+            if mode < before {
+                tracing::warn!(target: "audit", %before, %mode, "security mode lowered");
+            }
+            if std::mem::take(&mut is_first) && mode != SecurityMode::Open && current.security().is_none() {
+                tracing::warn!(
+                    "only this node has the security mode {mode}, and other nodes may be open: run `trilith \
+                     config set security {mode}`"
+                );
             }
             node.access.update(AccessPolicy { mode, users, ..AccessPolicy::default() });
         }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use client::{Admin, Client, Error, Options};
 use proto::v1::{
-    CreateTableRequest, InitRequest, JoinRequest, ListTablesRequest, NodeState, SetClusterVersionRequest,
-    StatusRequest, StatusResponse,
+    ChangeSettingsRequest, CreateTableRequest, InitRequest, JoinRequest, ListTablesRequest, NodeState,
+    SetClusterVersionRequest, SettingUpdate, StatusRequest, StatusResponse,
 };
 
 use super::layout::{Layout, NodeLayout};
@@ -21,7 +21,7 @@ const TABLE: &str = "default";
 
 /// Forms the cluster, and returns when it is ready. Temporary errors are retried without a limit,
 /// so the caller must set a timeout.
-pub async fn form(layout: &Layout, partitions: u32) -> anyhow::Result<()> {
+pub async fn form(layout: &Layout, partitions: u32, security: Option<&str>) -> anyhow::Result<()> {
     let endpoints: Vec<String> = layout.nodes().iter().map(NodeLayout::endpoint).collect();
     let options = Options { watch_map: false, ..Options::default() };
     let client = Client::connect_lazy(endpoints.clone(), options)?;
@@ -50,6 +50,9 @@ pub async fn form(layout: &Layout, partitions: u32) -> anyhow::Result<()> {
 
     await_state(&client, &member, |status| all_alive(status, endpoints.len())).await?;
     raise_version(&client.admin()).await?;
+    if let Some(mode) = security {
+        set_security(&client, &member, mode).await?;
+    }
     ensure_table(&client.admin(), endpoints.len(), partitions).await?;
     await_state(&client, &member, |status| status.partitions_without_leader == 0).await
 }
@@ -111,6 +114,21 @@ async fn raise_version(admin: &Admin) -> anyhow::Result<()> {
         admin.set_cluster_version(SetClusterVersionRequest { version }).await?;
     }
     Ok(())
+}
+
+/// Sets the security mode, and waits until all nodes have it. An existing cluster may have another one.
+async fn set_security(client: &Client, member: &str, mode: &str) -> anyhow::Result<()> {
+    let all_report = |status: &StatusResponse, expected: Option<&str>| {
+        let mut reports = status.nodes.iter().filter(|node| node.alive).map(|node| node.security.as_ref());
+        reports.all(|report| report.is_some_and(|report| expected.is_none_or(|mode| report.mode == mode)))
+    };
+    // The change needs the reports on the certificates.
+    await_state(client, member, |status| all_report(status, None)).await?;
+    let settings = vec![SettingUpdate { name: "security".to_owned(), value: Some(mode.to_owned()) }];
+    let request =
+        ChangeSettingsRequest { settings, by: "trilith dev".to_owned(), ..ChangeSettingsRequest::default() };
+    client.admin().change_settings(request).await?;
+    await_state(client, member, |status| all_report(status, Some(mode))).await
 }
 
 async fn ensure_table(admin: &Admin, nodes: usize, partitions: u32) -> anyhow::Result<()> {

@@ -73,5 +73,12 @@ async fn a_local_cluster_can_require_security() -> anyhow::Result<()> {
         ["cluster", "recover", "--metadata", "--lost", lost, "-e", &address, "--context", "default"];
     let shown = trilith(&recover).await?.success()?;
     ensure!(shown.trim_end().ends_with("--context default"), "the command loses the context:\n{shown}");
+    interrupt(dev).await?;
+
+    let (dev, printed) = start_dev(&folder.path().join("data"), offset, &[]).await?;
+    let url = format!("http://127.0.0.1:{}/api/v1/kv/a", 7402 + offset);
+    curl(&[&url]).await?.problem(401, "unauthenticated")?;
+    ensure!(printed.contains("trilith login"), "it does not say that a user is needed:\n{printed}");
+    scenario.log("the cluster keeps its mode after a start without --security");
     interrupt(dev).await
 }

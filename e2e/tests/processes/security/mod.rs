@@ -11,6 +11,7 @@
 //!   encryption     data files that contain no readable keys and values
 //!   identities     users with a ServiceAccount or a certificate instead of a secret
 //!   local_cluster  `trilith dev --security required`
+//!   mode           the security mode after a join, a restart and a reset
 //! ```
 
 mod access;
@@ -21,6 +22,7 @@ mod encryption;
 mod identities;
 mod local_cluster;
 mod matrix;
+mod mode;
 mod programs;
 mod sessions;
 

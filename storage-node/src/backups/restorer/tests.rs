@@ -18,7 +18,7 @@ const GROUPS: [PartitionId; 2] = [PartitionId(1), PartitionId(2)];
 fn restoring(backup: &TestBackup) -> MetaState {
     let mut state = MetaState::default();
     let cluster = Bytes::from_static(&[0xcc; 16]);
-    let init = InitCluster { cluster, first_node: Some(entry(1)), first_meta_replica: 1 };
+    let init = InitCluster { cluster, first_node: Some(entry(1)), first_meta_replica: 1, settings: None };
     apply(&mut state, Command::InitCluster(init));
     apply(&mut state, backup.restore_table(2, 1));
     state

@@ -58,6 +58,7 @@ impl TestNode {
             cluster: Bytes::copy_from_slice(&CLUSTER.to_bytes()),
             first_node: Some(entry(1)),
             first_meta_replica: 1,
+            settings: None,
         };
         let table = CreateTable {
             name: "orders".to_owned(),

@@ -103,6 +103,7 @@ fn map_of_node_one() -> MapCache {
         cluster: Bytes::copy_from_slice(&cluster().to_bytes()),
         first_node: Some(entry(1)),
         first_meta_replica: 1,
+        settings: None,
     };
     state.apply(MetaCommand { command: Some(Command::InitCluster(init)) }).unwrap();
     let mut map = MapCache::default();

@@ -57,6 +57,7 @@ impl TestCluster {
             cluster,
             first_node: Some(entry(1)),
             first_meta_replica: 1,
+            settings: None,
         }));
         for number in 2..=nodes {
             world.apply_meta(Command::RegisterNode(RegisterNode { node: Some(entry(number)) }));

@@ -472,6 +472,9 @@ impl MetaState {
         if init.first_meta_replica == 0 {
             return Err(Rejection::Invalid("the first meta replica has no id".to_owned()));
         }
+        if let Some(settings) = &init.settings {
+            self.change_settings(settings.clone())?;
+        }
         self.cluster = Some(wanted);
         self.cluster_version = entry.supports_version.max(1);
         self.counters.replica = init.first_meta_replica + 1;

@@ -106,6 +106,7 @@ pub fn init() -> Command {
         cluster: Bytes::from_static(&[0xcc; 16]),
         first_node: Some(entry(1, "zone-1")),
         first_meta_replica: 1,
+        settings: None,
     })
 }
 
