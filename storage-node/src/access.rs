@@ -28,7 +28,7 @@ use crate::observability::Protocol;
 use crate::seams::clock::WallClock;
 use crate::seams::{clock, runtime, threads};
 
-pub use self::audit_log::log_change;
+pub use self::audit_log::audited;
 pub use state_machine::access::{Action, Caller};
 
 mod audit_log;

@@ -8,17 +8,19 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use proto::Code;
 use proto::v1::Failure;
 use state_machine::access::Caller;
 use tokio::time::Instant;
 
 use crate::observability::Protocol;
+use crate::router::Context;
 
 /// The interval in which equal refusals are counted.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The number of different refusals in an interval. Further ones are only counted.
 const MAX_REFUSALS: usize = 1_000;
-/// The maximum length of a reason, in characters.
+/// The maximum length of a reason or an object, in characters.
 const MAX_REASON_LENGTH: usize = 512;
 
 /// A refused request or login.
@@ -80,11 +82,46 @@ impl Refusals {
     }
 }
 
-/// Logs a call that changes the cluster. `object` is the name of what it changes.
-pub fn log_change(protocol: Protocol, caller: &Caller, call: &str, object: &str, result: &str) {
-    let (user, client) = identity(caller);
-    let (client, protocol) = (client.map(|client| client.to_string()), protocol.label());
-    tracing::info!(target: "audit", user, client, protocol, call, object, result, "admin change");
+/// Runs a call that changes the cluster, and logs its start and its result. `object` is the name of what
+/// it changes.
+///
+/// The change may be committed although the client cancels the call or the node crashes. So the first
+/// line is written before the call begins.
+pub async fn audited<T>(
+    context: &Context,
+    call: &str,
+    object: &str,
+    change: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let object = object.chars().take(MAX_REASON_LENGTH).collect();
+    let mut record = ChangeRecord { context, call, object, result: Code::Unknown };
+    record.log("Started");
+    let result = change.await;
+    record.result = result.as_ref().map_or_else(Failure::status_code, |_| Code::Ok);
+    result
+}
+
+/// A running change. Dropping it logs the result.
+struct ChangeRecord<'a> {
+    context: &'a Context,
+    call: &'a str,
+    object: String,
+    result: Code,
+}
+
+impl ChangeRecord<'_> {
+    fn log(&self, result: &str) {
+        let Self { context, call, object, .. } = self;
+        let (user, client) = identity(&context.caller);
+        let (client, protocol) = (client.map(|client| client.to_string()), context.protocol.label());
+        tracing::info!(target: "audit", user, client, protocol, call, object, result, "admin change");
+    }
+}
+
+impl Drop for ChangeRecord<'_> {
+    fn drop(&mut self) {
+        self.log(&format!("{:?}", self.result));
+    }
 }
 
 /// The refusal of a request. The address is that of the connection, if the caller has none.

@@ -44,7 +44,7 @@ use super::meta_leader::{MAX_LAG, MetaLeader, not_leader};
 use super::node_calls::{NodeCalls, handle};
 use super::node_clock::NodeClock;
 use super::scrub::Scrubber;
-use crate::access::{AccessControl, Action, log_change};
+use crate::access::{AccessControl, Action, audited};
 use crate::backups::Stores;
 use crate::raft::network::transport::{PROTOCOL_VERSION, other_protocol_error};
 use crate::router::Context;
@@ -101,12 +101,11 @@ impl ClusterAdmin {
         let table = DropTableRequest::decode(bytes.clone()).unwrap_or_default().name;
         let action = Action::of_admin_method(method, &table).unwrap_or(Action::Administer);
         context.authorize(&self.access, action).await?;
-        let result = self.call_leader(method, &bytes, context.deadline).await;
-        if is_change(method, &bytes) {
-            let code = result.as_ref().map_or_else(Failure::status_code, |_| Code::Ok);
-            let object = changed_object(method, &bytes, table);
-            log_change(context.protocol, &context.caller, method, &object, &format!("{code:?}"));
-        }
+        let call = self.call_leader(method, &bytes, context.deadline);
+        let result = match is_change(method, &bytes) {
+            true => audited(context, method, &changed_object(method, &bytes, table), call).await,
+            false => call.await,
+        };
         let undecodable =
             |error| failure::internal(format!("cannot decode the response to {method}: {error}"));
         A::decode(result?).map_err(undecodable)

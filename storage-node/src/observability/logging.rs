@@ -35,7 +35,7 @@ impl fmt::Debug for Levels {
 impl Levels {
     /// Sets the log levels. The filter was validated before.
     pub fn set(&self, filter: &str) {
-        if let (Some(change), Ok(filter)) = (&self.change, EnvFilter::builder().parse(filter)) {
+        if let (Some(change), Ok(filter)) = (&self.change, with_audit(filter)) {
             change(filter);
         }
     }
@@ -69,7 +69,7 @@ fn subscriber<W: io::Write + 'static>(
     terminal: bool,
     writer: impl Fn() -> W + Send + Sync + 'static,
 ) -> Result<(Box<dyn Subscriber + Send + Sync>, Levels), LoggingError> {
-    let filter = EnvFilter::builder().parse(&logging.filter)?;
+    let filter = with_audit(&logging.filter)?;
     let json = match logging.format {
         LogFormat::Json => true,
         LogFormat::Human => false,
@@ -86,6 +86,11 @@ fn subscriber<W: io::Write + 'static>(
         let levels = levels(lines.reload_handle());
         (Box::new(lines.finish()), levels)
     })
+}
+
+/// Parses a filter. No filter switches the audit log off.
+fn with_audit(filter: &str) -> Result<EnvFilter, tracing_subscriber::filter::ParseError> {
+    Ok(EnvFilter::builder().parse(filter)?.add_directive("audit=info".parse()?))
 }
 
 fn levels<S: 'static>(handle: reload::Handle<EnvFilter, S>) -> Levels {

@@ -52,7 +52,7 @@ async fn run_commands(scenario: &Scenario, store: &BackupStore) -> anyhow::Resul
     for node in cluster.running() {
         audited += cluster.log_of(node)?.matches(r#"call="StartBackup""#).count();
     }
-    ensure!(audited == 1, "the audit log has {audited} lines for one backup");
+    ensure!(audited == 2, "the audit log has {audited} lines for the start and the result of one backup");
 
     let taken = trilith(&endpoints, &["restore", "default"]).await?;
     ensure!(taken.status != Some(0) && taken.stderr.contains("already exists"), "{taken:?}");

@@ -3,6 +3,7 @@
 //! ```text
 //!   matrix         every request of every protocol, with all kinds of users
 //!   access         revoked users, secrets in logs and files, and the way back in
+//!   audit_log      changes whose callers do not wait
 //!   programs       third-party programs with TLS and a user
 //!   sessions       the cookie of a browser
 //!   changes        new modes and certificates while clients use the cluster
@@ -15,6 +16,7 @@
 //! ```
 
 mod access;
+mod audit_log;
 mod changes;
 mod command_line;
 mod edge_cases;

@@ -8,14 +8,13 @@ use std::time::Duration;
 use futures::stream::{self, Stream, StreamExt};
 use placement::ClusterId;
 use prost::Message;
-use proto::failure;
 use proto::v1::admin_server::Admin;
 use proto::v1::{
     AlterTableRequest, AlterTableResponse, CanRestartResponse, CancelMoveRequest, CancelMoveResponse,
     ChangeSettingsRequest, ChangeSettingsResponse, CheckBackupStoreRequest, CheckBackupStoreResponse,
     CompactNodeRequest, CompactNodeResponse, CreateTableRequest, CreateTableResponse, CurrentUserRequest,
     CurrentUserResponse, DeleteBackupRequest, DeleteBackupResponse, DescribeTableRequest,
-    DescribeTableResponse, DropTableRequest, DropTableResponse, DropUserRequest, DropUserResponse,
+    DescribeTableResponse, DropTableRequest, DropTableResponse, DropUserRequest, DropUserResponse, Failure,
     InitRequest, InitResponse, JoinRequest, JoinResponse, ListBackupsRequest, ListBackupsResponse,
     ListEventsRequest, ListEventsResponse, ListMovesRequest, ListMovesResponse, ListNodesRequest,
     ListNodesResponse, ListPartitionsRequest, ListPartitionsResponse, ListSettingsRequest,
@@ -28,7 +27,8 @@ use proto::v1::{
     SettingsHistoryResponse, StartBackupRequest, StartBackupResponse, StartMovesRequest, StartMovesResponse,
     StatusRequest, StatusResponse, TransferLeadersResponse, User, VerifyBackupRequest, VerifyBackupResponse,
 };
-use storage_node::access::{Action, Caller, log_change};
+use proto::{Code, failure};
+use storage_node::access::{Action, Caller, audited};
 use storage_node::node::Node;
 use storage_node::router::Context;
 use tonic::{Request, Response, Status};
@@ -75,10 +75,28 @@ impl AdminService {
             Err(_) => access.check(context.protocol, &context.caller, action),
         };
         permitted.map_err(status)?;
-        if action == Action::Administer {
-            log_change(context.protocol, &context.caller, method, "", "Started");
-        }
         Ok((context, request))
+    }
+
+    async fn transfer_leaders_of(&self, name: &str) -> Result<TransferLeadersResponse, Failure> {
+        let member = self.node.member()?;
+        let (node, address) = member.find_node(name).ok_or_else(|| failure::unknown_node(name))?;
+        if node == member.node {
+            let (transferred, left) =
+                member.groups.hand_over_all(&HashSet::new(), LEADER_TRANSFER_TIMEOUT).await;
+            return Ok(TransferLeadersResponse { transferred: transferred as u64, left: left as u64 });
+        }
+        let request = NodeRequest { node: name.to_owned() }.encode_to_vec().into();
+        let call =
+            member.meta_client.call_at(&address, "TransferLeaders", request, LEADER_TRANSFER_TIMEOUT * 2);
+        let response = call.await.map_err(|error| {
+            Failure::new(Code::Unavailable, format!("node {name} does not respond: {error:?}"), None)
+        })?;
+        match response.failure {
+            Some(failure) => Err(failure),
+            None => TransferLeadersResponse::decode(response.response)
+                .map_err(|error| failure::internal(error.to_string())),
+        }
     }
 
     /// Forwards a request to the metadata leader.
@@ -96,7 +114,7 @@ impl AdminService {
 #[tonic::async_trait]
 impl Admin for AdminService {
     async fn init(&self, request: Request<InitRequest>) -> Result<Response<InitResponse>, Status> {
-        let (_, InitRequest { cluster: id }) = self.receive_permitted("Init", request).await?;
+        let (context, InitRequest { cluster: id }) = self.receive_permitted("Init", request).await?;
         let cluster = match id.is_empty() {
             true => None,
             false => Some(
@@ -104,12 +122,13 @@ impl Admin for AdminService {
                     .ok_or_else(|| status(failure::invalid("the cluster id must be a UUID of 16 bytes")))?,
             ),
         };
-        self.node.init(cluster).await.map(Response::new).map_err(status)
+        audited(&context, "Init", "", self.node.init(cluster)).await.map(Response::new).map_err(status)
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let (context, request) = self.receive_permitted("Join", request).await?;
-        self.node.join(&request.address, context.remaining()).await.map(Response::new).map_err(status)
+        let join = self.node.join(&request.address, context.remaining());
+        audited(&context, "Join", &request.address, join).await.map(Response::new).map_err(status)
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
@@ -270,29 +289,10 @@ impl Admin for AdminService {
         &self,
         request: Request<NodeRequest>,
     ) -> Result<Response<TransferLeadersResponse>, Status> {
-        let (_, NodeRequest { node: name }) = self.receive_permitted("TransferLeaders", request).await?;
-        let member = self.node.member().map_err(status)?;
-        let (node, address) = member.find_node(&name).ok_or_else(|| status(failure::unknown_node(&name)))?;
-        if node == member.node {
-            let (transferred, left) =
-                member.groups.hand_over_all(&HashSet::new(), LEADER_TRANSFER_TIMEOUT).await;
-            let response = TransferLeadersResponse { transferred: transferred as u64, left: left as u64 };
-            return Ok(Response::new(response));
-        }
-        let request = NodeRequest { node: name.clone() }.encode_to_vec().into();
-        match member
-            .meta_client
-            .call_at(&address, "TransferLeaders", request, LEADER_TRANSFER_TIMEOUT * 2)
-            .await
-        {
-            Ok(response) => match response.failure {
-                Some(failure) => Err(status(failure)),
-                None => TransferLeadersResponse::decode(response.response)
-                    .map(Response::new)
-                    .map_err(|error| Status::internal(error.to_string())),
-            },
-            Err(error) => Err(Status::unavailable(format!("node {name} does not respond: {error:?}"))),
-        }
+        let (context, NodeRequest { node: name }) =
+            self.receive_permitted("TransferLeaders", request).await?;
+        let transfer = self.transfer_leaders_of(&name);
+        audited(&context, "TransferLeaders", &name, transfer).await.map(Response::new).map_err(status)
     }
 
     async fn compact_node(
@@ -429,8 +429,9 @@ impl Admin for AdminService {
         &self,
         request: Request<RecoverMetadataRequest>,
     ) -> Result<Response<RecoverMetadataResponse>, Status> {
-        let (_, request) = self.receive_permitted("RecoverMetadata", request).await?;
-        self.node.recover_metadata(request).await.map(Response::new).map_err(status)
+        let (context, request) = self.receive_permitted("RecoverMetadata", request).await?;
+        let recovery = self.node.recover_metadata(request);
+        audited(&context, "RecoverMetadata", "", recovery).await.map(Response::new).map_err(status)
     }
 
     async fn current_user(
