@@ -70,11 +70,11 @@ pub enum Error {
         oldest: u64,
     },
     /// The value is in a unique index, and another key with the same `{tag}` already has it.
-    #[error("key {:?} has the same value in the unique index {index}", String::from_utf8_lossy(key))]
+    #[error("{}", proto::failure::unique_violation(index, key.clone()).message)]
     UniqueViolation {
         /// The index.
         index: String,
-        /// The other key.
+        /// The other key. It is empty if the user may not read it.
         key: bytes::Bytes,
     },
     /// The object to create exists already.

@@ -12,8 +12,8 @@ use crate::code::Code;
 use crate::redact::redact;
 use crate::v1::{
     BadCursor, BadToken, Compacted, ConditionNotMet, CrossSlot, ErrorDetail, Failure, IndexNotReady,
-    NotLeader, OutcomeUnknown, OverLimit, RetryAfter, SnapshotExpired, UnknownIndex, UnknownTable,
-    WrongEpoch, error_detail::Detail,
+    NotLeader, OutcomeUnknown, OverLimit, RetryAfter, SnapshotExpired, UniqueViolation, UnknownIndex,
+    UnknownTable, WrongEpoch, error_detail::Detail,
 };
 
 #[cfg(feature = "grpc")]
@@ -155,6 +155,17 @@ pub fn unknown_index(table: &str, index: &str) -> Failure {
         format!("table {table:?} has no index {index:?}: `trilith table describe {table}` shows its indexes");
     let detail = UnknownIndex { index: index.to_owned() };
     Failure::new(Code::NotFound, message, Some(Detail::UnknownIndex(detail)))
+}
+
+/// Another key has the same value in a unique index. An empty key: the caller may not read it.
+pub fn unique_violation(index: &str, key: bytes::Bytes) -> Failure {
+    let owner = match key.is_empty() {
+        true => "another key".to_owned(),
+        false => format!("key {:?}", String::from_utf8_lossy(&key)),
+    };
+    let message = format!("{owner} has the same value in the unique index {index}");
+    let detail = UniqueViolation { index: index.to_owned(), key };
+    Failure::new(Code::AlreadyExists, message, Some(Detail::UniqueViolation(detail)))
 }
 
 /// The index was dropped after the query began.

@@ -73,7 +73,8 @@ export class UniqueViolationError extends TrilithError {
     /** The other key. */
     readonly key: Buffer,
   ) {
-    super(`key ${JSON.stringify(key.toString())} has the same value in the unique index ${index}`);
+    const owner = key.length > 0 ? `key ${JSON.stringify(key.toString())}` : 'another key';
+    super(`${owner} has the same value in the unique index ${index}`);
   }
 }
 

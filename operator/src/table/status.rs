@@ -213,7 +213,9 @@ fn shown_index(status: &IndexStatus) -> ShownIndex {
             State::Failed => IndexState::Failed,
         },
         percent: i32::try_from(status.percent).unwrap_or(100),
-        failure: (!status.failure.is_empty()).then(|| status.failure.clone()),
+        // The reason names keys, and who can read a KVTable may have no right to them.
+        failure: (!status.failure.is_empty())
+            .then(|| "an item cannot be indexed: `trilith table describe` names its key".to_owned()),
     }
 }
 

@@ -18,7 +18,14 @@ impl Member {
         context: &Context,
         request: &DescribeTableRequest,
     ) -> Result<DescribeTableResponse, Failure> {
-        let described: DescribeTableResponse = self.service.call(context, "DescribeTable", request).await?;
+        let mut described: DescribeTableResponse =
+            self.service.call(context, "DescribeTable", request).await?;
+        if !self.router.access().policy().may_read(&context.caller, &request.name, &[]) {
+            for index in described.indexes.iter_mut().filter(|index| !index.failure.is_empty()) {
+                "an item cannot be indexed: users who may read the table see its key"
+                    .clone_into(&mut index.failure);
+            }
+        }
         let keys = match request.count_keys() {
             // Clients cannot see a table that is being restored.
             _ if described.restore.is_some() => None,

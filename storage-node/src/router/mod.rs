@@ -24,6 +24,7 @@ mod page_requests;
 mod pages;
 mod query;
 pub mod read_snapshots;
+mod redaction;
 mod request_metrics;
 mod retry;
 mod scan;

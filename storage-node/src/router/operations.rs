@@ -24,6 +24,7 @@ use super::local::{LocalError, reads};
 use super::map_refresh::MapRefresh;
 use super::operation_properties::{fill_in, operation_label};
 use super::read_snapshots::ReadSnapshots;
+use super::redaction::Redaction;
 use super::request_metrics::{self, Attempts, RequestMetrics};
 use super::retry;
 use super::touch::{self, Touches};
@@ -209,6 +210,7 @@ impl Router {
         let child = metrics.child_context(context);
         let context = &*child;
         let in_flight = self.in_flight.begin();
+        let redaction = Redaction::of(&self.parts.access, &context.caller, &kind);
         let prepared = if self.parts.access.knows_rights_of(&context.caller) {
             let permitted = self.admit_operation(context, &kind);
             permitted.map_err(PrepareError::Rejected).and_then(|()| self.prepare(kind))
@@ -229,7 +231,10 @@ impl Router {
         outcome
             .map(move |(outcome, attempts)| {
                 drop(in_flight);
-                let outcome = outcome.unwrap_or_else(ResultKind::Failure);
+                let mut outcome = outcome.unwrap_or_else(ResultKind::Failure);
+                if let Some(redaction) = redaction {
+                    redaction.apply(&mut outcome);
+                }
                 metrics.end(&outcome, attempts);
                 outcome.into()
             })

@@ -175,6 +175,12 @@ impl AccessPolicy {
         Err(failure::permission_denied(&user.name, &format!("{action} table {:?}", name_of(table))))
     }
 
+    /// Whether the caller may read all keys of a table with this prefix, and so see them in messages.
+    pub fn may_read(&self, caller: &Caller, table: &str, prefix: &[u8]) -> bool {
+        let action = Action::Keys { table, prefix, right: Right::Read };
+        self.user(caller).is_ok_and(|user| user.is_none_or(|user| permits(user, action)))
+    }
+
     /// The user whose grants decide. None: the caller may do everything.
     fn user(&self, caller: &Caller) -> Result<Option<&User>, Failure> {
         match caller {

@@ -11,6 +11,7 @@
 //!   edge_cases     users that are dropped during a request, unusual grants, forged cursors
 //!   encryption     data files that contain no readable keys and values
 //!   identities     users with a ServiceAccount or a certificate instead of a secret
+//!   isolation      keys of other users in errors and events, and their idempotency keys
 //!   local_cluster  `trilith dev --security required`
 //!   mode           the security mode after a join, a restart and a reset
 //! ```
@@ -22,6 +23,7 @@ mod command_line;
 mod edge_cases;
 mod encryption;
 mod identities;
+mod isolation;
 mod local_cluster;
 mod matrix;
 mod mode;

@@ -331,10 +331,13 @@ fn ended_index_builds(state: &MetaState, observed: &ObservedReports<'_>, now_ms:
         let known = TableName::parse(table).map(|table| status::indexes(state, observed, &table));
         let known = known.unwrap_or_default();
         let is_this = |status: &&IndexStatus| status.index.as_ref().is_some_and(|known| known.name == index);
-        let message = match known.iter().find(is_this).map(|status| (status.state(), &status.failure)) {
-            Some((State::Building, _)) => return None,
-            Some((State::Ready, _)) => format!("index {index} of table {table} was built"),
-            Some((State::Failed, why)) => format!("index {index} of table {table} could not be built: {why}"),
+        let message = match known.iter().find(is_this).map(IndexStatus::state) {
+            Some(State::Building) => return None,
+            Some(State::Ready) => format!("index {index} of table {table} was built"),
+            // All users see events, and the reason names keys.
+            Some(State::Failed) => format!(
+                "index {index} of table {table} could not be built: see `trilith table describe {table}`"
+            ),
             None => format!("index {index} of table {table} was dropped before it was built"),
         };
         Some(ClusterEvent { message, ended_ms: now_ms, ..event.clone() })

@@ -20,8 +20,8 @@ use prost::Message;
 use proto::Code;
 use proto::v1::index_record::State;
 use proto::v1::{
-    BuildIndex, Failure, IndexRecord, IndexReport, OverLimit, TableSettings, UniqueViolation,
-    error_detail::Detail, index_status,
+    BuildIndex, Failure, IndexRecord, IndexReport, OverLimit, TableSettings, error_detail::Detail,
+    index_status,
 };
 
 use super::descriptor::Descriptor;
@@ -560,14 +560,7 @@ impl IndexViolation {
                     format!("values of the unique index {name} are limited to {MAX_STRING_BYTES} bytes");
                 Failure::new(Code::InvalidArgument, message, None)
             }
-            Self::Clash(key) => {
-                let message = format!(
-                    "key {:?} has the same value in the unique index {name}",
-                    String::from_utf8_lossy(&key)
-                );
-                let clash = UniqueViolation { index: name.clone(), key };
-                Failure::new(Code::AlreadyExists, message, Some(Detail::UniqueViolation(clash)))
-            }
+            Self::Clash(key) => proto::failure::unique_violation(name, key),
         }
     }
 

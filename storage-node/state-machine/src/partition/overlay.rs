@@ -129,10 +129,11 @@ pub fn read_item(
     StoredItem::decode(bytes).map(Some).map_err(|why| damaged(table, key, &why))
 }
 
-/// The error for an item that cannot be decoded.
+/// The error for an item that cannot be decoded. It does not name the key, because all users see damage
+/// in the status.
 pub fn damaged(table: TableId, key: &[u8], why: &dyn std::error::Error) -> StateError {
     StateError::Damaged {
-        what: format!("the item {:?} of table {table}", String::from_utf8_lossy(key)),
+        what: format!("an item in slot {} of table {table}", placement::Slot::of_key(key)),
         why: why.to_string(),
     }
 }

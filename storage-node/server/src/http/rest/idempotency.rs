@@ -3,7 +3,7 @@
 //! A hash of the key and the request is the ID of a client session that writes once. The partition
 //! therefore applies a repeated request only once and returns the stored response, whichever node
 //! receives it. The use of one key for different requests is detected only by the node that
-//! received the first one, and only while it remembers the key.
+//! received the first one, and only while it remembers the key. Each user has its own keys.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -13,6 +13,7 @@ use axum::http::{HeaderName, header};
 use parking_lot::Mutex;
 use proto::v1::Retry;
 use sha2::{Digest as _, Sha256};
+use storage_node::access::Caller;
 use storage_node::seams::clock;
 use tokio::time::Instant;
 
@@ -52,7 +53,11 @@ impl IdempotencyKeys {
             let detail = format!("the Idempotency-Key must have 1 to {MAX_KEY_LEN} visible ASCII characters");
             return Err(Problem::invalid(detail));
         }
-        let (key, request) = (digest(&[key.as_bytes()]), fingerprint(parts, body));
+        let user = match parts.extensions.get() {
+            Some(Caller::User(login)) => login.name.as_str(),
+            _ => "",
+        };
+        let (key, request) = (digest(&[user.as_bytes(), key.as_bytes()]), fingerprint(parts, body));
         self.remember(key, request, clock::now())?;
         let client = digest(&[&key, &request]);
         Ok(Some(Retry {

@@ -415,8 +415,10 @@ fn index_in(path: &str) -> Result<String, Problem> {
 }
 
 async fn list_indexes(api: &Api, name: String) -> Result<Vec<IndexView>, Problem> {
-    let described: DescribeTableResponse =
-        api.admin("DescribeTable", &DescribeTableRequest { name, ..DescribeTableRequest::default() }).await?;
+    let described: DescribeTableResponse = api
+        .member()?
+        .describe_table(&api.context(), &DescribeTableRequest { name, ..DescribeTableRequest::default() })
+        .await?;
     Ok(described.indexes.into_iter().map(IndexView::from).collect())
 }
 

@@ -1,0 +1,71 @@
+//! Users learn nothing about keys that they may not read, and cannot disturb the requests of others.
+
+use anyhow::ensure;
+use e2e::cluster::security::User;
+use e2e::curl::{HttpResponse, curl};
+use e2e::{Cluster, until};
+use proto::v1::{AlterTableRequest, IndexSettings};
+
+const PRIVATE: &str = "hr-bob";
+const VALUE: &str = r#"{"mail":"a"}"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_and_events_show_keys_only_to_their_readers() -> anyhow::Result<()> {
+    let (cluster, _certificates) = super::single_node_with_tls().await?;
+    let writer = cluster.create_user("writer", &["--role", "writer"]).await?;
+    let shop = cluster.create_user("shop", &["--grant", "default:{t}shop=write"]).await?;
+    for (key, value) in
+        [("{t}hr-bob", r#"{"mail":"a","team":"x"}"#), ("{t}hr-eve", r#"{"mail":"b","team":"x"}"#)]
+    {
+        cluster.trilith_as_owner(&["put", key, value]).await?.exited_with(0)?;
+    }
+    for (name, event) in [("mail", "was built"), ("team", "could not be built")] {
+        let (name, path) = (name.to_owned(), format!("$.{name}"));
+        let add_indexes = vec![IndexSettings { name, path, unique: true, ..IndexSettings::default() }];
+        let request =
+            AlterTableRequest { name: "default".to_owned(), add_indexes, ..AlterTableRequest::default() };
+        cluster.admin_at(0)?.alter_table(request).await?;
+        let events = until("the build has ended", async || {
+            let events = send(&cluster, &shop, "cluster/events", &[]).await?.text();
+            ensure!(events.contains(event), "{events}");
+            Ok(events)
+        });
+        let events = events.await?;
+        ensure!(!events.contains(PRIVATE), "{events}");
+    }
+    let (put, batch) = (format!(r#"{{"value":{VALUE}}}"#), format!(r#"{{"{{t}}shop":{VALUE}}}"#));
+    let requests: [(&str, &[&str], u16); 4] = [
+        ("tables/default/indexes/team", &[], 200),
+        ("kv/%7Bt%7Dshop", &["-X", "PUT", "-d", &put], 409),
+        ("kv/batch", &["-d", &batch], 200),
+        ("kv/batch?atomic=true", &["-d", &batch], 409),
+    ];
+    for (path, arguments, status) in requests {
+        for (user, may_read) in [(&writer, true), (&shop, false)] {
+            let text = send(&cluster, user, path, arguments).await?.with_status(status)?.text();
+            ensure!(text.contains(PRIVATE) == may_read, "{} gets from {path}: {text}", user.name);
+        }
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_user_has_its_own_idempotency_keys() -> anyhow::Result<()> {
+    let (cluster, _certificates) = super::single_node_with_tls().await?;
+    for (role, path, status) in [("reader", "kv/a", 403), ("writer", "kv/b", 200)] {
+        let user = cluster.create_user(role, &["--role", role]).await?;
+        let arguments = ["-X", "PUT", "-H", "Idempotency-Key: o7", "-d", r#"{"value":1}"#];
+        send(&cluster, &user, path, &arguments).await?.with_status(status)?;
+    }
+    cluster.finish()
+}
+
+async fn send(
+    cluster: &Cluster,
+    user: &User,
+    path: &str,
+    arguments: &[&str],
+) -> anyhow::Result<HttpResponse> {
+    let url = format!("http://{}/api/v1/{path}", cluster.http_address(0)?);
+    curl(&[&["-H", &format!("Authorization: {}", user.authorization()), &url], arguments].concat()).await
+}
