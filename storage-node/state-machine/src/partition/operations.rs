@@ -16,6 +16,7 @@ use super::indexes::{Indexes, PartitionView, Replacement};
 use super::overlay::Overlay;
 use super::parts;
 use super::progress::Progress;
+use super::rewrites;
 use super::value_constraint::ValueConstraint;
 use crate::change::{ChangeKind, StoredChange};
 use crate::engine::{StateResult, StateView};
@@ -51,6 +52,8 @@ pub struct Evaluation<'a> {
     pub read_budget: usize,
     /// How many bytes of values the entry's operations may still read.
     pub entry_read_budget: &'a mut usize,
+    /// The bytes of values that this operation has written, without those in its request.
+    pub rewritten_bytes: usize,
 }
 
 impl Evaluation<'_> {
@@ -71,7 +74,11 @@ impl Evaluation<'_> {
 
     /// Evaluates an operation that contains no others.
     pub(super) fn single(&mut self, operation: OperationKind) -> StateResult<OperationResult> {
-        Ok(match operation {
+        if let Err(failure) = rewrites::check_operation(self.rewritten_bytes) {
+            return Ok(self.rejection.insert(failure).clone().into());
+        }
+        let (before, given) = (self.rewritten_bytes, rewrites::given_bytes(&operation));
+        let result = match operation {
             OperationKind::Put(put) => self.put(put)?.into(),
             OperationKind::Delete(delete) => self.delete(delete)?.into(),
             OperationKind::Get(get) => self.get(get)?.into(),
@@ -84,7 +91,9 @@ impl Evaluation<'_> {
                 let message = "a batch or transaction cannot contain another one";
                 Failure::new(Code::InvalidArgument, message, None).into()
             }
-        })
+        };
+        self.rewritten_bytes = before.max(self.rewritten_bytes.saturating_sub(given));
+        Ok(result)
     }
 
     fn get(&mut self, get: GetRequest) -> StateResult<ResultKind> {
@@ -212,12 +221,14 @@ impl Evaluation<'_> {
         if self.history.is_on() {
             let clock_ms = self.progress.clock_ms;
             let before = found.filter(|item| self.history.keeps_before() && !item.is_due(clock_ms));
+            self.rewritten_bytes += before.as_ref().map_or(0, |item| item.value.len());
             let what = match &item {
                 Some(item) => ChangeKind::Put { key: key.clone(), item: item.clone(), before },
                 None => ChangeKind::Removed { key: key.clone(), expired: false, before },
             };
             self.history.record(bucket, StoredChange { revision: self.progress.counter, kind: what });
         }
+        self.rewritten_bytes += item.as_ref().map_or(0, |item| item.value.len());
         self.overlay.set(key, bucket, item);
         Ok(())
     }
@@ -240,6 +251,7 @@ impl Evaluation<'_> {
             let kind = ChangeKind::Put { key: key.clone(), item: renewed.clone(), before: None };
             self.history.record(bucket, StoredChange { revision, kind });
         }
+        self.rewritten_bytes += renewed.value.len();
         self.overlay.set(key, bucket, Some(renewed.clone()));
         Ok(renewed)
     }

@@ -17,6 +17,7 @@ use super::indexes::{Indexes, PartitionView};
 use super::operations::{self, Evaluation, MAX_ENTRY_READ_BYTES, MAX_OPERATION_READ_BYTES};
 use super::overlay::Overlay;
 use super::progress::Progress;
+use super::rewrites::EntryRewrites;
 use super::sessions::{self, SessionUsage, Sessions, Verdict};
 use super::split::SplitChild;
 use super::value_constraint::ValueConstraint;
@@ -47,6 +48,7 @@ pub struct PartitionState {
     pub(super) feed_reset: bool,
     /// How many bytes of values the operations of the current entry may still read.
     entry_read_budget: usize,
+    entry_rewrites: EntryRewrites,
     /// The earliest deadline that may be due next; `u64::MAX`: none is known.
     pub next_due_ms: u64,
     /// No expiry entry has an earlier deadline. Iterators start here: before it there are only the
@@ -118,6 +120,7 @@ impl PartitionState {
             split_children: Vec::new(),
             feed_reset: false,
             entry_read_budget: MAX_ENTRY_READ_BYTES,
+            entry_rewrites: EntryRewrites::default(),
             next_due_ms: u64::MAX,
             nothing_due_before_ms: 0,
         };
@@ -151,6 +154,7 @@ impl PartitionState {
             return answers.ok_or_else(|| unknown("no known field is set".to_owned()));
         }
         self.entry_read_budget = MAX_ENTRY_READ_BYTES;
+        self.entry_rewrites = EntryRewrites::default();
         let mut expired = None;
         let expire = batch.commands.iter().find_map(|command| match &command.command {
             Some(command::Command::Expire(expire)) => Some(expire.clone()),
@@ -406,6 +410,14 @@ impl PartitionState {
         state: &dyn StateView,
         room: &mut usize,
     ) -> StateResult<OperationResult> {
+        if let Err(failure) = self.entry_rewrites.check(&kind, self.history.keeps_before()) {
+            return Ok(failure.into());
+        }
+        // Without a history, only the last value of a key stays in memory.
+        let replaced = match &kind {
+            OperationKind::Modify(modify) if !self.history.is_on() => Some(modify.key.clone()),
+            _ => None,
+        };
         let earliest = earliest_deadline_of(&kind, self.progress.clock_ms);
         self.next_due_ms = self.next_due_ms.min(earliest);
         let mut evaluation = Evaluation {
@@ -420,9 +432,11 @@ impl PartitionState {
             has_unmet_condition: false,
             read_budget: *room,
             entry_read_budget: &mut self.entry_read_budget,
+            rewritten_bytes: 0,
         };
         let result = evaluation.run(kind);
         *room = evaluation.read_budget;
+        self.entry_rewrites.add(evaluation.rewritten_bytes, replaced);
         result
     }
 
