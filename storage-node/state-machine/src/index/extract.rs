@@ -81,12 +81,12 @@ fn extract_separately(definitions: &[&Definition], json: &[u8]) -> Vec<Values> {
 fn extract_by_path(definition: &Definition, json: &[u8]) -> Values {
     let mut values = Values::default();
     let Ok(json) = Json::parse(json) else { return values };
-    for selected in definition.path.select(json) {
+    definition.path.for_each(json, |selected| {
         let json = serde_json::from_str::<&RawValue>(selected.text());
         if let Some(value) = json.ok().and_then(|json| Value::of_json(definition.kind, json)) {
             values.add(value);
         }
-    }
+    });
     values.complete(definition);
     values
 }

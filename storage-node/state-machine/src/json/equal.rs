@@ -2,9 +2,7 @@
 //! strings by their characters, arrays element by element, and objects regardless of the order of
 //! their members.
 
-use std::borrow::Cow;
 use std::cmp::Ordering;
-use std::collections::HashMap;
 
 use super::number;
 use super::text::{Json, Kind};
@@ -28,19 +26,12 @@ pub fn equal(left: Json<'_>, right: Json<'_>) -> bool {
             }
         }
         (Kind::Object, Kind::Object) => {
-            let (left, right) = (named(left), named(right));
-            let same = |(name, value): (&Cow<'_, str>, &Json<'_>)| {
-                right.get(name).is_some_and(|other| equal(*value, *other))
-            };
-            left.len() == right.len() && left.iter().all(same)
+            let (left, right) = (left.members_by_name(), right.members_by_name());
+            left.len() == right.len()
+                && left.zip(right).all(|(left, right)| left.0 == right.0 && equal(left.1, right.1))
         }
         (left, right) => left == right,
     }
-}
-
-/// The members by name. The last member with a name counts.
-fn named(object: Json<'_>) -> HashMap<Cow<'_, str>, Json<'_>> {
-    object.members().map(|(name, value)| (name.as_string().unwrap_or_default(), value)).collect()
 }
 
 #[cfg(test)]

@@ -111,23 +111,19 @@ impl Expression {
             Self::All(parts) => parts.iter().all(|part| part.holds(json)),
             Self::Not(inner) => !inner.holds(json),
             Self::Compare(path, Operator::NotEqual, literal) => {
-                !path.select(json).into_iter().any(|found| Operator::Equal.holds(found, literal.json()))
+                !path.any(json, |found| Operator::Equal.holds(found, literal.json()))
             }
             Self::Compare(path, operator, literal) => {
-                path.select(json).into_iter().any(|found| operator.holds(found, literal.json()))
+                path.any(json, |found| operator.holds(found, literal.json()))
             }
-            Self::In(path, literals) => path
-                .select(json)
-                .into_iter()
-                .any(|found| literals.iter().any(|literal| Operator::Equal.holds(found, literal.json()))),
-            Self::Exists(path) => !path.select(json).is_empty(),
-            Self::StartsWith(path, start) => path
-                .select(json)
-                .into_iter()
-                .any(|found| found.as_string().is_some_and(|text| text.starts_with(start.as_str()))),
-            Self::Contains(path, literal) => {
-                path.select(json).into_iter().any(|found| contains(found, literal.json()))
+            Self::In(path, literals) => path.any(json, |found| {
+                literals.iter().any(|literal| Operator::Equal.holds(found, literal.json()))
+            }),
+            Self::Exists(path) => path.any(json, |_| true),
+            Self::StartsWith(path, start) => {
+                path.any(json, |found| found.as_string().is_some_and(|text| text.starts_with(start.as_str())))
             }
+            Self::Contains(path, literal) => path.any(json, |found| contains(found, literal.json())),
         }
     }
 }

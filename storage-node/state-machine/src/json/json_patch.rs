@@ -6,7 +6,7 @@ use super::patch::{PatchError, encode};
 use super::path::resolve_index;
 use super::pointer::{Pointer, Token};
 use super::text::{Json, Kind, MAX_DEPTH};
-use super::tree::Tree;
+use super::tree::{Tree, TreeBudget};
 
 /// The most operations of a patch.
 pub const MAX_OPERATIONS: usize = 1_000;
@@ -66,6 +66,7 @@ impl<'a> JsonPatch<'a> {
             root: Tree::Text(value),
             bytes: value.text().len(),
             work: 0,
+            budget: TreeBudget::default(),
             max_bytes,
             index: 0,
             description: String::new(),
@@ -139,6 +140,7 @@ struct PatchExecution<'a> {
     /// An upper bound for the length of the value.
     bytes: usize,
     work: usize,
+    budget: TreeBudget,
     max_bytes: usize,
     /// The index of the current operation.
     index: usize,
@@ -168,8 +170,9 @@ impl<'a> PatchExecution<'a> {
             }
             Operation::Copy { from, path } => {
                 let found = self.find(from)?;
-                let bytes = found.size().bytes;
-                let copied = found.clone();
+                let (bytes, memory) = (found.size().bytes, found.memory_bytes());
+                self.budget.take(memory)?;
+                let copied = self.find(from)?.clone();
                 self.count_work(bytes)?;
                 self.add(path, copied)
             }
@@ -259,7 +262,7 @@ impl<'a> PatchExecution<'a> {
             if work > MAX_WORK_BYTES {
                 return Err(PatchError::TooMuchWork);
             }
-            tree.open();
+            tree.open(&mut self.budget)?;
             let Some((step, rest)) = steps.split_first() else { break };
             tree = match tree {
                 Tree::Object(object) => {

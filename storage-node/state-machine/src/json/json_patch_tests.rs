@@ -208,7 +208,8 @@ fn the_size_of_the_result_is_limited() {
     // Each copy doubles the value.
     let copies = (0..60).map(|at| format!(r#"{{"op":"copy","from":"","path":"/{at}"}}"#)).collect::<Vec<_>>();
     let doubling = format!("[{}]", copies.join(","));
-    assert_eq!(patched(r#"{"a":1}"#, &doubling), Err(PatchError::TooLong));
+    assert_eq!(patched_within(r#"{"a":1}"#, &doubling, 16 << 10), Err(PatchError::TooLong));
+    assert_eq!(patched(r#"{"a":1}"#, &doubling), Err(PatchError::TooManyParts));
     // Each copy adds a level.
     let deeper = vec![r#"{"op":"copy","from":"","path":"/a"}"#; 200].join(",");
     assert!(matches!(patched("{}", &format!("[{deeper}]")), Err(PatchError::TooDeep | PatchError::TooLong)));
@@ -219,4 +220,12 @@ fn the_work_of_a_patch_is_limited() {
     let value = format!("[{}]", vec!["1"; 500_000].join(","));
     let insertions = vec![r#"{"op":"add","path":"/0","value":2}"#; 1_000].join(",");
     assert_eq!(patched_within(&value, &format!("[{insertions}]"), 8 << 20), Err(PatchError::TooMuchWork));
+}
+
+#[test]
+fn the_memory_of_a_patch_is_limited() {
+    let array = format!("[{}]", vec!["1"; 2 << 20].join(","));
+    let append = r#"[{"op":"add","path":"/-","value":2}]"#;
+    assert_eq!(patched_within(&array, append, 8 << 20), Err(PatchError::TooManyParts));
+    assert!(patched_within(&format!("[{array}]"), append, 8 << 20).is_ok(), "the array stays text");
 }

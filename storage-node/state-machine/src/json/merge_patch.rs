@@ -3,21 +3,26 @@
 
 use super::patch::{PatchError, encode};
 use super::text::{Json, Kind};
-use super::tree::Tree;
+use super::tree::{MEMBER_BYTES, OBJECT_BYTES, Tree, TreeBudget};
 
 /// Applies a patch to a value, or to a missing one. The result may have at most `max_bytes` bytes.
 pub fn merge(value: Option<Json<'_>>, patch: Json<'_>, max_bytes: usize) -> Result<Vec<u8>, PatchError> {
     let mut tree = value.map(Tree::Text);
-    merge_into(&mut tree, patch);
+    merge_into(&mut tree, patch, &mut TreeBudget::default())?;
     encode(&tree.unwrap_or(Tree::Text(patch)), max_bytes)
 }
 
 /// Recursive. The depth is limited by that of the patch, which is limited as for every JSON value.
-fn merge_into<'a>(target: &mut Option<Tree<'a>>, patch: Json<'a>) {
+fn merge_into<'a>(
+    target: &mut Option<Tree<'a>>,
+    patch: Json<'a>,
+    budget: &mut TreeBudget,
+) -> Result<(), PatchError> {
     if patch.kind() != Kind::Object {
         *target = Some(Tree::Text(patch));
-        return;
+        return Ok(());
     }
+    budget.take(OBJECT_BYTES)?;
     let tree = target.get_or_insert_with(Tree::empty_object);
     // An empty patch must not change the text of an object.
     let is_object = match tree {
@@ -26,31 +31,33 @@ fn merge_into<'a>(target: &mut Option<Tree<'a>>, patch: Json<'a>) {
         Tree::Object(_) => true,
     };
     if is_object && patch.members().next().is_none() {
-        return;
+        return Ok(());
     }
     if !is_object {
         *tree = Tree::empty_object();
     }
-    tree.open();
-    let Tree::Object(object) = tree else { return };
+    tree.open(budget)?;
+    let Tree::Object(object) = tree else { return Ok(()) };
     for (name, change) in patch.members() {
         let key = name.as_string().unwrap_or_default();
         if change.kind() == Kind::Null {
             object.remove(&key);
         } else if let Some(value) = object.get_mut(&key) {
             let mut member = Some(std::mem::replace(value, Tree::Text(change)));
-            merge_into(&mut member, change);
+            merge_into(&mut member, change, budget)?;
             if let Some(merged) = member {
                 *value = merged;
             }
         } else {
+            budget.take(MEMBER_BYTES)?;
             let mut member = None;
-            merge_into(&mut member, change);
+            merge_into(&mut member, change, budget)?;
             if let Some(value) = member {
                 object.set_encoded(name, value);
             }
         }
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -41,6 +41,9 @@ pub enum PatchError {
     /// The patch would block other operations for too long.
     #[error("the patch takes too much work for a value of this length: split it into several patches")]
     TooMuchWork,
+    /// The patch would take too much memory.
+    #[error("the arrays and objects that the patch changes have too many parts: write the whole value")]
+    TooManyParts,
 }
 
 /// Encodes the patched value, if it has at most `max_bytes` bytes and not too many levels.

@@ -57,8 +57,8 @@ pub trait PathTarget: Copy {
     fn member(self, name: &str) -> Option<Self>;
     /// The element with this index, if this is an array that has it; -1 is the last.
     fn element(self, number: i64) -> Option<Self>;
-    /// Appends all elements or member values to `found`.
-    fn all_into(self, found: &mut Vec<Self>);
+    /// Whether an element or a member value passes the test. They are tested in order.
+    fn any_part(self, test: impl FnMut(Self) -> bool) -> bool;
 }
 
 impl Path {
@@ -92,21 +92,34 @@ impl Path {
         Ok((Self { steps }, end))
     }
 
-    /// The values that the path selects, in document order.
-    pub fn select<F: PathTarget>(&self, value: F) -> Vec<F> {
-        let mut found = vec![value];
-        for step in &self.steps {
-            found = match step {
-                Step::Member(name) => found.into_iter().filter_map(|value| value.member(name)).collect(),
-                Step::Element(at) => found.into_iter().filter_map(|value| value.element(*at)).collect(),
-                Step::All => {
-                    let mut inner = Vec::new();
-                    found.into_iter().for_each(|value| value.all_into(&mut inner));
-                    inner
-                }
-            };
+    /// Whether a selected value passes the test. They are tested in document order, and never collected:
+    /// a list of them can be much larger than their text.
+    pub fn any<F: PathTarget>(&self, value: F, mut test: impl FnMut(F) -> bool) -> bool {
+        fn follow<F: PathTarget>(steps: &[Step], value: F, test: &mut impl FnMut(F) -> bool) -> bool {
+            let Some((step, rest)) = steps.split_first() else { return test(value) };
+            match step {
+                Step::Member(name) => value.member(name).is_some_and(|part| follow(rest, part, test)),
+                Step::Element(at) => value.element(*at).is_some_and(|part| follow(rest, part, test)),
+                Step::All => value.any_part(|part| follow(rest, part, test)),
+            }
         }
-        found
+        follow(&self.steps, value, &mut test)
+    }
+
+    /// Visits the selected values in document order.
+    pub fn for_each<F: PathTarget>(&self, value: F, mut visit: impl FnMut(F)) {
+        self.any(value, |found| {
+            visit(found);
+            false
+        });
+    }
+
+    /// The selected values.
+    #[cfg(test)]
+    pub fn select<F: PathTarget>(&self, value: F) -> Vec<F> {
+        let mut all = Vec::new();
+        self.for_each(value, |found| all.push(found));
+        all
     }
 
     /// Whether the path can select more than one value.
@@ -167,7 +180,7 @@ impl fmt::Display for Path {
     }
 }
 
-impl<'v> PathTarget for &'v Value {
+impl PathTarget for &Value {
     fn member(self, name: &str) -> Option<Self> {
         self.as_object()?.get(name)
     }
@@ -177,11 +190,11 @@ impl<'v> PathTarget for &'v Value {
         elements.get(resolve_index(number, elements.len())?)
     }
 
-    fn all_into(self, found: &mut Vec<&'v Value>) {
+    fn any_part(self, test: impl FnMut(Self) -> bool) -> bool {
         match self {
-            Value::Array(elements) => found.extend(elements),
-            Value::Object(members) => found.extend(members.values()),
-            _ => {}
+            Value::Array(elements) => elements.iter().any(test),
+            Value::Object(members) => members.values().any(test),
+            _ => false,
         }
     }
 }

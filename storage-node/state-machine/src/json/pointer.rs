@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::text::MAX_DEPTH;
+
 /// The most bytes of a pointer.
 const MAX_POINTER_BYTES: usize = 4096;
 
@@ -29,6 +31,9 @@ impl Pointer {
                 _ => Err(format!("{text:?} is not a JSON Pointer: it must be empty or start with /")),
             };
         };
+        if rest.split('/').count() > MAX_DEPTH {
+            return Err(format!("a pointer has at most {MAX_DEPTH} steps"));
+        }
         let tokens = rest.split('/').map(Token::parse).collect::<Result<_, _>>()?;
         Ok(Self { tokens })
     }

@@ -110,18 +110,20 @@ impl Projection {
 }
 
 fn select_into(path: &Path, json: Json<'_>, out: &mut Vec<u8>) -> bool {
-    let found = path.select(json);
     if !path.may_select_many() {
-        found.first().inspect(|found| out.extend_from_slice(found.text().as_bytes()));
-        return !found.is_empty();
+        return path.any(json, |found| {
+            out.extend_from_slice(found.text().as_bytes());
+            true
+        });
     }
     out.push(b'[');
-    for (index, found) in found.iter().enumerate() {
-        if index > 0 {
+    let start = out.len();
+    path.for_each(json, |found| {
+        if out.len() > start {
             out.push(b',');
         }
         out.extend_from_slice(found.text().as_bytes());
-    }
+    });
     out.push(b']');
     true
 }

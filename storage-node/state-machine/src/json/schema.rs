@@ -11,6 +11,7 @@ use jsonschema::{Draft, PatternOptions, Validator};
 use serde_json::Value;
 
 use super::text::Json;
+use super::tree::{ELEMENT_BYTES, MAX_TREE_BYTES, MEMBER_BYTES, OBJECT_BYTES};
 
 /// The most bytes of a schema.
 pub const MAX_SCHEMA_BYTES: usize = 64 << 10;
@@ -20,12 +21,19 @@ const MAX_PARTS: usize = 20_000;
 const MAX_LEVELS: usize = 200;
 /// The most memory of each compiled pattern.
 const MAX_PATTERN_BYTES: usize = 1 << 20;
+/// The most memory of all patterns together. Each gets an equal part.
+const MAX_ALL_PATTERNS_BYTES: usize = 8 << 20;
+/// The largest product of the memory of a value and the parts of a schema with alternatives for which an
+/// error names its place.
+const MAX_EXPLAINED_BYTES: usize = 4 << 20;
 /// The most characters of a validation error.
 const MAX_ERROR_CHARS: usize = 400;
 
 /// A compiled schema.
 pub struct Schema {
     validator: Validator,
+    parts: usize,
+    has_alternatives: bool,
 }
 
 impl Schema {
@@ -41,11 +49,12 @@ impl Schema {
             return Err("a schema must be an object, true or false".to_owned());
         }
         let mut measure = SizeCheck { root: &schema, known: HashMap::new(), expanding: Vec::new(), depth: 0 };
-        measure.size(&schema, Members::RootKeywords)?;
+        let Size { parts, .. } = measure.size(&schema, Members::RootKeywords)?;
+        let pattern_bytes = MAX_PATTERN_BYTES.min(MAX_ALL_PATTERNS_BYTES / count_patterns(&schema).max(1));
         let validator = jsonschema::options()
             .with_draft(draft_of(&schema)?)
             .with_pattern_options(
-                PatternOptions::regex().size_limit(MAX_PATTERN_BYTES).dfa_size_limit(MAX_PATTERN_BYTES),
+                PatternOptions::regex().size_limit(pattern_bytes).dfa_size_limit(pattern_bytes),
             )
             .offline()
             .build(&schema)
@@ -53,14 +62,24 @@ impl Schema {
                 let place = location(error.instance_path().as_str());
                 format!("the schema is invalid: {} ({place})", truncated(error.to_string()))
             })?;
-        Ok(Self { validator })
+        let text = schema.to_string();
+        Ok(Self { validator, parts, has_alternatives: text.contains("anyOf") || text.contains("oneOf") })
     }
 
     /// Validates a value. An error names the invalid part of the value and the violated part of the
     /// schema.
     pub fn check(&self, value: Json<'_>) -> Result<(), String> {
+        let bytes = tree_bytes(value) + value.text().len();
+        if bytes > MAX_TREE_BYTES {
+            return Err("the value has too many parts to be checked against the schema".to_owned());
+        }
         let value: Value = serde_json::from_str(value.text())
             .map_err(|why| format!("the value cannot be checked against the schema: {why}"))?;
+        // The error of `anyOf` has those of all alternatives, each with a copy of its part of the value.
+        if bytes.saturating_mul(self.parts) > MAX_EXPLAINED_BYTES && self.has_alternatives {
+            let why = || "the value does not match the schema, and is too large to say where".to_owned();
+            return self.validator.is_valid(&value).then_some(()).ok_or_else(why);
+        }
         self.validator.validate(&value).map_err(|error| {
             let (at, by) = (location(error.instance_path().as_str()), error.schema_path().as_str());
             // Without the value itself, which may be long and which the client knows.
@@ -73,6 +92,31 @@ impl Schema {
 impl fmt::Debug for Schema {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.write_str("Schema")
+    }
+}
+
+/// The memory of a value after it was parsed completely.
+fn tree_bytes(value: Json<'_>) -> usize {
+    let bytes = value.bytes_outside_strings().map(|byte| match byte {
+        b'{' => OBJECT_BYTES,
+        b':' => MEMBER_BYTES - ELEMENT_BYTES,
+        // A vector has room for at least four elements.
+        b'[' => 4 * ELEMENT_BYTES,
+        b',' => ELEMENT_BYTES,
+        _ => 0,
+    });
+    bytes.sum()
+}
+
+fn count_patterns(schema: &Value) -> usize {
+    match schema {
+        Value::Array(elements) => elements.iter().map(count_patterns).sum(),
+        Value::Object(members) => {
+            let names = members.get("patternProperties").and_then(Value::as_object);
+            let own = usize::from(members.contains_key("pattern")) + names.map_or(0, serde_json::Map::len);
+            own + members.values().map(count_patterns).sum::<usize>()
+        }
+        _ => 0,
     }
 }
 

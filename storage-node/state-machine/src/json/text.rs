@@ -105,23 +105,64 @@ impl<'a> Json<'a> {
         serde_json::from_str(self.text).ok().map(Cow::Owned)
     }
 
+    /// The members in the order of their names. The last member with a name counts.
+    pub fn members_by_name(self) -> impl ExactSizeIterator<Item = (Cow<'a, str>, Json<'a>)> {
+        let member = move |(name, value)| (self.at(name).as_string().unwrap_or_default(), self.at(value));
+        self.member_spans().into_iter().map(member)
+    }
+
+    /// Each name at its first position with its last value, sorted by name. A hash map would take several
+    /// times as much memory.
+    fn member_spans(self) -> Vec<(Span, Span)> {
+        let span = |part: Self| {
+            let start = part.text.as_ptr().addr() - self.text.as_ptr().addr();
+            (start as u32, (start + part.text.len()) as u32)
+        };
+        let name = |span| self.at(span).as_string();
+        let mut members: Vec<_> = self.members().map(|(name, value)| (span(name), span(value))).collect();
+        members.sort_unstable_by_key(|member| (name(member.0), member.0));
+        members.dedup_by(|later, first| {
+            let is_same = name(later.0) == name(first.0);
+            if is_same {
+                first.1 = later.1;
+            }
+            is_same
+        });
+        members
+    }
+
+    fn at(self, (start, end): Span) -> Self {
+        Self { text: self.text.get(start as usize..end as usize).unwrap_or("null") }
+    }
+
     /// The number of nesting levels; 0 for a scalar.
     pub fn depth(self) -> usize {
-        let (mut depth, mut max, mut in_string, mut escaped) = (0_usize, 0, false, false);
-        for byte in self.text.bytes() {
+        let (mut depth, mut max) = (0_usize, 0);
+        for byte in self.bytes_outside_strings() {
             match byte {
-                _ if escaped => escaped = false,
-                b'\\' if in_string => escaped = true,
-                b'"' => in_string = !in_string,
-                b'[' | b'{' if !in_string => {
+                b'[' | b'{' => {
                     depth += 1;
                     max = max.max(depth);
                 }
-                b']' | b'}' if !in_string => depth = depth.saturating_sub(1),
+                b']' | b'}' => depth = depth.saturating_sub(1),
                 _ => {}
             }
         }
         max
+    }
+
+    /// The text without the content of strings.
+    pub fn bytes_outside_strings(self) -> impl Iterator<Item = u8> {
+        let (mut in_string, mut escaped) = (false, false);
+        self.text.bytes().filter(move |byte| {
+            match byte {
+                _ if escaped => escaped = false,
+                b'\\' if in_string => escaped = true,
+                b'"' => in_string = !in_string,
+                _ => {}
+            }
+            !in_string
+        })
     }
 
     /// Whether this is a string with this content.
@@ -143,6 +184,9 @@ impl fmt::Debug for Json<'_> {
     }
 }
 
+/// The start and the end of a part in the text of a value.
+type Span = (u32, u32);
+
 /// The last member with a name counts, as in most JSON parsers.
 impl PathTarget for Json<'_> {
     fn member(self, name: &str) -> Option<Self> {
@@ -156,23 +200,13 @@ impl PathTarget for Json<'_> {
         self.elements().nth(resolve_index(number, self.elements().count())?)
     }
 
-    fn all_into(self, found: &mut Vec<Self>) {
-        match self.kind() {
-            Kind::Array => found.extend(self.elements()),
-            Kind::Object => {
-                let begin = found.len();
-                let mut positions: std::collections::HashMap<Cow<'_, str>, usize> =
-                    std::collections::HashMap::new();
-                for (name, value) in self.members() {
-                    let at = *positions.entry(name.as_string().unwrap_or_default()).or_insert(found.len());
-                    match found.get_mut(at).filter(|_| at >= begin) {
-                        Some(earlier) => *earlier = value,
-                        None => found.push(value),
-                    }
-                }
-            }
-            _ => {}
+    fn any_part(self, test: impl FnMut(Self) -> bool) -> bool {
+        if self.kind() != Kind::Object {
+            return self.elements().any(test);
         }
+        let mut members = self.member_spans();
+        members.sort_unstable();
+        members.into_iter().map(|(_, value)| self.at(value)).any(test)
     }
 }
 

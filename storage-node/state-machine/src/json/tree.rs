@@ -9,7 +9,32 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use super::equal::equal;
+use super::patch::PatchError;
 use super::text::{Json, Kind};
+
+/// The most memory of a parsed value. A tree can be a hundred times as large as its text. This limit and
+/// the sizes below must never change: every replica must reject the same operations.
+pub const MAX_TREE_BYTES: usize = 32 << 20;
+/// The memory of an array element.
+pub const ELEMENT_BYTES: usize = 32;
+/// The memory of a member.
+pub const MEMBER_BYTES: usize = 128;
+/// The memory of an object without its members.
+pub const OBJECT_BYTES: usize = 512;
+
+/// Counts the memory of a tree.
+#[derive(Debug, Default)]
+pub struct TreeBudget {
+    used: usize,
+}
+
+impl TreeBudget {
+    /// Counts more memory. Fails over [`MAX_TREE_BYTES`].
+    pub fn take(&mut self, bytes: usize) -> Result<(), PatchError> {
+        self.used += bytes;
+        if self.used > MAX_TREE_BYTES { Err(PatchError::TooManyParts) } else { Ok(()) }
+    }
+}
 
 /// A value.
 #[derive(Debug, Clone)]
@@ -54,18 +79,38 @@ impl Tree<'_> {
     }
 
     /// Opens an array or object. Other values are unchanged.
-    pub fn open(&mut self) {
-        let Self::Text(json) = *self else { return };
+    pub fn open(&mut self, budget: &mut TreeBudget) -> Result<(), PatchError> {
+        let Self::Text(json) = *self else { return Ok(()) };
         match json.kind() {
-            Kind::Array => *self = Self::Array(json.elements().map(Self::Text).collect()),
+            Kind::Array => {
+                let element = |element| budget.take(ELEMENT_BYTES).map(|()| Self::Text(element));
+                *self = Self::Array(json.elements().map(element).collect::<Result<_, _>>()?);
+            }
             Kind::Object => {
+                budget.take(OBJECT_BYTES)?;
                 let mut object = Object::default();
                 for (name, value) in json.members() {
+                    budget.take(MEMBER_BYTES)?;
                     object.set_encoded(name, Self::Text(value));
                 }
                 *self = Self::Object(Box::new(object));
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// The memory of the opened containers.
+    pub fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Text(_) => 0,
+            Self::Array(elements) => {
+                elements.iter().map(|element| ELEMENT_BYTES + element.memory_bytes()).sum()
+            }
+            Self::Object(object) => {
+                let values = object.members.iter().flatten().map(|member| member.value.memory_bytes());
+                OBJECT_BYTES + object.members.len() * MEMBER_BYTES + values.sum::<usize>()
+            }
         }
     }
 
@@ -139,15 +184,10 @@ impl Tree<'_> {
                     && others.next().is_none()
             }
             Self::Object(object) => {
-                let others: HashMap<_, _> = other
-                    .members()
-                    .map(|(name, value)| (name.as_string().unwrap_or_default(), value))
-                    .collect();
+                let mut others = other.members_by_name();
                 other.kind() == Kind::Object
                     && others.len() == object.positions.len()
-                    && others
-                        .iter()
-                        .all(|(name, other)| object.get(name).is_some_and(|value| value.equals(*other)))
+                    && others.all(|(name, other)| object.get(&name).is_some_and(|value| value.equals(other)))
             }
         }
     }

@@ -62,7 +62,7 @@ fn patch_failure(error: &PatchError) -> Failure {
         PatchError::TestFailed { .. } => Why::TestFailed,
         PatchError::TooLong => Why::TooLong,
         PatchError::TooDeep => Why::TooDeep,
-        PatchError::TooMuchWork => Why::TooMuchWork,
+        PatchError::TooMuchWork | PatchError::TooManyParts => Why::TooMuchWork,
     };
     let detail = Detail::Unsuitable(Unsuitable { why: why.into() });
     Failure::new(Code::FailedPrecondition, error.to_string(), Some(detail))
