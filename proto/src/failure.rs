@@ -207,6 +207,16 @@ pub fn write_queue_full() -> Failure {
     retry_after("too many writes are queued on this node", 20)
 }
 
+/// This node has no memory for a request, or for the response to a read; nothing was done.
+pub fn memory_limit_reached() -> Failure {
+    retry_after("this node holds too many large requests and responses; nothing was done", 100)
+}
+
+/// This node has no memory for the response to a write.
+pub fn response_dropped() -> Failure {
+    outcome_unknown("the node had no memory for the response")
+}
+
 /// The retry delay while a disk is nearly full. All other overload passes much sooner.
 pub const DISK_FULL_RETRY_MS: u64 = 5_000;
 

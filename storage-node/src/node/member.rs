@@ -244,6 +244,7 @@ impl Member {
             },
             map_refresh: Arc::clone(&newest),
             max_pending_write_bytes: limits.max_pending_write_bytes,
+            max_read_bytes: node.config.connections.max_connection_bytes,
             disk: Arc::clone(&node.disk),
             metrics: Arc::clone(&node.metrics),
             slow: Arc::clone(&node.slow),

@@ -219,7 +219,7 @@ impl Peer for PeerService {
         let signal = Arc::new(Signal::default());
         let partition_watch =
             PartitionWatch::for_remote(&member.router, &request, &signal).map_err(Failure::into_status)?;
-        let responses = remote::serve(partition_watch, signal).map(Ok);
+        let responses = remote::serve(&member.router, partition_watch, signal).map(Ok);
         Ok(Response::new(responses.take_until(member.closing().cancelled_owned()).boxed()))
     }
 

@@ -23,6 +23,7 @@ use super::limits::Limits;
 use super::local::{LocalError, reads};
 use super::map_refresh::MapRefresh;
 use super::operation_properties::{fill_in, operation_label};
+use super::read_memory::ReadMemory;
 use super::read_snapshots::ReadSnapshots;
 use super::redaction::Redaction;
 use super::request_metrics::{self, Attempts, RequestMetrics};
@@ -63,6 +64,8 @@ pub struct Parts {
     pub map_refresh: Arc<MapRefresh>,
     /// The maximum size of the write queue.
     pub max_pending_write_bytes: usize,
+    /// The maximum size of the partial results of all reads.
+    pub max_read_bytes: usize,
     /// Watches the free space of the disk.
     pub disk: Arc<DiskMonitor>,
     /// The metrics of the node.
@@ -83,6 +86,7 @@ pub struct Router {
     pub(super) leader_hints: Mutex<HashMap<PartitionId, NodeId>>,
     /// The read snapshots of scans and queries on this node.
     pub(super) read_snapshots: Arc<ReadSnapshots>,
+    pub(crate) read_memory: ReadMemory,
 }
 
 /// A validated operation and its table.
@@ -142,6 +146,7 @@ impl Router {
         let refused = parts.metrics.writes_rejected_overload.clone();
         let admission = Admission::new(parts.max_pending_write_bytes, refused);
         Arc::new(Self {
+            read_memory: ReadMemory::new(parts.max_read_bytes),
             parts,
             admission,
             leader_hints: Mutex::default(),
@@ -532,6 +537,10 @@ impl Router {
         match self.parts.peers.forward(node, request).await {
             Ok(response) => {
                 match OperationResult::decode(response.result).ok().and_then(|done| done.result) {
+                    // The other node has dropped the response.
+                    Some(ResultKind::Failure(failure)) if !writes && failure.is_unknown() => {
+                        Attempt::Retry(None)
+                    }
                     Some(ResultKind::Failure(failure)) => from_local(Err(failure.into())),
                     Some(outcome) => Attempt::Done(outcome),
                     None if writes => Attempt::Failed(failure::outcome_unknown(

@@ -228,11 +228,8 @@ impl Router {
         let Ok(response) = self.parts.peers.forward(node, request).await else {
             return Err(LocalError::NoLeader);
         };
-        let Some(mut page) = P::page_from(response) else {
-            return Err(LocalError::Failed(failure::internal(
-                "the response to a forwarded page request has no page",
-            )));
-        };
+        // A busy node responds without a page.
+        let Some(mut page) = P::page_from(response) else { return Err(LocalError::NoLeader) };
         match P::failure(&mut page).take() {
             None => Ok(page),
             Some(failure) => Err(failure.into()),

@@ -22,6 +22,7 @@ use super::context::Context;
 use super::cursor::CursorPosition;
 use super::operations::{Router, deadline_exceeded};
 use super::page_requests::{MAX_CONCURRENT_PARTITIONS, PageError, PageRequest, PageScope};
+use super::read_memory::PartialResults;
 use super::read_snapshots::SnapshotHandle;
 use super::request_metrics::RequestMetrics;
 use crate::seams::runtime;
@@ -105,8 +106,10 @@ struct Part {
 }
 
 /// The merged page.
-#[derive(Default)]
 struct MergedPage {
+    memory: PartialResults,
+    /// The size of the items.
+    bytes: u64,
     items: Vec<Item>,
     /// Where the next page continues. None: this is the last page.
     last: Option<IndexPosition>,
@@ -187,7 +190,14 @@ impl Router {
         snapshot: &SnapshotHandle,
         boundaries: &SnapshotBoundaries,
     ) -> Result<MergedPage, PageError> {
-        let mut merged = MergedPage::default();
+        let mut merged = MergedPage {
+            memory: self.read_memory.partial_results(),
+            bytes: 0,
+            items: Vec::new(),
+            last: None,
+            count: 0,
+            plan: QueryPlan::default(),
+        };
         if read.is_empty {
             return Ok(merged);
         }
@@ -211,7 +221,7 @@ impl Router {
             (limit.div_ceil(among) + EXTRA_ITEMS_PER_PARTITION).min(limit + 1),
             max_bytes / among + EXTRA_BYTES_PER_PARTITION,
         );
-        let (mut bytes, mut last_item) = (0, None);
+        let mut last_item = None;
         for _ in 0..read.max_rounds {
             self.fetch_items::<P>(context, &read.request, limits, snapshot, &mut parts, &mut merged).await?;
             // Items after this position may follow others that have not been read yet.
@@ -223,11 +233,11 @@ impl Router {
                 None => true,
             };
             while let Some(part) = next_part(&mut parts, reverse) {
-                if merged.items.len() as u64 == limit || bytes >= max_bytes {
+                if merged.items.len() as u64 == limit || merged.bytes >= max_bytes {
                     return Ok(MergedPage { last: last_item, ..merged });
                 }
                 let Some((position, item)) = part.items.pop_front_if(is_next) else { break };
-                bytes += (item.key.len() + item.value.len()) as u64 + 32;
+                merged.bytes += item_bytes(&item);
                 last_item = Some(position);
                 merged.items.push(item);
             }
@@ -250,7 +260,7 @@ impl Router {
         merged: &mut MergedPage,
     ) -> Result<(), PageError> {
         let mut pending = Vec::new();
-        for part in parts.iter_mut().filter(|part| part.more && part.items.is_empty()) {
+        for (index, part) in parts.iter().enumerate().filter(|(_, part)| part.more && part.items.is_empty()) {
             let reference = snapshot.reference(part.responded);
             let mut request = request.for_partition(part.partition, part.buckets, limits, reference);
             if let Some(last) = &part.last {
@@ -259,13 +269,15 @@ impl Router {
             let (router, context) = (Arc::clone(self), context.clone());
             pending.push(async move {
                 let page = router.fetch_page(&context, request).await?;
-                Ok::<_, PageError>((part, P::index_page_of(page)))
+                Ok::<_, PageError>((index, P::index_page_of(page)))
             });
         }
         merged.plan.requests += pending.len() as u32;
         let mut pages = stream::iter(pending).buffer_unordered(MAX_CONCURRENT_PARTITIONS);
+        let (max_bytes, mut buffered) = (self.limits().page_bytes, buffered_bytes(parts));
         while let Some(result) = pages.next().await {
-            let (part, page) = result?;
+            let (index, page) = result?;
+            let Some(part) = parts.get_mut(index) else { continue };
             part.responded = true;
             part.last = page.last.or(part.last.take());
             part.more = page.more;
@@ -273,6 +285,12 @@ impl Router {
                 let item = hit.item?;
                 Some((IndexPosition { value: hit.value, key: item.key.clone() }, item))
             }));
+            buffered += buffered_bytes(std::slice::from_ref(part));
+            if buffered > 2 * max_bytes {
+                drop_items_after(parts, max_bytes.saturating_sub(merged.bytes), request.scope().reverse);
+                buffered = buffered_bytes(parts);
+            }
+            merged.memory.grow_to((merged.bytes + buffered) as usize).map_err(PageError::Failed)?;
             merged.count += page.count;
             merged.plan.entries += page.entries;
             merged.plan.items += page.items;
@@ -302,6 +320,42 @@ impl Router {
         }
         tokio::time::sleep(Duration::from_millis(runtime::random_between(5, 20))).await;
         self.find_table(table.name.as_str()).map(drop)
+    }
+}
+
+/// The size that an item counts as on a page.
+fn item_bytes(item: &Item) -> u64 {
+    (item.key.len() + item.value.len()) as u64 + 32
+}
+
+fn buffered_bytes(parts: &[Part]) -> u64 {
+    parts.iter().flat_map(|part| &part.items).map(|(_, item)| item_bytes(item)).sum()
+}
+
+/// Drops the items that follow the next `bytes`, because the page ends before them. Each partition returns
+/// at least one item, and all of them could otherwise fill the memory.
+fn drop_items_after(parts: &mut [Part], bytes: u64, reverse: bool) {
+    let mut all: Vec<_> = parts.iter().flat_map(|part| &part.items).collect();
+    all.sort_by(|one, other| if reverse { other.0.cmp(&one.0) } else { one.0.cmp(&other.0) });
+    let mut sum = 0;
+    let last = all.into_iter().find(|(_, item)| {
+        sum += item_bytes(item);
+        sum >= bytes
+    });
+    let Some(last) = last.map(|(position, _)| position.clone()) else { return };
+    // A position from another node shares the buffer of its whole response.
+    let copy = |position: &IndexPosition| IndexPosition {
+        value: Bytes::copy_from_slice(&position.value),
+        key: Bytes::copy_from_slice(&position.key),
+    };
+    for part in parts {
+        let kept = part.items.partition_point(|(at, _)| if reverse { *at >= last } else { *at <= last });
+        // The first dropped position stays, and shows that another page follows.
+        part.items.truncate(kept + 1);
+        if let Some(next) = part.items.get_mut(kept) {
+            *next = (copy(&next.0), Item::default());
+            part.last = part.last.as_ref().map(copy);
+        }
     }
 }
 

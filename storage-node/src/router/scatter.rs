@@ -15,7 +15,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt, join_all};
+use parking_lot::Mutex;
 use placement::{PartitionId, Table};
+use prost::Message as _;
 use proto::failure;
 use proto::v1::{BatchRequest, BatchResponse, Failure, GetResponse, Operation, Result as OperationResult};
 use proto::{OperationKind, ResultKind};
@@ -24,10 +26,13 @@ use tokio::sync::Semaphore;
 
 use super::context::Context;
 use super::operations::{Prepared, Router};
+use super::read_memory::PartialResults;
 use crate::seams::runtime;
 
 /// How many partitions a batch reads from at the same time: each response may fill a whole message.
 const MAX_CONCURRENT_READS: usize = 8;
+/// The result of a write is never dropped if it has at most this size.
+const SMALL_RESULT_BYTES: usize = 512;
 /// The retry delay after the map has changed during a batch.
 const RETRY_DELAY_MS: (u64, u64) = (5, 20);
 
@@ -120,15 +125,23 @@ impl Router {
         let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_READS));
         let is_limited = of_partitions.len() > MAX_CONCURRENT_READS;
         let mut begun = Vec::with_capacity(of_partitions.len());
+        let waits = of_partitions.len() > 1 || some_read && some_write;
+        let memory = waits.then(|| Arc::new(Mutex::new(self.read_memory.partial_results())));
+        let mut push = |share| {
+            begun.push(match &memory {
+                Some(memory) => with_memory_limit(share, Arc::clone(memory)),
+                None => share,
+            });
+        };
         for shares in of_partitions.into_values() {
             if !shares.writes.places.is_empty() {
-                begun.push(self.begin_share(context, table, shares.writes));
+                push(self.begin_share(context, table, shares.writes));
             }
             if shares.reads.places.is_empty() {
                 continue;
             }
             if !is_limited {
-                begun.push(self.begin_share(context, table, shares.reads));
+                push(self.begin_share(context, table, shares.reads));
                 continue;
             }
             let (router, context, table) = (Arc::clone(self), context.clone(), table.clone());
@@ -137,12 +150,16 @@ impl Router {
                 let _permit = permits.acquire().await;
                 router.begin_share(&context, &table, shares.reads).await
             };
-            begun.push(read.boxed());
+            push(read.boxed());
         }
         if begun.len() == 1 {
             return begun.swap_remove(0);
         }
-        async move { join_all(begun).await.into_iter().flatten().collect() }.boxed()
+        async move {
+            let _memory = memory;
+            join_all(begun).await.into_iter().flatten().collect()
+        }
+        .boxed()
     }
 
     fn begin_share(
@@ -184,6 +201,42 @@ impl Router {
             }
         }
         .boxed()
+    }
+}
+
+/// Counts the results of a partition while they wait for those of others. Values over the limit of the
+/// batch or of the node are dropped at once, before the next partition is read.
+fn with_memory_limit(
+    share: BoxFuture<'static, Vec<(usize, OperationResult)>>,
+    memory: Arc<Mutex<PartialResults>>,
+) -> BoxFuture<'static, Vec<(usize, OperationResult)>> {
+    let mut limited = share.map(move |mut results| {
+        let mut memory = memory.lock();
+        for (_, result) in &mut results {
+            let held = match &result.result {
+                Some(ResultKind::Get(GetResponse { item: Some(item) })) => {
+                    match memory.bytes() + item.value.len() {
+                        read if read > MAX_OPERATION_READ_BYTES => Err(read_limit_failure(read as u64)),
+                        read => memory.grow_to(read),
+                    }
+                }
+                Some(ResultKind::Txn(_) | ResultKind::Modify(_))
+                    if result.encoded_len() > SMALL_RESULT_BYTES =>
+                {
+                    let bytes = memory.bytes() + result.encoded_len();
+                    memory.grow_to(bytes).map_err(|_| failure::response_dropped())
+                }
+                _ => Ok(()),
+            };
+            if let Err(failure) = held {
+                *result = failure.into();
+            }
+        }
+        results
+    });
+    match (&mut limited).now_or_never() {
+        Some(results) => std::future::ready(results).boxed(),
+        None => limited.boxed(),
     }
 }
 

@@ -37,6 +37,8 @@ fn span_of(positions: &[RangePosition]) -> Option<BucketRange> {
 
 /// The approximate size of one batch of events.
 const PAGE_BYTES: usize = 256 << 10;
+/// The most pairs of an event and an interest in a batch. Each event can match thousands of interests.
+const MAX_PAGE_MATCHES: usize = 32 << 10;
 
 /// An interest, and the content of its events.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -281,14 +283,24 @@ impl PartitionWatch {
         }
         let from_queues = at_one_revision.then(|| self.read_queues(first, up_to)).flatten();
         let from_history = from_queues.is_none();
-        let page = match from_queues {
+        let mut page = match from_queues {
             Some(page) => page,
             None => self.read_history()?,
         };
         // A replica that is behind may own more buckets than the partition has according to the
         // watch.
         let changes = page.changes.iter().filter(|seen| self.partition.buckets.contains(seen.bucket));
-        let events = changes.filter_map(|seen| self.event_of(seen)).collect();
+        let (mut events, mut matches) = (Vec::<Event>::new(), 0);
+        for event in changes.filter_map(|seen| self.event_of(seen)) {
+            if let Some(last) =
+                events.last().filter(|last| matches > MAX_PAGE_MATCHES && last.revision < event.revision)
+            {
+                page.up_to = last.revision;
+                break;
+            }
+            matches += event.interests.len();
+            events.push(event);
+        }
         // The position never moves back, even if the replica is behind.
         for position in &mut self.positions {
             position.after = position.after.max(page.up_to);
@@ -329,6 +341,9 @@ impl PartitionWatch {
         let mut changes = Vec::new();
         for subscription in self.subscriptions.values() {
             changes.extend(subscription.between(after, up_to)?);
+            if changes.len() > MAX_PAGE_MATCHES {
+                return None;
+            }
         }
         if self.subscriptions.len() > 1 {
             changes.sort_by_key(ChangeRef::position);
@@ -383,7 +398,7 @@ impl PartitionWatch {
                         StateError::Damaged { what, why: why.to_string() }
                     })?;
                     if !item.is_due(items.clock_ms) {
-                        bytes += key.len() + item.value.len() + 64;
+                        bytes += key.len() + item.value.len() + 64 + 8 * matching.len();
                         events.push(self.item_event(key, item, &matching, items.clock_ms));
                     }
                 }

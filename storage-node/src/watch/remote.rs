@@ -1,21 +1,28 @@
 //! Watches a partition through a replica on another node.
+//!
+//! Both ends of a stream keep a buffer of the size of its largest response, and reserve memory for it. A
+//! stream ends if there is none, or to release it. The watch then continues with a new stream.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
 use placement::{Bucket, BucketRange, ClusterId, NodeId};
+use prost::Message as _;
 use proto::v1::{Interest as Wire, WatchPartitionRequest, WatchPartitionResponse, WatchPosition};
 use state_machine::watch::resume_token::RangePosition;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use super::partition_watch::{EventBatch, NextRead, PartitionWatch, WatchEnd, WatchedPartition};
-use crate::raft::network::peers::Peers;
 use crate::raft::signal::Signal;
+use crate::router::Router;
+use crate::seams::clock;
 
-/// The number of responses that are buffered for the watch.
-const MAX_BUFFERED_RESPONSES: usize = 4;
+/// The delay before a stream ends for which there is no memory.
+const MEMORY_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A busy stream with large buffers ends after this time.
+const LARGE_STREAM_LIFETIME: Duration = Duration::from_secs(10);
 /// How often a node reports its position while it has no events.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The poll interval for a replica that is behind.
@@ -44,13 +51,8 @@ pub struct RemoteWatchRequest {
 
 impl RemoteWatch {
     /// Starts a watch on a node.
-    pub fn begin(
-        peers: &Arc<Peers>,
-        node: NodeId,
-        request: RemoteWatchRequest,
-        signal: &Arc<Signal>,
-    ) -> Self {
-        let (send, responses) = mpsc::channel(MAX_BUFFERED_RESPONSES);
+    pub fn begin(router: &Router, node: NodeId, request: RemoteWatchRequest, signal: &Arc<Signal>) -> Self {
+        let (send, responses) = mpsc::channel(1);
         let RemoteWatchRequest { cluster, partition: watched, interests, positions, items_from } = request;
         let request = WatchPartitionRequest {
             cluster: cluster.to_bytes().to_vec().into(),
@@ -60,19 +62,37 @@ impl RemoteWatch {
             with_items: items_from.is_some(),
             items_from: items_from.unwrap_or(0),
         };
-        let (peers, partition, signal) = (Arc::clone(peers), watched.id, Arc::clone(signal));
+        let (peers, partition, signal) = (Arc::clone(router.peers()), watched.id, Arc::clone(signal));
+        let mut memory = router.read_memory.remote_events();
         let receive = async move {
             // The signal is raised however the stream ends, so that the watch notices it.
             let _raise_on_end = RaiseOnDrop { signal: Arc::clone(&signal), partition };
             let Some(mut client) = peers.dial(node).await else { return };
             let Ok(responses) = client.watch_partition(request).await else { return };
             let mut responses = responses.into_inner();
-            while let Ok(Some(response)) = responses.message().await {
-                if send.send(response).await.is_err() {
-                    return;
-                }
+            let (started, mut awaits_items, mut delay) = (clock::now(), items_from.is_some(), Duration::ZERO);
+            while let Ok(place) = send.reserve().await {
+                let response = match responses.message().await {
+                    Ok(Some(response)) if memory.grow_to(response.encoded_len()).is_ok() => response,
+                    Ok(Some(_)) => {
+                        delay = MEMORY_RETRY_DELAY;
+                        break;
+                    }
+                    Ok(None) | Err(_) => break,
+                };
+                awaits_items &= !response.items_sent;
+                let is_done = response.events.is_empty() || started.elapsed() > LARGE_STREAM_LIFETIME;
+                place.send(response);
                 signal.raise(partition);
+                if memory.is_large() && is_done && !awaits_items {
+                    break;
+                }
             }
+            drop(responses);
+            // The memory stays reserved until the watch has taken the last response.
+            let _ = send.reserve().await;
+            drop(memory);
+            tokio::time::sleep(delay).await;
         };
         Self { responses, task: tokio::spawn(receive).abort_handle(), positions }
     }
@@ -118,7 +138,11 @@ impl Drop for RaiseOnDrop {
 }
 
 /// Streams the events of a local partition watch to another node.
-pub fn serve(watch: PartitionWatch, signal: Arc<Signal>) -> impl Stream<Item = WatchPartitionResponse> {
+pub fn serve(
+    router: &Router,
+    watch: PartitionWatch,
+    signal: Arc<Signal>,
+) -> impl Stream<Item = WatchPartitionResponse> + use<> {
     let response = |watch: &PartitionWatch, batch: EventBatch| WatchPartitionResponse {
         events: batch.events,
         positions: watch.positions().iter().map(encode_position).collect(),
@@ -147,6 +171,15 @@ pub fn serve(watch: PartitionWatch, signal: Arc<Signal>) -> impl Stream<Item = W
                     return Some((WatchPartitionResponse { failure, ..Default::default() }, None));
                 }
             }
+        }
+    })
+    .scan(router.read_memory.remote_events(), |memory, response| {
+        let response = memory.grow_to(response.encoded_len()).is_ok().then_some(response);
+        async move {
+            if response.is_none() {
+                tokio::time::sleep(MEMORY_RETRY_DELAY).await;
+            }
+            response
         }
     })
     .boxed()

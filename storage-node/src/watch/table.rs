@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use placement::{PartitionId, Table};
+use prost::Message as _;
 use proto::failure;
 use proto::v1::interest::Which;
 use proto::v1::{BeginWatch, Event, Failure, Interest as Wire, WatchResponse};
@@ -33,6 +34,10 @@ mod partitions;
 
 /// The maximum number of interests of a watch.
 const MAX_INTERESTS: usize = 10_000;
+/// The memory of one interest in one partition.
+const SUBSCRIPTION_BYTES: usize = 512;
+/// The memory of the connection for a partition without a replica on this node.
+const REMOTE_PARTITION_BYTES: usize = 48 << 10;
 /// How often a watch reports its position, unless the client requests another interval.
 const DEFAULT_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const PROGRESS_INTERVAL_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(300));
@@ -50,6 +55,10 @@ pub struct Watch {
     table: Table,
     map: tokio::sync::watch::Receiver<Arc<MapCache>>,
     interests: BTreeMap<u64, (Wire, WatchedInterest)>,
+    /// The size of the keys in the interests.
+    interest_bytes: usize,
+    /// The size of the events that were read last.
+    batch_bytes: usize,
     keeps_before: bool,
     partitions: BTreeMap<PartitionId, PartitionState>,
     signal: Arc<Signal>,
@@ -140,6 +149,8 @@ impl Watch {
             policy,
             map,
             interests: BTreeMap::new(),
+            interest_bytes: 0,
+            batch_bytes: 0,
             keeps_before: retention.before,
             partitions: BTreeMap::new(),
             signal: Arc::default(),
@@ -224,6 +235,20 @@ impl Watch {
         }
     }
 
+    /// The approximate memory of the watch, which counts as memory of its connection.
+    pub fn held_bytes(&self) -> usize {
+        // A request to another node has copies of the keys.
+        let per_partition = self.interests.len() * SUBSCRIPTION_BYTES + 2 * self.interest_bytes;
+        let remote = self.partitions.iter().filter(|(id, state)| match state.source {
+            Source::Local(_) => false,
+            Source::Remote(_) => true,
+            Source::Detached(_) => self.router.groups().get(**id).is_none(),
+        });
+        remote.count() * REMOTE_PARTITION_BYTES
+            + per_partition * (self.partitions.len() + 1)
+            + self.buffered.as_ref().map_or(0, |_| self.batch_bytes)
+    }
+
     /// Adds an interest, which applies from the current position.
     pub fn add(&mut self, wire: Wire) -> Result<(), Failure> {
         let id = wire.id;
@@ -263,6 +288,7 @@ impl Watch {
         if self.interests.contains_key(&wire.id) {
             return Err(failure::invalid(format!("interest {} exists already", wire.id)));
         }
+        self.interest_bytes += wire.encoded_len();
         self.added.push(wire.id);
         self.interests.insert(wire.id, (wire, wanted.clone()));
         Ok(wanted)
@@ -279,9 +305,10 @@ impl Watch {
 
     /// Removes an interest.
     pub fn remove(&mut self, id: u64) -> Result<(), Failure> {
-        if self.interests.remove(&id).is_none() {
+        let Some((wire, _)) = self.interests.remove(&id) else {
             return Err(failure::invalid(format!("interest {id} does not exist")));
-        }
+        };
+        self.interest_bytes -= wire.encoded_len();
         self.added.retain(|added| *added != id);
         for (partition, state) in &mut self.partitions {
             match &mut state.source {
@@ -411,6 +438,9 @@ impl Watch {
         let items_sent =
             items_given && self.pending_items.remove(&partition).is_some() && self.pending_items.is_empty();
         if !events.is_empty() || items_sent {
+            if events.len() > self.max_events {
+                self.batch_bytes = events.iter().map(|event| size_of::<Event>() + event.encoded_len()).sum();
+            }
             self.buffered =
                 Some(BufferedEvents { partition, positions: before, events: events.into(), items_sent });
         }

@@ -47,6 +47,10 @@ const MAX_CONCURRENT_REQUESTS: usize = 4096;
 /// The maximum size of the responses that wait for a slow peer. Over it, operations fail with a
 /// retry delay.
 const RESPONSE_QUEUE_LIMITS: QueueLimits = QueueLimits { bytes: 64 << 20, messages: 65_536 };
+/// Large responses to reads are dropped while the queue has this size. The peer repeats these reads.
+const MAX_QUEUED_READ_BYTES: usize = 16 << 20;
+/// Responses up to this size are never dropped.
+const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// The maximum time until a peer has identified itself.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -175,6 +179,20 @@ impl Shared {
     }
 }
 
+/// Replaces a large response if the queue has no room for it. Its size was unknown when the operation was
+/// accepted.
+fn within_limit(response: ForwardResponse, operation: bytes::Bytes, queue: &SendQueue) -> ForwardResponse {
+    if response.encoded_len() <= SMALL_RESPONSE_BYTES || queue.bytes() < MAX_QUEUED_READ_BYTES {
+        return response;
+    }
+    let kind = proto::v1::Operation::decode(operation).unwrap_or_default().operation;
+    if kind.is_some_and(|kind| kind.is_write()) && !queue.is_full() {
+        return response;
+    }
+    let result = proto::v1::Result::from(proto::failure::response_dropped());
+    ForwardResponse { result: result.encode_to_vec().into(), ..ForwardResponse::default() }
+}
+
 /// The error for a node of another cluster.
 pub(super) fn wrong_cluster(expected: ClusterId, actual: &[u8]) -> Status {
     let actual = actual.to_vec().into();
@@ -255,8 +273,9 @@ impl Exchange {
                     return self.respond(route.response(id, Body::ForwardResponse(too_busy())));
                 };
                 let forwarded = Arc::clone(&self.shared.forwarded);
+                let (queue, operation) = (self.send_queue.clone(), request.operation.clone());
                 self.respond_later(permit, route, id, async move {
-                    Body::ForwardResponse(forwarded.operate(request).await)
+                    Body::ForwardResponse(within_limit(forwarded.operate(request).await, operation, &queue))
                 });
             }
             Some(Body::Ping(_)) => {

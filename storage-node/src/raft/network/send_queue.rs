@@ -105,6 +105,11 @@ impl SendQueue {
         self.shared.state.lock().push(bytes, message)
     }
 
+    /// The size of the queued messages.
+    pub fn bytes(&self) -> usize {
+        self.shared.state.lock().bytes
+    }
+
     /// Whether the queue exceeds its limits.
     pub fn is_full(&self) -> bool {
         let state = self.shared.state.lock();

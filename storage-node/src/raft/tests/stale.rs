@@ -47,6 +47,7 @@ pub(super) fn router_of(
         access,
         map_refresh: Arc::default(),
         max_pending_write_bytes: 1_000,
+        max_read_bytes: 32 << 20,
         disk: Arc::new(DiskMonitor::new(folder.path(), 0).unwrap()),
         slow: Arc::new(SlowOperations::new(None, metrics.registry(), WallClock::default())),
         traces: Arc::new(Traces::start(None, "node", metrics.registry()).unwrap()),

@@ -35,12 +35,15 @@ pub(in crate::router) async fn read_page<P: Send + 'static>(
     let held = read_snapshots::is_held_already(scope.snapshot.as_ref());
     let clocks = barrier(group, scope.stale || held, deadline).await?;
     let (reader, snapshots) = (Arc::clone(group), Arc::clone(&router.read_snapshots));
-    let page = threads::blocking(move || {
+    let turn = tokio::time::timeout_at(deadline, router.read_memory.page_reader(scope.count_only)).await;
+    let turn = turn.map_err(|_| LocalError::Failed(deadline_exceeded()))?;
+    // The turn lasts until the page has left the thread, also if the request is cancelled.
+    let (page, _) = threads::blocking(move || {
         let (group, reference) = (&*reader, scope.snapshot.as_ref());
-        read(&SnapshotSource { group, snapshots: &snapshots, reference, owned, wanted, clocks })
+        (read(&SnapshotSource { group, snapshots: &snapshots, reference, owned, wanted, clocks }), turn)
     })
-    .await
-    .map_err(|error| error.or_other_replica(group))?;
+    .await;
+    let page = page.map_err(|error| error.or_other_replica(group))?;
     group.count_reads(READS_PER_PAGE);
     if held || still_owns(group, buckets) { Ok(page) } else { Err(LocalError::WrongEpoch) }
 }

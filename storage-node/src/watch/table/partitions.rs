@@ -83,7 +83,7 @@ impl Watch {
             positions,
             items_from,
         };
-        state.source = Source::Remote(RemoteWatch::begin(self.router.peers(), node, request, &self.signal));
+        state.source = Source::Remote(RemoteWatch::begin(&self.router, node, request, &self.signal));
         true
     }
 
