@@ -2,9 +2,13 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::connections::{ClientConnection, ConnectionPermit, MemoryLimitReached};
+use crate::connections::{ClientConnection, ConnectionPermit, Connections, MemoryLimitReached};
+
+/// The memory of one operation while it runs, without its key and value: its copies, futures and result.
+pub const OPERATION_BYTES: usize = 1 << 10;
 
 /// The memory that all parts of a connection reserve together. Clones share the same connection.
 #[derive(Debug, Clone)]
@@ -36,6 +40,26 @@ impl ConnectionMemory {
         MemoryReservation { connection: self.clone(), bytes: 0 }
     }
 
+    /// Reserves memory.
+    pub fn reserve(&self, bytes: usize) -> Result<MemoryReservation, MemoryLimitReached> {
+        let mut reservation = self.empty_reservation();
+        reservation.resize(bytes).map(|()| reservation)
+    }
+
+    /// Reserves memory even over the limit, for data that takes the place of other reserved data.
+    pub fn reserve_anyway(&self, bytes: usize) -> MemoryReservation {
+        let (permit, all) = &mut *self.shared.lock();
+        *all += bytes;
+        // Nothing exceeds this limit.
+        let _ = permit.reserve_within(*all, usize::MAX);
+        MemoryReservation { connection: self.clone(), bytes }
+    }
+
+    /// The limits that the connection belongs to.
+    pub fn connections(&self) -> Arc<Connections> {
+        Arc::clone(self.shared.lock().0.connections())
+    }
+
     fn replace(&self, from: usize, to: usize) -> Result<(), MemoryLimitReached> {
         if from == to {
             return Ok(());
@@ -54,6 +78,36 @@ impl MemoryReservation {
         self.connection.replace(self.bytes, bytes)?;
         self.bytes = bytes;
         Ok(())
+    }
+
+    /// Adds to the reservation.
+    pub fn grow(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
+        self.resize(self.bytes.saturating_add(bytes))
+    }
+
+    /// The reserved bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The connection.
+    pub fn connection(&self) -> &ConnectionMemory {
+        &self.connection
+    }
+
+    /// Keeps the reservation as long as this data exists. An HTTP library takes the data of a response
+    /// long before the client has read it.
+    pub fn attach_to(self, data: Bytes) -> Bytes {
+        struct Owner {
+            data: Bytes,
+            _memory: MemoryReservation,
+        }
+        impl AsRef<[u8]> for Owner {
+            fn as_ref(&self) -> &[u8] {
+                &self.data
+            }
+        }
+        Bytes::from_owner(Owner { data, _memory: self })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Connection limits and memory limits of the HTTP, Redis and text listeners.
+//! Connection limits and memory limits of the listeners for clients.
 //!
 //! ```text
 //!   listener ─▶ over the connection limit: rejected and closed
@@ -28,18 +28,22 @@ use state_machine::access::{AccessPolicy, SecurityMode};
 use storage_node::access::{AccessControl, Action, Caller, Transport};
 use storage_node::observability::Protocol;
 use storage_node::observability::metrics::Registry;
+use storage_node::seams::clock;
 use storage_node::tls::{ServerStream, Tls};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The delay after a failed accept, for example when no file descriptors are left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The timeout for writing the rejection to a connection over the limit.
 const REJECTION_TIMEOUT: Duration = Duration::from_millis(100);
-/// Clients that have not authenticated may always use this much memory each, so that they can do so.
-const AUTHENTICATION_BYTES: usize = 64 << 10;
+/// Each connection may always use this much memory, so small requests are served whatever others hold.
+pub const ALLOWANCE_BYTES: usize = 64 << 10;
+/// At the memory limit, connections are closed that have released none of their memory for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The byte stream of a connection.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -59,6 +63,8 @@ pub struct ClientConnection {
     must_authenticate: bool,
     /// Whether a request had access.
     has_made_request: AtomicBool,
+    /// Whether it has released no memory since the last search for such clients.
+    is_stalled: AtomicBool,
     is_replaced: AtomicBool,
     /// Wakes the task of the connection after it was replaced.
     replaced: AtomicWaker,
@@ -91,6 +97,7 @@ impl ClientConnection {
             transport,
             must_authenticate,
             has_made_request: AtomicBool::new(false),
+            is_stalled: AtomicBool::new(false),
             is_replaced: AtomicBool::new(false),
             replaced: AtomicWaker::new(),
         })
@@ -133,27 +140,20 @@ impl ClientConnection {
     }
 
     /// Whether the client must authenticate, and has not.
-    fn is_unauthenticated(&self) -> bool {
+    pub fn is_unauthenticated(&self) -> bool {
         self.must_authenticate && !self.has_made_request.load(Ordering::Relaxed)
     }
 
-    /// Ready once a new client has replaced this one. Then the connection must be closed.
+    /// Ready once other clients need the place or the memory of this one. Then the connection must be closed.
     pub fn poll_replaced(&self, context: &Context<'_>) -> Poll<()> {
-        if !self.is_unauthenticated() {
-            return Poll::Pending;
-        }
         self.replaced.register(context.waker());
         if self.is_replaced.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Closes the connection, unless the client has authenticated.
-    fn replace(&self) -> bool {
-        if !self.is_unauthenticated() {
-            return false;
-        }
+    /// Closes the connection in favour of others.
+    pub fn replace(&self) {
         self.is_replaced.store(true, Ordering::Release);
         self.replaced.wake();
-        true
     }
 }
 
@@ -211,9 +211,17 @@ pub struct Connections {
     /// Clients that must authenticate, by connection ID. Those that have done so are removed when the
     /// connection limit is reached.
     unauthenticated: Mutex<BTreeMap<u64, Arc<ClientConnection>>>,
+    holders: Mutex<Holders>,
     accepted: AtomicU64,
     rejected: AtomicU64,
     rejected_reservations: AtomicU64,
+}
+
+/// The clients that hold more than their allowance, by connection ID.
+#[derive(Debug, Default)]
+struct Holders {
+    clients: BTreeMap<u64, Arc<ClientConnection>>,
+    searched_at: Option<Instant>,
 }
 
 /// The permit of one open connection. Dropping it releases the connection's place and memory.
@@ -243,6 +251,7 @@ impl Connections {
             next_id: AtomicU64::new(1),
             open_by_protocol: Default::default(),
             unauthenticated: Mutex::default(),
+            holders: Mutex::default(),
             accepted: AtomicU64::new(0),
             rejected: AtomicU64::new(0),
             rejected_reservations: AtomicU64::new(0),
@@ -303,11 +312,27 @@ impl Connections {
     fn replace_oldest(&self) -> bool {
         let mut clients = self.unauthenticated.lock();
         while let Some((_, client)) = clients.pop_first() {
-            if client.replace() {
+            if client.is_unauthenticated() {
+                client.replace();
                 return true;
             }
         }
         false
+    }
+
+    /// Closes the connections that have released no memory since the last search. Otherwise a client that
+    /// stops sending or reading would block all large requests.
+    fn close_stalled(&self) {
+        let (mut holders, now) = (self.holders.lock(), clock::now());
+        if holders.searched_at.is_some_and(|last| now < last + STALL_TIMEOUT) {
+            return;
+        }
+        holders.searched_at = Some(now);
+        for client in holders.clients.values() {
+            if client.is_stalled.swap(true, Ordering::Relaxed) {
+                client.replace();
+            }
+        }
     }
 
     /// The maximum number of open connections.
@@ -335,7 +360,7 @@ impl Connections {
         self.rejected.load(Ordering::Relaxed)
     }
 
-    /// The bytes that all connections reserve together.
+    /// The bytes that all connections reserve together, without their allowances.
     pub fn reserved_bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -354,19 +379,29 @@ impl Connections {
 impl ConnectionPermit {
     /// Sets the memory that the connection reserves. On an error the old reservation stays.
     pub fn reserve(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
-        let (all, max, before) = (&self.connections.bytes, self.connections.max_bytes, self.reserved);
-        if bytes <= before {
-            all.fetch_sub(before - bytes, Ordering::AcqRel);
-            self.reserved = bytes;
-            return Ok(());
-        }
-        // The first request of a client may be large, so its own memory does not count.
-        let is_refused = bytes > AUTHENTICATION_BYTES
-            && self.client.is_unauthenticated()
-            && all.load(Ordering::Relaxed).saturating_sub(before) > max / 2;
-        if is_refused || !add_within(all, bytes - before, max) {
+        let max = self.connections.max_bytes;
+        let reserved =
+            self.reserve_within(bytes, if self.client.is_unauthenticated() { max / 2 } else { max });
+        if reserved.is_err() {
             self.connections.rejected_reservations.fetch_add(1, Ordering::Relaxed);
+            self.connections.close_stalled();
+        }
+        reserved
+    }
+
+    /// As [`Self::reserve`], with this limit for all connections.
+    pub fn reserve_within(&mut self, bytes: usize, max: usize) -> Result<(), MemoryLimitReached> {
+        let (all, before, bytes) = (&self.connections, self.reserved, bytes.saturating_sub(ALLOWANCE_BYTES));
+        if bytes < before {
+            all.bytes.fetch_sub(before - bytes, Ordering::AcqRel);
+            self.client.is_stalled.store(false, Ordering::Relaxed);
+        } else if bytes > before && !add_within(&all.bytes, bytes - before, max) {
             return Err(MemoryLimitReached);
+        }
+        if before == 0 && bytes > 0 {
+            all.holders.lock().clients.insert(self.id, Arc::clone(&self.client));
+        } else if before > 0 && bytes == 0 {
+            all.holders.lock().clients.remove(&self.id);
         }
         self.reserved = bytes;
         Ok(())
@@ -383,7 +418,8 @@ impl Drop for ConnectionPermit {
         if self.client.must_authenticate {
             self.connections.unauthenticated.lock().remove(&self.id);
         }
-        self.connections.bytes.fetch_sub(self.reserved, Ordering::AcqRel);
+        // Releasing memory never fails.
+        let _ = self.reserve(0);
         self.connections.open_by_protocol[self.client.protocol as usize].fetch_sub(1, Ordering::Relaxed);
         self.connections.open.fetch_sub(1, Ordering::AcqRel);
     }
@@ -516,12 +552,32 @@ mod tests {
             all.admit(client).unwrap()
         });
         assert_eq!(
-            [one.reserve(9 * MIB), one.reserve(3 * MIB), two.reserve(3 * MIB)],
-            [Ok(()), Ok(()), Ok(())]
+            [one.reserve(9 * MIB), one.reserve(3 * MIB), two.reserve(2 * MIB)],
+            [Err(MemoryLimitReached), Ok(()), Ok(())]
         );
         assert_eq!((three.reserve(MIB), three.reserve(1_000)), (Err(MemoryLimitReached), Ok(())));
         three.client.record_request(&access, &Caller::System);
         assert_eq!(three.reserve(4 * MIB), Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn at_the_memory_limit_only_stalled_clients_are_closed() {
+        let all = Connections::new(3, 100);
+        let [mut stalled, mut active, mut small] =
+            [(); 3].map(|()| all.admit(ClientConnection::local(Protocol::Grpc)).unwrap());
+        stalled.reserve(ALLOWANCE_BYTES + 50).unwrap();
+        for is_due in [false, true] {
+            active.reserve(ALLOWANCE_BYTES + 40).unwrap();
+            active.reserve(ALLOWANCE_BYTES + 50).unwrap();
+            assert_eq!(
+                (small.reserve(ALLOWANCE_BYTES), small.reserve(ALLOWANCE_BYTES + 1)),
+                (Ok(()), Err(MemoryLimitReached))
+            );
+            let closed =
+                [&stalled, &active, &small].map(|permit| permit.client.is_replaced.load(Ordering::Acquire));
+            assert_eq!(closed, [is_due, false, false]);
+            tokio::time::advance(STALL_TIMEOUT).await;
+        }
     }
 
     #[test]
@@ -529,12 +585,12 @@ mod tests {
         let all = Connections::new(2, 100);
         let mut one = all.admit(ClientConnection::local(Protocol::Text)).unwrap();
         let mut two = all.admit(ClientConnection::local(Protocol::Text)).unwrap();
-        one.reserve(100).unwrap();
+        one.reserve(ALLOWANCE_BYTES + 100).unwrap();
         std::thread::scope(|threads| {
             let rejected = threads.spawn(|| {
                 for _ in 0..100_000 {
                     assert!(all.admit(ClientConnection::local(Protocol::Text)).is_none());
-                    assert_eq!(two.reserve(1), Err(MemoryLimitReached));
+                    assert_eq!(two.reserve(ALLOWANCE_BYTES + 1), Err(MemoryLimitReached));
                 }
             });
             while !rejected.is_finished() {
@@ -548,11 +604,11 @@ mod tests {
         let all = Connections::new(10, 100);
         let mut one = all.admit(ClientConnection::local(Protocol::Text)).unwrap();
         let mut two = all.admit(ClientConnection::local(Protocol::Text)).unwrap();
-        assert_eq!(one.reserve(60), Ok(()));
-        assert_eq!(two.reserve(60), Err(MemoryLimitReached));
-        assert_eq!(two.reserve(40), Ok(()));
-        assert_eq!(one.reserve(10), Ok(()));
-        assert_eq!(two.reserve(60), Ok(()));
+        assert_eq!(one.reserve(ALLOWANCE_BYTES + 60), Ok(()));
+        assert_eq!(two.reserve(ALLOWANCE_BYTES + 60), Err(MemoryLimitReached));
+        assert_eq!(two.reserve(ALLOWANCE_BYTES + 40), Ok(()));
+        assert_eq!(one.reserve(ALLOWANCE_BYTES + 10), Ok(()));
+        assert_eq!(two.reserve(ALLOWANCE_BYTES + 60), Ok(()));
         assert_eq!(all.reserved_bytes(), 70);
         drop((one, two));
         assert_eq!((all.reserved_bytes(), all.open()), (0, 0));

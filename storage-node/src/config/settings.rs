@@ -179,12 +179,12 @@ pub struct Settings {
 
     /// The maximum number of open connections. Redis and text clients share one limit; gRPC and
     /// HTTP have one each, so that health probes are always served. Further connections are closed
-    /// with an error.
+    /// with an error. The default is at most two for each MiB of `memory`.
     #[arg(long, env = "TRILITH_MAX_CONNECTIONS", value_name = "N", help_heading = "Limits")]
     pub max_connections: Option<u32>,
-    /// The maximum memory for incomplete requests and unread responses. Redis and text clients
-    /// share one limit, and a connection that exceeds it is closed. HTTP has a limit of the same
-    /// size. So have incomplete gRPC requests; a request that exceeds it is rejected. Default: a
+    /// The maximum memory for requests and unread responses. Redis and text clients
+    /// share one limit, and a connection that exceeds it is closed. HTTP and gRPC each have a limit
+    /// of the same size; a request that exceeds it is rejected. Default: a
     /// part of `memory`, or 256MiB.
     #[arg(long, env = "TRILITH_MAX_CONNECTION_BYTES", value_name = "SIZE", help_heading = "Limits")]
     pub max_connection_bytes: Option<ByteSize>,

@@ -26,6 +26,9 @@ const MAX_KEY_SIZE: ByteSize = ByteSize::kib(64);
 const MAX_SHUTDOWN_DELAY: TimeSpan = TimeSpan::from_millis(30_000);
 /// The maximum length of a DNS name.
 const MAX_NAME_LEN: usize = 253;
+/// By default, each connection limit allows one connection for this much memory. A connection has buffers
+/// that `max_connection_bytes` does not count.
+const MEMORY_PER_CONNECTION: ByteSize = ByteSize::kib(512);
 
 /// Properties of the machine that affect the configuration.
 pub trait Machine {
@@ -65,7 +68,12 @@ impl Machine for ThisMachine {
 
 /// Checks the settings, and derives missing ones from the others and from the machine.
 pub fn validate(given: Settings, machine: &dyn Machine) -> Result<NodeConfig, ConfigError> {
-    let (given, memory) = divide_memory(given.or(Settings::defaults()), machine)?;
+    let has_connection_limit = given.max_connections.is_some();
+    let (mut given, memory) = divide_memory(given.or(Settings::defaults()), machine)?;
+    if let Some(memory) = memory.filter(|_| !has_connection_limit) {
+        let fitting = u32::try_from(memory.0 / MEMORY_PER_CONNECTION.0).unwrap_or(u32::MAX);
+        given.max_connections = given.max_connections.map(|default| default.min(fitting));
+    }
     let limits = limits(&given)?;
     let storage = storage(&given, memory)?;
     let data = given.data.filter(|folder| !folder.as_os_str().is_empty()).ok_or(ConfigError::NoDataFolder)?;

@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
 use super::Shutdown;
+use crate::connection_memory::{ConnectionMemory, MemoryReservation};
 use crate::connections::{ClientConnection, ConnectionPermit, Duplex, MemoryLimitReached};
 
 /// The timeout for the headers of a request, and for the next request on an idle connection.
@@ -37,6 +38,8 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// fits, together with the resume token of a watch on 1,024 partitions. These bytes are not part of
 /// the memory accounting, and hyper's own limit is 400 KiB.
 const MAX_HEADER_BYTES: usize = 32 << 10;
+/// The maximum size of the read buffer, which a connection keeps after a large body.
+const MAX_BUFFER_BYTES: usize = MAX_HEADER_BYTES + (8 << 10);
 /// The timeout for a client that does not read its response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -45,21 +48,23 @@ const OVER_LIMIT_HEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout for that request and its response together.
 const OVER_LIMIT_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The memory account of a connection. It counts the request body first, then the response body.
+/// The memory of one request, until it has a response.
 #[derive(Debug, Clone)]
 pub struct MemoryAccount {
-    permit: Arc<Mutex<ConnectionPermit>>,
+    reservation: Arc<Mutex<MemoryReservation>>,
 }
 
 impl MemoryAccount {
-    /// Creates the account of the connection that has this permit.
-    pub fn new(permit: ConnectionPermit) -> Self {
-        Self { permit: Arc::new(Mutex::new(permit)) }
+    /// Adds to the memory of the request.
+    pub fn grow(&self, bytes: usize) -> Result<(), MemoryLimitReached> {
+        self.reservation.lock().grow(bytes)
     }
 
-    /// Sets the memory that the connection reserves.
-    pub fn reserve(&self, bytes: usize) -> Result<(), MemoryLimitReached> {
-        self.permit.lock().reserve(bytes)
+    /// Takes all memory out of the account.
+    pub fn take(&self) -> MemoryReservation {
+        let mut reservation = self.reservation.lock();
+        let empty = reservation.connection().empty_reservation();
+        std::mem::replace(&mut reservation, empty)
     }
 }
 
@@ -72,11 +77,12 @@ pub async fn serve(
     Shutdown { leaving, stop }: Shutdown,
 ) {
     let client = Arc::clone(&permit.client);
-    let account = MemoryAccount::new(permit);
+    let memory = ConnectionMemory::new(permit);
     // A token of its own, because all connections would share the lock of the common one.
     let leaving = leaving.child_token();
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(account.clone());
+        let reservation = Arc::new(Mutex::new(memory.empty_reservation()));
+        request.extensions_mut().insert(MemoryAccount { reservation });
         request.extensions_mut().insert(Arc::clone(&client));
         let (router, is_last) = (router.clone(), leaving.is_cancelled());
         async move {
@@ -90,6 +96,7 @@ pub async fn serve(
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
+        .max_buf_size(MAX_BUFFER_BYTES)
         .max_header_size(MAX_HEADER_BYTES)
         .serve_connection(TokioIo::new(WriteTimeoutStream::new(stream)), service);
     let mut connection = std::pin::pin!(connection);
@@ -136,21 +143,17 @@ async fn respond(router: Router, request: Request) -> axum::response::Response {
 /// A response body whose memory stays reserved until it is sent or dropped.
 pub struct AccountedBody {
     body: Body,
-    account: MemoryAccount,
+    /// For the next part of the body.
+    memory: MemoryReservation,
 }
 
 impl AccountedBody {
-    /// Reserves memory for a body. Fails if the memory limit is reached.
-    pub fn reserve(body: Body, account: MemoryAccount) -> Result<Self, MemoryLimitReached> {
-        account.reserve(usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX))?;
-        Ok(Self { body, account })
-    }
-}
-
-impl Drop for AccountedBody {
-    fn drop(&mut self) {
-        // Releasing memory never fails.
-        let _ = self.account.reserve(0);
+    /// Turns the memory of a request into that of its response. Fails if the memory limit is reached. A
+    /// stream reserves each part when it is ready, and ends with an error at the limit.
+    pub fn reserve(body: Body, account: &MemoryAccount) -> Result<Self, MemoryLimitReached> {
+        let mut memory = account.take();
+        memory.resize(usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX))?;
+        Ok(Self { body, memory })
     }
 }
 
@@ -162,7 +165,13 @@ impl HttpBody for AccountedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        Pin::new(&mut self.body).poll_frame(context)
+        let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)?) else {
+            return Poll::Ready(None);
+        };
+        let empty = self.memory.connection().empty_reservation();
+        let mut memory = std::mem::replace(&mut self.memory, empty);
+        memory.resize(frame.data_ref().map_or(0, Bytes::len)).map_err(axum::Error::new)?;
+        Poll::Ready(Some(Ok(frame.map_data(|data| memory.attach_to(data)))))
     }
 
     fn is_end_stream(&self) -> bool {

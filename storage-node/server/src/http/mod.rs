@@ -76,6 +76,7 @@ pub fn router(health: Arc<dyn Health>, metrics: Arc<Metrics>, access: &Arc<Acces
         .route("/metrics", get(metrics_text))
         .route("/actuator/metrics", get(metrics_text))
         .route("/actuator/info", get(async || Redirect::temporary("/api/v1/cluster/status")))
+        .route_layer(axum::middleware::from_fn(rest::layers::with_memory_accounting))
         .with_state(state.clone());
     let probes = Router::new()
         .route("/livez", get(livez))

@@ -20,6 +20,7 @@ use super::reply::{Reply, Version};
 use super::reply_writer::{ReplyWriter, SendError};
 use super::shape::Shape;
 use crate::Operations;
+use crate::connections::ALLOWANCE_BYTES;
 
 /// Timeout of an operation. Redis clients do not send one.
 pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -120,43 +121,51 @@ impl CommandBatch {
         let all = std::mem::take(&mut self.operations);
         let retries: Vec<Option<OperationKind>> =
             all.iter().map(|operation| separate_retry(operation.operation.as_ref()?)).collect();
-        let results = run_operations(operations, table, all).await;
-        // Counts only values of reads. Values returned by writes cannot be read again, so they must
-        // be delivered even if connections hold too much memory.
-        let mut waiting: usize = results.iter().map(read_value_bytes).sum();
+        let results = run_operations(operations, table, all, |bytes| out.hold(bytes).is_ok()).await;
+        let mut waiting: usize = results.iter().map(returned_value_bytes).sum();
         let mut results = results.into_iter().zip(retries);
         for next in pending {
             let reply = match next {
                 PendingReply::Known(reply) => reply,
                 PendingReply::Of(shape, count) => {
                     let mut parts = Vec::with_capacity(count.min(MAX_BATCH_OPERATIONS));
-                    let mut held = 0;
+                    let (mut held, mut in_reply) = (0, 0);
                     for (mut result, retry) in results.by_ref().take(count) {
-                        waiting = waiting.saturating_sub(read_value_bytes(&result));
+                        waiting = waiting.saturating_sub(returned_value_bytes(&result));
+                        in_reply += returned_value_bytes(&result);
+                        let retry = retry.filter(|kind| kind.is_write() || !out.discards());
                         if let Some(kind) =
                             retry.filter(|_| is_over_read_limit(&result) && held < MAX_SEPARATE_READ_BYTES)
                         {
+                            out.hold(waiting + in_reply + held)?;
                             let context = operations.context(OPERATION_TIMEOUT);
                             result = operations.begin(&context, in_table(kind, table)).await;
                             held += returned_value_bytes(&result);
                         }
                         parts.push(result);
                     }
+                    // Before the values are copied into the reply.
+                    if in_reply + held > ALLOWANCE_BYTES {
+                        out.hold(waiting + in_reply + held)?;
+                    }
                     shape.reply(parts)
                 }
             };
             reply.write(version, out.bytes);
+            drop(reply);
             out.flush_if_large(waiting).await?;
         }
         Ok(())
     }
 }
 
-/// Executes operations, not atomically. Returns their results in order.
+/// Executes operations, not atomically. Returns their results in order. `hold` reserves memory for the
+/// values that wait for further batches.
 pub async fn run_operations(
     operations: &Operations,
     table: &str,
     mut all: Vec<Operation>,
+    mut hold: impl FnMut(usize) -> bool,
 ) -> Vec<OperationResult> {
     let context = operations.context(OPERATION_TIMEOUT);
     match all.len() {
@@ -175,9 +184,11 @@ pub async fn run_operations(
             while !all.as_slice().is_empty() {
                 let size = first_batch_len(all.as_slice(), limits);
                 let mut batch_results = run_batch(operations, table, all.by_ref().take(size).collect()).await;
+                let bytes: usize = batch_results.iter().map(read_value_bytes).sum();
+                let fits = all.as_slice().is_empty() || hold((read + bytes).min(MAX_OPERATION_READ_BYTES));
                 for result in &mut batch_results {
                     read += read_value_bytes(result);
-                    if read > MAX_OPERATION_READ_BYTES && read_value_bytes(result) > 0 {
+                    if (!fits || read > MAX_OPERATION_READ_BYTES) && read_value_bytes(result) > 0 {
                         *result = read_limit_failure(read as u64).into();
                     }
                 }

@@ -2,7 +2,6 @@
 //! before the next requests are executed. A client that does not read its replies is no longer read
 //! from after a while.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -14,6 +13,7 @@ use super::parse::{Parser, Request};
 use super::reply::{Reply, Version};
 use super::reply_writer::{READ_BUFFER_BYTES, ReplyTarget, ReplyWriter, SendError};
 use super::session::Session;
+use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
 use crate::connections::{ConnectionPermit, Duplex, MemoryLimitReached};
 
 /// The most requests that are parsed before they are executed.
@@ -35,17 +35,20 @@ pub async fn serve(
 ) {
     let limits = server.operations.node().config.limits;
     let idle = server.operations.node().config.connections.connection_idle_timeout;
-    let client = Arc::clone(&slot.client);
+    let client = &slot.client;
     let (from, to) = (client.address.clone(), server.listen_address.clone());
     let registration = server.shared.clients.register(slot.id, from, to, super::DEFAULT_TABLE);
     let kill = registration.client.kill.clone();
+    let memory = ConnectionMemory::new(slot);
     let mut connection = Connection {
         stream,
-        slot,
+        slot: memory.empty_reservation(),
+        request_memory: memory.empty_reservation(),
+        deferred: None,
         parser: Parser::new(limits.max_value_bytes, limits.max_value_bytes + REQUEST_OVERHEAD_BYTES),
         input: BytesMut::with_capacity(READ_BUFFER_BYTES),
         output: BytesMut::new(),
-        session: Session::new(server, registration, client),
+        session: Session::new(server, registration, memory),
         idle_timeout: (!idle.is_zero()).then_some(idle),
     };
     let shutdown_timeout = async {
@@ -62,7 +65,12 @@ pub async fn serve(
 
 struct Connection {
     stream: Box<dyn Duplex>,
-    slot: ConnectionPermit,
+    /// The memory of the buffers and the session.
+    slot: MemoryReservation,
+    /// The memory of the requests that are executed.
+    request_memory: MemoryReservation,
+    /// A request that waits until the earlier ones have released their memory.
+    deferred: Option<Request>,
     parser: Parser,
     input: BytesMut,
     output: BytesMut,
@@ -128,7 +136,7 @@ impl Connection {
         if self.report_memory().is_err() {
             return self.close_over_memory_limit().await;
         }
-        let held = self.parser.held_bytes() + self.session.queued_bytes();
+        let held = self.parser.held_bytes() + self.session.held_bytes();
         let Self { session, output, stream, slot, input, .. } = self;
         input.reserve(READ_BUFFER_BYTES);
         // Not biased: a client that sends requests all the time must get its messages too.
@@ -155,9 +163,38 @@ impl Connection {
         self.parser.restrict(!has_access);
         // The limits for the next request depend on the result of AUTH.
         let max_requests = if has_access { MAX_PARSED_REQUESTS } else { 1 };
+        let all = self.session.server.shared.connections.as_ref();
+        let max_bytes = (all.max_bytes() / 2).saturating_sub(all.reserved_bytes()).max(READ_BUFFER_BYTES);
         while requests.len() < max_requests {
-            match self.parser.next(&mut self.input) {
-                Ok(Some(request)) => requests.push(request),
+            let next =
+                self.deferred.take().map_or_else(|| self.parser.next(&mut self.input), |next| Ok(Some(next)));
+            match next {
+                Ok(Some(request)) => {
+                    let bytes = request.iter().map(|part| part.len() + OPERATION_BYTES / 2).sum();
+                    let is_large = bytes > MAX_IDLE_BUFFER_BYTES;
+                    if is_large {
+                        // The rest of the input must not keep the buffer of this request.
+                        if self.input.len() < bytes {
+                            self.input = BytesMut::from(&self.input[..]);
+                        }
+                        // The request is no longer part of the input. A failure shows below.
+                        let _ = self.report_memory();
+                    }
+                    if self.request_memory.grow(bytes).is_ok() {
+                        requests.push(request);
+                    } else if is_large || requests.is_empty() {
+                        drop(request);
+                        self.execute(requests).await?;
+                        return self.close_over_memory_limit().await;
+                    } else {
+                        self.deferred = Some(request);
+                        break;
+                    }
+                    // A long pipeline runs in smaller parts, and leaves memory for the replies.
+                    if self.request_memory.bytes() > max_bytes {
+                        break;
+                    }
+                }
                 Ok(None) => break,
                 Err(error) => {
                     // Requests before the invalid one still get their replies.
@@ -170,13 +207,15 @@ impl Connection {
     }
 
     async fn execute(&mut self, requests: Vec<Request>) -> Result<(), Disconnect> {
-        let held = self.parser.held_bytes() + self.session.queued_bytes();
+        let held = self.parser.held_bytes() + self.session.held_bytes();
         let Self { session, stream, slot, input, output, .. } = self;
         let client = ReplyTarget { stream, slot, input, held_bytes: held };
         let done = execute_requests(session, requests, &mut ReplyWriter::new(output, client)).await;
         if output.capacity() > MAX_IDLE_BUFFER_BYTES {
             *output = BytesMut::new();
         }
+        // Releasing memory never fails.
+        let _ = self.request_memory.resize(0);
         match done {
             Ok(()) if self.session.is_closing() => Err(Disconnect::Closed),
             Ok(()) => Ok(()),
@@ -209,12 +248,12 @@ impl Connection {
     /// Reports the memory that this connection uses.
     fn report_memory(&mut self) -> Result<(), MemoryLimitReached> {
         let held = self.held_bytes() + self.output.len();
-        self.slot.reserve(held)
+        self.slot.resize(held)
     }
 
     /// The bytes that this connection holds, without replies.
     fn held_bytes(&self) -> usize {
-        self.input.capacity() + self.parser.held_bytes() + self.session.queued_bytes()
+        self.input.capacity() + self.parser.held_bytes() + self.session.held_bytes()
     }
 
     async fn close_over_memory_limit<T>(&mut self) -> Result<T, Disconnect> {
@@ -224,6 +263,10 @@ impl Connection {
 
     /// Sends an error and closes the connection.
     async fn close_with_error<T>(&mut self, reply: &Reply) -> Result<T, Disconnect> {
+        // The client may never read the error.
+        (self.input, self.output, self.parser) = (BytesMut::new(), BytesMut::new(), Parser::new(0, 0));
+        self.session.reset();
+        let _ = self.report_memory();
         let mut bytes = BytesMut::new();
         reply.write(Version::Resp2, &mut bytes);
         self.stream.write_all(&bytes).await?;
@@ -244,6 +287,8 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use storage_node::observability::Protocol;
     use tempfile::TempDir;
     use tokio::io::DuplexStream;

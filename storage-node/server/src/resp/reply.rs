@@ -62,6 +62,22 @@ impl Reply {
         Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
+    /// The memory of the reply.
+    pub fn held_bytes(&self) -> usize {
+        let content = match self {
+            Self::Status(_) | Self::Integer(_) | Self::Null | Self::NullArray => 0,
+            Self::Error(text) | Self::Text(text) => text.len(),
+            Self::RawError(bytes) | Self::Bulk(bytes) => bytes.len(),
+            Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Each(all) => {
+                all.iter().map(Self::held_bytes).sum()
+            }
+            Self::Map(pairs) => {
+                pairs.iter().map(|(name, value)| name.held_bytes() + value.held_bytes()).sum()
+            }
+        };
+        size_of::<Self>() + content
+    }
+
     /// Encodes the reply.
     pub fn write(&self, version: Version, out: &mut BytesMut) {
         let resp3 = version == Version::Resp3;

@@ -6,7 +6,8 @@ use std::io;
 use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 
-use crate::connections::{ConnectionPermit, Duplex, MemoryLimitReached, write_or_flush};
+use crate::connection_memory::MemoryReservation;
+use crate::connections::{Duplex, MemoryLimitReached, write_or_flush};
 
 /// Replies are sent when the buffer has this many bytes.
 const FLUSH_THRESHOLD_BYTES: usize = 256 << 10;
@@ -28,7 +29,7 @@ pub struct ReplyTarget<'a> {
     /// The stream.
     pub stream: &'a mut Box<dyn Duplex>,
     /// Accounts for the memory of the connection.
-    pub slot: &'a mut ConnectionPermit,
+    pub slot: &'a mut MemoryReservation,
     /// Input that was received and not executed yet.
     pub input: &'a mut BytesMut,
     /// Other memory that the connection uses, in bytes.
@@ -62,6 +63,11 @@ impl<'a> ReplyWriter<'a> {
         Self { bytes, client: Some(client) }
     }
 
+    /// Whether replies are discarded.
+    pub fn discards(&self) -> bool {
+        self.client.is_none()
+    }
+
     /// A writer that discards replies.
     pub fn discarding(bytes: &'a mut BytesMut) -> Self {
         Self { bytes, client: None }
@@ -73,6 +79,11 @@ impl<'a> ReplyWriter<'a> {
         if self.bytes.len() >= FLUSH_THRESHOLD_BYTES { self.flush(waiting).await } else { Ok(()) }
     }
 
+    /// Reserves memory for results that will become replies.
+    pub fn hold(&mut self, waiting: usize) -> Result<(), MemoryLimitReached> {
+        self.client.as_mut().map_or(Ok(()), |client| client.hold(self.bytes.len() + waiting))
+    }
+
     /// Sends the buffered replies.
     pub async fn flush(&mut self, waiting: usize) -> Result<(), SendError> {
         if let Some(client) = &mut self.client
@@ -82,6 +93,9 @@ impl<'a> ReplyWriter<'a> {
             client.hold(replies)?;
             client.send(self.bytes, replies).await?;
         }
+        if self.bytes.len() > 2 * FLUSH_THRESHOLD_BYTES {
+            *self.bytes = BytesMut::new();
+        }
         self.bytes.clear();
         Ok(())
     }
@@ -89,7 +103,7 @@ impl<'a> ReplyWriter<'a> {
 
 impl ReplyTarget<'_> {
     fn hold(&mut self, replies: usize) -> Result<(), MemoryLimitReached> {
-        self.slot.reserve(self.held_bytes + self.input.capacity() + replies)
+        self.slot.resize(self.held_bytes + self.input.capacity() + replies)
     }
 
     /// Sends `bytes` and reads input meanwhile. Many clients send a whole pipeline before they read
@@ -109,7 +123,7 @@ impl ReplyTarget<'_> {
                 },
                 read = from.read_buf(self.input), if reads => {
                     // Read ahead only while half of the memory for connections is free.
-                    let all = self.slot.connections();
+                    let all = self.slot.connection().connections();
                     reads = read.is_ok_and(|more| more > 0)
                         && self.input.len() < MAX_READ_AHEAD_BYTES
                         && all.reserved_bytes() < all.max_bytes() / 2
@@ -131,6 +145,7 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     use super::*;
+    use crate::connection_memory::ConnectionMemory;
     use crate::connections::{ClientConnection, Connections};
 
     #[tokio::test]
@@ -139,7 +154,8 @@ mod tests {
         let (ours, mut theirs) = tokio::io::duplex(4 << 10);
         let mut stream: Box<dyn Duplex> = Box::new(ours);
         let connections = Connections::new(1, 64 << 20);
-        let mut slot = connections.admit(ClientConnection::local(Protocol::Redis)).unwrap();
+        let permit = connections.admit(ClientConnection::local(Protocol::Redis)).unwrap();
+        let mut slot = ConnectionMemory::new(permit).empty_reservation();
         let client = async move {
             theirs.write_all(&vec![b'q'; SENT]).await.unwrap();
             let mut replies = vec![0; SENT];

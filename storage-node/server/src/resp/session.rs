@@ -23,6 +23,7 @@ use super::subscription_watch::SubscriptionWatch;
 use super::subscriptions::Subscriptions;
 use super::transaction::{Queue, WatchedKey};
 use super::{DEFAULT_TABLE, RespServer, cluster, errors, info, server_commands, table_commands};
+use crate::connection_memory::ConnectionMemory;
 use crate::connections::ClientConnection;
 
 mod authentication;
@@ -49,6 +50,7 @@ pub struct Session {
     pub server: RespServer,
     registration: Registration,
     connection: Arc<ClientConnection>,
+    memory: ConnectionMemory,
     policy: watch::Receiver<Arc<AccessPolicy>>,
     /// Whether the caller may use this node under the last policy seen.
     is_permitted: bool,
@@ -65,12 +67,13 @@ pub struct Session {
 
 impl Session {
     /// The session of a new connection.
-    pub fn new(server: RespServer, registration: Registration, connection: Arc<ClientConnection>) -> Self {
+    pub fn new(server: RespServer, registration: Registration, memory: ConnectionMemory) -> Self {
         Self {
             policy: server.operations.node().access.changes(),
             server,
             registration,
-            connection,
+            connection: Arc::clone(memory.client()),
+            memory,
             is_permitted: false,
             version: Version::default(),
             table: DEFAULT_TABLE.into(),
@@ -89,9 +92,11 @@ impl Session {
         self.closing
     }
 
-    /// The bytes of commands that are queued for EXEC.
-    pub fn queued_bytes(&self) -> usize {
-        self.queue.as_ref().map_or(0, Queue::queued_bytes)
+    /// The memory of queued commands, watched keys and subscriptions.
+    pub fn held_bytes(&self) -> usize {
+        let watched: usize = self.watched.iter().map(|(key, _)| key.len() + size_of::<WatchedKey>()).sum();
+        let watch = self.subscription_watch.as_ref().map_or(0, SubscriptionWatch::held_bytes);
+        watched + watch + self.subscriptions.held_bytes() + self.queue.as_ref().map_or(0, Queue::queued_bytes)
     }
 
     /// Executes a request, or adds it to the current batch.
@@ -288,7 +293,7 @@ impl Session {
             ConnectionCommand::Cluster => cluster::execute(server, words).await?,
             ConnectionCommand::Wait => server_commands::wait(server, &self.table, words).await?,
             ConnectionCommand::Scan => table_commands::scan(server, &self.table, words).await?,
-            ConnectionCommand::Keys => table_commands::keys(server, &self.table, words).await?,
+            ConnectionCommand::Keys => table_commands::keys(server, &self.table, words, &self.memory).await?,
             ConnectionCommand::RandomKey => table_commands::random_key(server, &self.table).await?,
             ConnectionCommand::DbSize => table_commands::count(server, &self.table).await?,
             ConnectionCommand::FlushDb => table_commands::clear(server, &self.table, words).await?,
@@ -382,7 +387,8 @@ impl Session {
         Ok(Reply::OK)
     }
 
-    fn reset(&mut self) -> Reply {
+    /// Returns to the state of a new connection.
+    pub fn reset(&mut self) -> Reply {
         self.queue = None;
         self.forget_watched();
         self.forget_subscriptions();

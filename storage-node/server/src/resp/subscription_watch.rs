@@ -64,6 +64,11 @@ impl SubscriptionWatch {
         Ok(new)
     }
 
+    /// The approximate memory of the watch.
+    pub fn held_bytes(&self) -> usize {
+        self.watch.as_ref().map_or(0, Watch::held_bytes) + self.events.len() * size_of::<Event>()
+    }
+
     /// The watched table.
     pub fn table(&self) -> &Arc<str> {
         &self.table

@@ -62,6 +62,11 @@ impl Subscriptions {
         self.channels.len() + self.patterns.len()
     }
 
+    /// The memory of the names.
+    pub fn held_bytes(&self) -> usize {
+        self.channels.iter().chain(&self.patterns).map(|name| name.len() + size_of::<Bytes>()).sum()
+    }
+
     /// The numbers of subscribed channels and patterns.
     pub fn counts(&self) -> (usize, usize) {
         (self.channels.len(), self.patterns.len())

@@ -17,6 +17,7 @@ use super::commands::{glob, integer, is, syntax_error, word};
 use super::cursors::at_bucket;
 use super::errors;
 use super::reply::Reply;
+use crate::connection_memory::ConnectionMemory;
 
 /// Timeout of a command on a whole table.
 const TABLE_COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -106,11 +107,17 @@ fn is_served_here(
 
 /// KEYS pattern. In cluster mode each node returns only the keys that it leads, and clients combine
 /// the replies.
-pub async fn keys(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, Reply> {
+pub async fn keys(
+    server: &RespServer,
+    table: &str,
+    words: &[Bytes],
+    memory: &ConnectionMemory,
+) -> Result<Reply, Reply> {
     let pattern = &word(words, 1);
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let mut request = ScanRequest { table: table.to_owned(), keys_only: true, ..ScanRequest::default() };
     let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut memory = memory.empty_reservation();
     loop {
         let page = server
             .operations
@@ -125,9 +132,10 @@ pub async fn keys(server: &RespServer, table: &str, words: &[Bytes]) -> Result<R
         }
         for key in keys {
             bytes += key.len() + std::mem::size_of::<Reply>();
-            found.push(Reply::Bulk(key));
+            // Copied, so that one key does not keep its whole page.
+            found.push(Reply::Bulk(Bytes::copy_from_slice(&key)));
         }
-        if bytes > MAX_KEYS_REPLY_BYTES {
+        if bytes > MAX_KEYS_REPLY_BYTES || memory.resize(bytes).is_err() {
             return Err(Reply::err("the matching keys exceed the size limit of a reply: use SCAN"));
         }
         if page.cursor.is_empty() {

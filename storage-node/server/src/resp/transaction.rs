@@ -75,7 +75,7 @@ pub async fn versions(
 ) -> Result<Vec<WatchedKey>, Reply> {
     let read =
         |key: &Bytes| GetRequest { key: key.clone(), without_value: true, ..GetRequest::default() }.into();
-    let results = run_operations(operations, table, keys.iter().map(read).collect()).await;
+    let results = run_operations(operations, table, keys.iter().map(read).collect(), |_| true).await;
     let watched = keys.into_iter().zip(results).map(|(key, result)| {
         let got = GetRequest::response(result).map_err(|failure| errors::from_failure(&failure))?;
         Ok((key, got.item.map_or(0, |item| item.version)))

@@ -295,6 +295,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
         self.closing = true;
         self.blocked = None;
         self.final_response = farewell;
+        self.reader = LineReader::new(self.limits.line_bytes, self.limits.line_fields);
         self.input_buffer = Vec::new();
         self.parsed = 0;
     }

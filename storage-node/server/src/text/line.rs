@@ -280,10 +280,23 @@ pub fn escape(field: &[u8], out: &mut Vec<u8>) {
             b'|' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
             b'\n' => out.extend_from_slice(b"\\n"),
             b'\r' => out.extend_from_slice(b"\\r"),
-            other => out.extend_from_slice(format!("\\x{other:02x}").as_bytes()),
+            other => {
+                let digit = |value: u8| if value < 10 { b'0' + value } else { b'a' + value - 10 };
+                out.extend_from_slice(&[b'\\', b'x', digit(other >> 4), digit(other & 15)]);
+            }
         }
         rest = after;
     }
+}
+
+/// The length of a field after [`escape`]: up to four times its own.
+pub fn escaped_len(field: &[u8]) -> usize {
+    let length = |byte: &u8| match byte {
+        b'|' | b'\\' | b'\n' | b'\r' => 2,
+        _ if is_plain(*byte) => 1,
+        _ => 4,
+    };
+    field.iter().map(length).sum()
 }
 
 /// Whether a byte is encoded as itself.

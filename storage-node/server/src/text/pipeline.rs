@@ -12,17 +12,17 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, StreamExt};
 use proto::v1::{
-    BatchRequest, DeleteRequest, DeleteResponse, Failure, GetRequest, GetResponse, PutRequest,
-    Result as OperationResult,
+    BatchRequest, DeleteRequest, DeleteResponse, Failure, GetRequest, PutRequest, Result as OperationResult,
 };
 use proto::{ResultKind, TypedOperation};
 
 use super::cluster;
 use super::command::Command;
+use super::line::escaped_len;
 use super::range;
 use super::response::{self, Code, NOT_FOUND, OK, PONG};
 use super::store::Store;
-use crate::connection_memory::{ConnectionMemory, MemoryReservation};
+use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
 
 /// The most commands that run concurrently.
 const MAX_RUNNING: usize = 64;
@@ -109,6 +109,8 @@ impl<S: Store> Pipeline<S> {
 
     /// Creates a pending command. `bytes` is the memory that its line takes.
     pub fn pending(&self, command: Command, bytes: usize) -> PendingCommand {
+        let operations = if let Command::Batch(pairs) = &command { pairs.len() } else { 0 };
+        let bytes = bytes + operations * OPERATION_BYTES;
         PendingCommand { command, bytes, portion: self.held.empty_reservation() }
     }
 
@@ -197,11 +199,23 @@ impl<S: Store> Pipeline<S> {
             Command::ClusterNodes => self.cluster_status(cluster::nodes, portion),
             Command::ClusterLeader => self.cluster_status(cluster::leader, portion),
             Command::Get(key) => {
-                let encode = |got: GetResponse| match got.item {
-                    Some(item) => response::found([&item.value]),
-                    None => NOT_FOUND.to_vec(),
-                };
-                self.operation(GetRequest { key, ..GetRequest::default() }, encode, portion)
+                let started = self.store.begin(GetRequest { key, ..GetRequest::default() }.into());
+                async move {
+                    let answer = match GetRequest::response(started.await).map(|got| got.item) {
+                        // Reserved first, because the response can be four times as long as the value.
+                        Ok(Some(item))
+                            if item.value.len() > SHORT_RESPONSE_BYTES
+                                && portion.resize(escaped_len(&item.value)).is_err() =>
+                        {
+                            busy()
+                        }
+                        Ok(Some(item)) => response::found([&item.value]),
+                        Ok(None) => NOT_FOUND.to_vec(),
+                        Err(failure) => response::from_failure(&failure),
+                    };
+                    complete(answer, portion)
+                }
+                .boxed()
             }
             Command::Delete(key) => {
                 let encode = |done: DeleteResponse| if done.deleted { OK } else { NOT_FOUND }.to_vec();

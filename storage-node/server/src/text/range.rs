@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use proto::v1::ScanRequest;
 
-use super::line::escape;
+use super::line::{escape, escaped_len};
 use super::response::{self, Code, put_line};
 use super::store::Store;
 use crate::connection_memory::MemoryReservation;
@@ -14,9 +14,6 @@ pub const MAX_ITEMS: usize = 100_000;
 /// The most encoded bytes in a response. A single item may exceed it.
 pub const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// Space for the first line, `OK|n`.
-const FIRST_LINE_BYTES: usize = 16;
-
 /// Reads a range. `portion` accounts for the memory of the response.
 pub async fn range<S: Store>(
     store: &S,
@@ -24,24 +21,22 @@ pub async fn range<S: Store>(
     end: Bytes,
     portion: &mut MemoryReservation,
 ) -> Vec<u8> {
-    // With capacity for the first line, which is inserted when the number of items is known.
-    let (mut items, mut lines) = (0, Vec::with_capacity(FIRST_LINE_BYTES));
+    // The items are encoded only if all of them fit, because lines can be four times as long.
+    let (mut items, mut bytes) = (Vec::new(), 0);
     let mut request = ScanRequest { start: first, end, ..ScanRequest::default() };
     loop {
         let page = match store.scan(request.clone()).await {
             Ok(page) => page,
             Err(failure) => return response::from_failure(&failure),
         };
-        for item in &page.items {
-            let before = lines.len();
-            put_line(&mut lines, [&item.key, &item.value]);
-            items += 1;
-            if items > 1 && (items > MAX_ITEMS || lines.len() > MAX_RESPONSE_BYTES) {
-                lines.truncate(before);
-                return too_large(items - 1, &item.key);
+        for item in page.items {
+            bytes += escaped_len(&item.key) + escaped_len(&item.value) + 2;
+            if !items.is_empty() && (items.len() >= MAX_ITEMS || bytes > MAX_RESPONSE_BYTES) {
+                return too_large(items.len(), &item.key);
             }
+            items.push((item.key, item.value));
         }
-        if portion.resize(lines.capacity()).is_err() {
+        if portion.resize(bytes + size_of_val(items.as_slice())).is_err() {
             return response::error(
                 Code::Busy,
                 "the node's connections exceed their memory limit: try again later",
@@ -52,8 +47,11 @@ pub async fn range<S: Store>(
         }
         request.cursor = page.cursor;
     }
-    // Inserted in place, so that a large response is not held twice.
-    lines.splice(0..0, response::count(items));
+    let mut lines = response::count(items.len());
+    lines.reserve_exact(bytes);
+    for (key, value) in items {
+        put_line(&mut lines, [&key, &value]);
+    }
     lines
 }
 

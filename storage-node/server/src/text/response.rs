@@ -3,7 +3,7 @@
 use proto::Code as GrpcCode;
 use proto::v1::{Failure, error_detail::Detail};
 
-use super::line::escape;
+use super::line::{escape, escaped_len};
 
 /// The error codes, for programs. They never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,7 +96,7 @@ pub const TOO_MANY_CONNECTIONS: &[u8] =
 
 /// `OK|field|field…`
 pub fn found<const N: usize>(fields: [&[u8]; N]) -> Vec<u8> {
-    let length = fields.iter().map(|field| field.len() + 1).sum::<usize>();
+    let length = fields.iter().map(|field| escaped_len(field) + 1).sum::<usize>();
     let mut response = Vec::with_capacity(length + 3);
     response.extend_from_slice(b"OK");
     for field in fields {

@@ -7,12 +7,13 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use base64::Engine as _;
 use bytes::Bytes;
+use prost::Message as _;
 use proto::v1::{
     BatchRequest, Condition, DeleteRequest, ExistsRequest, Failure, GetRequest, Operation, PutRequest,
     condition::Is,
 };
 use proto::{OperationKind, ResultKind, failure};
-use serde::de::{MapAccess, Visitor};
+use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -25,6 +26,8 @@ use super::problem::{Kind, Problem};
 use super::url::{self, BASE64_URL, Query};
 use super::values::{self, Encoding};
 use super::{Api, ApiResult, json};
+use crate::connection_memory::OPERATION_BYTES;
+use crate::http::connection::MemoryAccount;
 
 /// The type of an operation in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -154,10 +157,18 @@ async fn batch(api: Api, request: Request) -> ApiResult {
     let body = body::read(&parts, body, Api::max_json_bytes(api.limits().max_batch_bytes)).await?;
     let kinds = parse_operations(&body, ttl, api.limits().max_batch_operations)?;
     let retry = api.idempotency_keys().retry(&parts, &body)?;
+    drop(body);
+    body::reserve(&parts, kinds.len() * OPERATION_BYTES)?;
     let is_idempotent = retry.is_some();
+    let account =
+        parts.extensions.get::<MemoryAccount>().filter(|_| !kinds.iter().any(OperationKind::is_write));
     let parts: Vec<PendingResult> = kinds.iter().map(PendingResult::of).collect();
     let operations = kinds.into_iter().map(Operation::from).collect();
     let done = api.run(BatchRequest { table, operations, atomic, retry }).await?;
+    // Before the values are converted, which takes several times their memory.
+    if let Some(account) = account {
+        account.grow(done.encoded_len()).map_err(|error| body::memory_limit_reached(&error))?;
+    }
     let stopped_by = match done.results.last().and_then(|last| last.result.as_ref()) {
         Some(ResultKind::Failure(failure)) if !done.applied => Some(failure.clone()),
         _ => None,
@@ -173,17 +184,18 @@ async fn batch(api: Api, request: Request) -> ApiResult {
 }
 
 fn parse_operations(body: &[u8], ttl_ms: u64, max_operations: usize) -> Result<Vec<OperationKind>, Problem> {
+    // Counted first, because parsed operations are much larger than their text.
+    let PartCount(count) = values::read_json(body)?;
+    check_count(count, max_operations)?;
     let text = body.trim_ascii_start();
     let operations: Vec<OperationKind> = if text.starts_with(b"[") {
         let given: Vec<OperationInput<'_>> = values::read_json(body)?;
-        check_count(given.len(), max_operations)?;
         let numbered = given.into_iter().enumerate();
         numbered
             .map(|(at, one)| one.into_operation(ttl_ms).map_err(|problem| problem.with("operation", at)))
             .collect::<Result<_, _>>()?
     } else {
         let Members(pairs) = values::read_json(body)?;
-        check_count(pairs.len(), max_operations)?;
         let put = |(key, value): (String, &RawValue)| {
             let stored = values::store(value, None)?;
             let (key, value, content) = (key.into(), stored.bytes, stored.content.into());
@@ -360,6 +372,37 @@ impl PendingResult {
 /// Deserializes a member that is present, even if it is null.
 fn present<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'a RawValue>, D::Error> {
     <&RawValue>::deserialize(deserializer).map(Some)
+}
+
+/// The number of elements of an array, or of members of an object.
+struct PartCount(usize);
+
+impl<'de> Deserialize<'de> for PartCount {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Self(0))
+    }
+}
+
+impl<'de> Visitor<'de> for PartCount {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object of keys and values, or a list of operations")
+    }
+
+    fn visit_seq<S: SeqAccess<'de>>(mut self, mut elements: S) -> Result<Self, S::Error> {
+        while elements.next_element::<IgnoredAny>()?.is_some() {
+            self.0 += 1;
+        }
+        Ok(self)
+    }
+
+    fn visit_map<M: MapAccess<'de>>(mut self, mut members: M) -> Result<Self, M::Error> {
+        while members.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {
+            self.0 += 1;
+        }
+        Ok(self)
+    }
 }
 
 /// The members of a JSON object in their order. Duplicate names are rejected.

@@ -72,13 +72,13 @@ async fn read_with_timeout(
         || Problem::over_limit(Kind::BodyTooLarge, "length of the body in bytes", max_bytes as u64);
     let too_slow = || Problem::new(Kind::BodyTooSlow, "the body did not arrive in time");
     let announced = parts.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok());
-    if announced.and_then(|length| length.parse::<u64>().ok()).is_some_and(|length| length > max_bytes as u64)
-    {
+    let announced: usize = announced.and_then(|length| length.parse().ok()).unwrap_or(0);
+    if announced > max_bytes {
         return Err(too_large());
     }
-    let account = parts.extensions.get::<MemoryAccount>();
     let deadline = clock::now() + BODY_TIMEOUT;
-    let mut read = BytesMut::new();
+    reserve(parts, announced)?;
+    let mut read = BytesMut::with_capacity(announced);
     loop {
         let timeout = idle_timeout.min(deadline.saturating_duration_since(clock::now()));
         let Some(frame) = tokio::time::timeout(timeout, body.frame()).await.map_err(|_| too_slow())? else {
@@ -89,11 +89,15 @@ async fn read_with_timeout(
         if read.len() + data.len() > max_bytes {
             return Err(too_large());
         }
-        if let Some(account) = account {
-            account.reserve(read.len() + data.len()).map_err(|error| memory_limit_reached(&error))?;
-        }
+        reserve(parts, (read.len() + data.len()).saturating_sub(read.len().max(announced)))?;
         read.extend_from_slice(&data);
     }
+}
+
+/// Reserves more memory for a request, until it has a response.
+pub fn reserve(parts: &Parts, bytes: usize) -> Result<(), Problem> {
+    let Some(account) = parts.extensions.get::<MemoryAccount>() else { return Ok(()) };
+    account.grow(bytes).map_err(|error| memory_limit_reached(&error))
 }
 
 /// The problem for a request that exceeds the memory limit for connections.

@@ -7,11 +7,12 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::{Body, HttpBody as _};
+use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
+use http_body_util::BodyExt as _;
 use storage_node::config::CorsOrigins;
 use storage_node::observability::traces;
 use storage_node::seams::runtime;
@@ -26,6 +27,8 @@ use crate::http::session;
 /// The header with the request ID, which also appears in the logs.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const MAX_ID_LEN: usize = 128;
+/// The memory of a gzip compressor.
+const COMPRESSOR_BYTES: usize = 384 << 10;
 
 /// Adds the middleware to a router.
 pub fn with_middleware(router: Router, origins: &CorsOrigins) -> Router {
@@ -33,6 +36,7 @@ pub fn with_middleware(router: Router, origins: &CorsOrigins) -> Router {
     router
         .layer(middleware::from_fn(with_memory_accounting))
         .layer(CompressionLayer::new().gzip(true))
+        .layer(middleware::from_fn(with_compressor_memory))
         .layer(middleware::from_fn(move |request: Request, next: Next| {
             let allowed = Arc::clone(&allowed);
             async move {
@@ -70,13 +74,13 @@ fn valid_id(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// Reserves the memory of the response in the connection's account until it is sent.
-async fn with_memory_accounting(request: Request, next: Next) -> Response {
+pub async fn with_memory_accounting(request: Request, next: Next) -> Response {
     let account = request.extensions().get::<MemoryAccount>().cloned();
     let only_reads = matches!(*request.method(), Method::GET | Method::HEAD);
     let response = next.run(request).await;
-    let Some(account) = account.filter(|_| response.body().size_hint().lower() > 0) else { return response };
+    let Some(account) = account else { return response };
     let (parts, body) = response.into_parts();
-    match AccountedBody::reserve(body, account) {
+    match AccountedBody::reserve(body, &account) {
         Ok(held) => Response::from_parts(parts, Body::new(held)),
         Err(error) if only_reads => memory_limit_reached(&error).into_response(),
         // The request has been executed already.
@@ -85,6 +89,30 @@ async fn with_memory_accounting(request: Request, next: Next) -> Response {
             Problem::new(Kind::OutcomeUnknown, detail).into_response()
         }
     }
+}
+
+/// Reserves the memory of a compressor. At the memory limit, the response is not compressed.
+async fn with_compressor_memory(mut request: Request, next: Next) -> Response {
+    let may_compress = request.headers().contains_key(header::ACCEPT_ENCODING);
+    let Some(account) = request.extensions().get::<MemoryAccount>().filter(|_| may_compress) else {
+        return next.run(request).await;
+    };
+    let mut memory = account.take();
+    // Compression is optional, so it leaves most of the memory to requests and responses.
+    let all = memory.connection().connections();
+    if all.reserved_bytes() > all.max_bytes() / 4 || memory.resize(COMPRESSOR_BYTES).is_err() {
+        request.headers_mut().remove(header::ACCEPT_ENCODING);
+    }
+    let response = next.run(request).await;
+    if !response.headers().contains_key(header::CONTENT_ENCODING) {
+        return response;
+    }
+    response.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            let _held_by_the_body = &memory;
+            frame
+        }))
+    })
 }
 
 fn cors(origins: &CorsOrigins) -> CorsLayer {

@@ -17,6 +17,9 @@ use super::url::{BASE64_URL, Query};
 /// The maximum time to live, 100 years. A larger number is probably in the wrong unit.
 const MAX_TTL_SECONDS: f64 = 3_153_600_000.0;
 
+/// A text up to this length is sent as a string, whatever characters it has.
+const MAX_ESCAPED_BYTES: usize = 1 << 10;
+
 /// The encoding of a JSON string that is not stored as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -95,17 +98,30 @@ pub fn partial_item_view(item: &Item, with_value: bool, by_path: bool) -> ItemVi
 
 fn value_members(item: &Item) -> (Option<Box<RawValue>>, Option<Encoding>) {
     let quoted = |text: &str| serde_json::value::to_raw_value(text).ok();
-    match std::str::from_utf8(&item.value) {
-        // Other protocols do not check that a value marked as JSON is valid.
-        Ok(text) if item.content() == ContentKind::Json && !is_too_deep(&item.value) => {
-            match serde_json::from_str::<&RawValue>(text) {
-                Ok(json) => (Some(json.to_owned()), is_string(json).then_some(Encoding::Json)),
-                Err(_) => (quoted(text), None),
-            }
-        }
-        Ok(text) => (quoted(text), None),
-        Err(_) => (quoted(&STANDARD.encode(&item.value)), Some(Encoding::Base64)),
+    let text = std::str::from_utf8(&item.value).ok();
+    // Other protocols do not check that a value marked as JSON is valid.
+    let json = text.filter(|_| item.content() == ContentKind::Json && !is_too_deep(&item.value));
+    if let Some(json) = json.and_then(|text| serde_json::from_str::<&RawValue>(text).ok()) {
+        return (Some(json.to_owned()), is_string(json).then_some(Encoding::Json));
     }
+    match text.filter(|text| !is_binary(text)) {
+        Some(text) => (quoted(text), None),
+        None => {
+            // With its exact size, because a growing buffer takes three times the memory.
+            let mut json = String::with_capacity(item.value.len().div_ceil(3) * 4 + 2);
+            json.push('"');
+            STANDARD.encode_string(&item.value, &mut json);
+            json.push('"');
+            (RawValue::from_string(json).ok(), Some(Encoding::Base64))
+        }
+    }
+}
+
+/// Whether a long text is sent in base64 because of its control characters. In a JSON string, each of
+/// them takes six bytes.
+fn is_binary(text: &str) -> bool {
+    let controls = text.bytes().filter(|byte| *byte < b' ' && !byte.is_ascii_whitespace());
+    text.len() > MAX_ESCAPED_BYTES && controls.count() > text.len() / 8
 }
 
 /// Converts a value from a request to its stored form.

@@ -4,11 +4,13 @@
 //! without gaps when it reconnects.
 
 use std::convert::Infallible;
+use std::io;
 use std::time::Duration;
 
+use axum::body::Body;
 use axum::extract::Request;
+use axum::http::header;
 use axum::response::IntoResponse as _;
-use axum::response::sse::{self, Sse};
 use base64::Engine as _;
 use bytes::Bytes;
 use futures::stream::{self, Stream};
@@ -28,6 +30,8 @@ use super::problem::Problem;
 use super::url::{self, BASE64_URL, Query};
 use super::values::{self, ItemView, key_members};
 use super::{Api, ApiResult};
+use crate::connection_memory::MemoryReservation;
+use crate::http::connection::MemoryAccount;
 
 /// The interval of progress events on an idle watch. They also keep the connection alive.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -140,7 +144,9 @@ async fn watch(api: Api, request: Request) -> ApiResult {
     };
     let member = api.member()?;
     let watch = Watch::begin(&member.router, &api.context(), begin).await?;
-    Ok(Sse::new(events(watch, member.closing(), !keys_only)).into_response())
+    let memory = parts.extensions.get().map(MemoryAccount::take);
+    let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-cache")];
+    Ok((headers, Body::from_stream(events(watch, memory, member.closing(), !keys_only))).into_response())
 }
 
 fn parse_filter(query: &Query) -> Result<Option<Which>, Problem> {
@@ -166,16 +172,19 @@ fn parse_filter(query: &Query) -> Result<Option<Which>, Problem> {
 /// Streams the events of a watch until the client disconnects or the watch fails.
 fn events(
     watch: Watch,
+    memory: Option<MemoryReservation>,
     closing: CancellationToken,
     values: bool,
-) -> impl Stream<Item = Result<sse::Event, Infallible>> {
-    let initial = Some((watch, closing, Vec::new().into_iter()));
+) -> impl Stream<Item = Result<Bytes, Infallible>> {
+    let initial = Some((watch, memory, closing, Vec::new().into_iter()));
     stream::unfold(initial, move |state| async move {
-        let (mut watch, closing, mut queued) = state?;
+        let (mut watch, mut memory, closing, mut queued) = state?;
         loop {
             if let Some(event) = queued.next() {
-                return Some((Ok(event), Some((watch, closing, queued))));
+                return Some((Ok(event), Some((watch, memory, closing, queued))));
             }
+            // The events were sent. A failure shows below.
+            let _ = memory.as_mut().map(|memory| memory.resize(watch.held_bytes()));
             let response = tokio::select! {
                 () = closing.cancelled() => {
                     let message = "this node is shutting down: resume the watch on another node";
@@ -183,7 +192,10 @@ fn events(
                 }
                 response = watch.next() => response,
             };
-            match response {
+            // Before the events are converted, which takes several times their memory.
+            let bytes = watch.held_bytes() + response.as_ref().map_or(0, prost::Message::encoded_len);
+            let held = memory.as_mut().map_or(Ok(()), |memory| memory.resize(bytes));
+            match held.map_err(|_| failure::memory_limit_reached()).and(response) {
                 Ok(response) => queued = sse_events(response, values).into_iter(),
                 Err(failure) => return Some((Ok(problem_event(failure)), None)),
             }
@@ -191,7 +203,7 @@ fn events(
     })
 }
 
-fn sse_events(response: WatchResponse, values: bool) -> Vec<sse::Event> {
+fn sse_events(response: WatchResponse, values: bool) -> Vec<Bytes> {
     // A watch cannot resume between the existing items, nor between changes that were written
     // together: the rest of them would be lost.
     let id = Some(response.token).filter(|token| !token.is_empty());
@@ -228,17 +240,36 @@ fn change_view(event: &Event, values: bool) -> ChangeView {
     }
 }
 
-fn sse_event(name: &str, id: Option<Bytes>, data: &impl Serialize) -> sse::Event {
-    let event = sse::Event::default().event(name);
-    let event = match id {
-        Some(id) => event.id(BASE64_URL.encode(id)),
-        None => event,
-    };
-    // Serialized JSON has no line breaks, and these types cannot fail to serialize.
-    event.data(serde_json::to_string(data).unwrap_or_default())
+/// Encodes an event in one buffer of the right size. A growing one would copy a large value several times.
+fn sse_event(name: &str, id: Option<Bytes>, data: &impl Serialize) -> Bytes {
+    let id = id.map(|id| format!("id: {}\n", BASE64_URL.encode(id))).unwrap_or_default();
+    let mut event = format!("event: {name}\n{id}data: ").into_bytes();
+    let (start, mut length) = (event.len(), Length(0));
+    // These types cannot fail to serialize.
+    let _ = serde_json::to_writer(&mut length, data);
+    event.reserve_exact(length.0 + 2);
+    let _ = serde_json::to_writer(&mut event, data);
+    // A stored JSON value can have line breaks between its parts.
+    event.iter_mut().skip(start).filter(|byte| matches!(byte, b'\n' | b'\r')).for_each(|byte| *byte = b' ');
+    event.extend_from_slice(b"\n\n");
+    event.into()
 }
 
-fn problem_event(failure: Failure) -> sse::Event {
+/// Counts written bytes.
+struct Length(usize);
+
+impl io::Write for Length {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn problem_event(failure: Failure) -> Bytes {
     sse_event("problem", None, &Problem::from(failure).to_json())
 }
 

@@ -14,6 +14,8 @@ use crate::resp::subscriptions::{self, Subscriptions};
 
 /// The most bytes of a channel in addition to the key: `__keyspace@TABLE__:`.
 const CHANNEL_OVERHEAD_BYTES: usize = TableName::MAX_LENGTH + 16;
+/// The copies of a channel while its watch starts.
+const CHANNEL_COPIES: usize = 4;
 /// Notifications are sent when they take this many bytes. One event may match many patterns.
 const MESSAGE_BATCH_BYTES: usize = 64 << 10;
 
@@ -45,6 +47,8 @@ impl Session {
         if channels.iter().any(|channel| channel.len() > max_bytes) {
             return Err(Reply::err(format!("a channel or pattern can have at most {max_bytes} bytes")));
         }
+        let bytes = CHANNEL_COPIES * channels.iter().map(Bytes::len).sum::<usize>();
+        let _memory = self.memory.reserve(bytes).map_err(|error| Reply::err(error.to_string()))?;
         let word = if pattern { "psubscribe" } else { "subscribe" };
         let before = self.subscriptions.clone();
         let mut replies = Vec::with_capacity(channels.len());

@@ -15,7 +15,7 @@ const MAX_WATCHED_KEYS: usize = 1000;
 
 impl Session {
     pub(super) fn enqueue(&mut self, spec: &Spec, words: Request) -> Reply {
-        let bytes = words.iter().map(|word| word.len() + 64).sum();
+        let bytes = words.iter().map(|word| word.len() + size_of::<proto::OperationKind>()).sum();
         // Copied, so that queued commands do not keep the read buffer.
         let words: Request = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
         let queued = match spec.handler {
@@ -42,7 +42,10 @@ impl Session {
     fn reject_queued(&mut self, error: Reply) -> Reply {
         let fails_transaction = matches!(&error, Reply::Error(text) if !text.starts_with("ERR "));
         match &mut self.queue {
-            Some(queue) if !fails_transaction => queue.push(QueuedCommand::Keys(Plan::invalid(error)), 64),
+            Some(queue) if !fails_transaction => {
+                let bytes = error.held_bytes();
+                queue.push(QueuedCommand::Keys(Plan::invalid(error)), bytes)
+            }
             _ => self.reject(error),
         }
     }
@@ -124,14 +127,19 @@ impl Session {
         let Some(key_replies) = key_replies else { return Ok(Reply::NullArray) };
         let mut key_replies = key_replies.into_iter();
         let mut replies = Vec::with_capacity(pending.len());
+        let mut memory = self.memory.empty_reservation();
         for next in pending {
             replies.push(match next {
                 ExecReply::Known(reply) => reply,
                 ExecReply::Next => key_replies.next().unwrap_or(Reply::Null),
                 ExecReply::Connection(verb, words) => {
-                    match Box::pin(self.execute_connection_command(verb, &words)).await {
+                    let reply = match Box::pin(self.execute_connection_command(verb, &words)).await {
                         Ok(reply) => reply.unwrap_or(Reply::OK),
                         Err(reply) => reply,
+                    };
+                    match memory.grow(reply.held_bytes()) {
+                        Ok(()) => reply,
+                        Err(error) => Reply::Error(format!("UNKNOWN the reply was dropped: {error}")),
                     }
                 }
             });
