@@ -55,6 +55,11 @@ impl ConnectionMemory {
         MemoryReservation { connection: self.clone(), bytes }
     }
 
+    /// About how many reservations the connection has.
+    pub fn reservations(&self) -> usize {
+        Arc::strong_count(&self.shared)
+    }
+
     /// The limits that the connection belongs to.
     pub fn connections(&self) -> Arc<Connections> {
         Arc::clone(self.shared.lock().0.connections())

@@ -300,13 +300,24 @@ impl Connections {
             // Exceeds the limit until the task of the other connection has ended.
             self.open.fetch_add(1, Ordering::AcqRel);
         }
+        Some(self.permit(client))
+    }
+
+    /// The permit of a connection that has a memory limit for itself.
+    pub fn single(client: Arc<ClientConnection>, max_bytes: usize) -> ConnectionPermit {
+        let own = Self::new(1, max_bytes);
+        own.open.store(1, Ordering::Release);
+        own.permit(client)
+    }
+
+    fn permit(self: &Arc<Self>, client: Arc<ClientConnection>) -> ConnectionPermit {
         self.open_by_protocol[client.protocol as usize].fetch_add(1, Ordering::Relaxed);
         self.accepted.fetch_add(1, Ordering::Relaxed);
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         if client.must_authenticate {
             self.unauthenticated.lock().insert(id, Arc::clone(&client));
         }
-        Some(ConnectionPermit { connections: Arc::clone(self), reserved: 0, id, client })
+        ConnectionPermit { connections: Arc::clone(self), reserved: 0, id, client }
     }
 
     fn replace_oldest(&self) -> bool {

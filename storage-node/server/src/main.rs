@@ -14,10 +14,9 @@ use proto::v1::admin_server::AdminServer;
 use proto::v1::kv_server::KvServer;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use server::connections::{Connections, Listener};
-use server::grpc::{self, AdminService, Authentication, KvService};
 use server::resp::{self, RespServer};
 use server::text::connection::Limits;
-use server::{Operations, http, text};
+use server::{Operations, grpc, http, text};
 use storage_node::config::{
     ADMIN_SOCKET, Action, Address, Advertised, ByteSize, CommandLine, Configured, Machine, MemoryBudget,
     NodeConfig, ThisMachine,
@@ -28,7 +27,6 @@ use storage_node::node::PeerService;
 use storage_node::node::{Environment, Node};
 use storage_node::observability::Protocol;
 use storage_node::observability::logging;
-use storage_node::raft::network::rpc;
 use storage_node::seams::{clock, threads};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -193,8 +191,8 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
     let (stop, stop_peers) = (CancellationToken::new(), CancellationToken::new());
 
     let (reporter, health) = tonic_health::server::health_reporter();
-    reporter.set_serving::<KvServer<KvService>>().await;
-    reporter.set_serving::<AdminServer<AdminService>>().await;
+    reporter.set_serving::<KvServer<()>>().await;
+    reporter.set_serving::<AdminServer<()>>().await;
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(proto::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -225,10 +223,7 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
     });
     let peer_service = PeerService::new(Arc::clone(&node));
     let peer_connections = peer_service.clone().accept(incoming(peer));
-    let peers = rpc::server()
-        .add_service(rpc::service(peer_service))
-        // For the operator, which has a certificate as the nodes have.
-        .add_service(grpc::admin_service(&node, Authentication::System))
+    let peers = grpc::peer_server(&node, peer_service)
         .serve_with_incoming_shutdown(peer_connections, stop_peers.clone().cancelled_owned());
     let peers = tokio::spawn(peers);
     let health = Arc::clone(&node) as Arc<dyn http::Health>;
@@ -291,8 +286,8 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
         let _ = std::io::stdout().write_all(info.as_bytes());
     }
     let end = wait_for_shutdown(&node, signals, ends_with_parent).await?;
-    reporter.set_not_serving::<KvServer<KvService>>().await;
-    reporter.set_not_serving::<AdminServer<AdminService>>().await;
+    reporter.set_not_serving::<KvServer<()>>().await;
+    reporter.set_not_serving::<AdminServer<()>>().await;
     node.leave().await;
     stop.cancel();
     node.end_streams();

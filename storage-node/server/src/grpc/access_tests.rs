@@ -78,3 +78,23 @@ async fn the_owner_of_a_node_needs_no_user() {
     AdminClient::new(channel).current_user(CurrentUserRequest {}).await.unwrap();
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_call_without_a_user_is_refused_before_its_body_arrives() {
+    let folder = TempDir::new().unwrap();
+    let (node, channel) = start(&folder).await;
+    node_for_tests::add_user(&node.access);
+    for path in [
+        "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+        "/trilith.v1.KV/Batch",
+        "/trilith.v1.KV/Stream",
+        "/trilith.v1.Admin/PutUser",
+    ] {
+        let silent = axum::body::Body::from_stream(futures::stream::pending::<std::io::Result<Vec<u8>>>());
+        let request = axum::http::Request::post(path).body(tonic::body::Body::new(silent)).unwrap();
+        let response = tower::ServiceExt::oneshot(channel.clone(), request).await.unwrap();
+        let code = tonic::Status::from_header_map(response.headers()).map(|status| status.code());
+        assert_eq!(code, Some(Code::Unauthenticated), "{path}");
+    }
+    node.stop().await;
+}

@@ -33,7 +33,7 @@ use storage_node::node::Node;
 use storage_node::router::Context;
 use tonic::{Request, Response, Status};
 
-use super::{Authentication, status};
+use super::status;
 
 /// The longest interval between two messages to a client that watches the partition map. It allows
 /// the client to detect a dead node.
@@ -47,26 +47,24 @@ const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct AdminService {
     node: Arc<Node>,
-    authentication: Authentication,
 }
 
 impl AdminService {
     /// Creates the service of a node.
-    pub fn new(node: Arc<Node>, authentication: Authentication) -> Self {
-        Self { node, authentication }
+    pub fn new(node: Arc<Node>) -> Self {
+        Self { node }
     }
 
-    /// Authenticates the caller of a request.
-    async fn receive<Q>(&self, request: Request<Q>) -> Result<(Context, Q), Status> {
-        let (metadata, extensions, request) = request.into_parts();
-        let caller = self.authentication.caller(&metadata, &extensions, &self.node.access).await;
-        Ok((Context::from_metadata(&metadata, caller.map_err(status)?), request))
+    /// The context of a request, with the caller that the gate has authenticated.
+    fn receive<Q>(request: Request<Q>) -> (Context, Q) {
+        let (metadata, mut extensions, request) = request.into_parts();
+        (Context::from_metadata(&metadata, extensions.remove().unwrap_or(Caller::Anonymous)), request)
     }
 
     /// As [`Self::receive`], and checks the caller's rights. For the methods that this node executes
     /// itself: all others are checked where they are forwarded.
     async fn receive_permitted<Q>(&self, method: &str, request: Request<Q>) -> Result<(Context, Q), Status> {
-        let (context, request) = self.receive(request).await?;
+        let (context, request) = Self::receive(request);
         let action = Action::of_admin_method(method, "").unwrap_or(Action::Administer);
         let access = &self.node.access;
         let permitted = match self.node.member() {
@@ -105,7 +103,7 @@ impl AdminService {
         method: &'static str,
         request: Request<Q>,
     ) -> Result<Response<A>, Status> {
-        let (context, request) = self.receive(request).await?;
+        let (context, request) = Self::receive(request);
         let member = self.node.member().map_err(status)?;
         member.service.call(&context, method, &request).await.map(Response::new).map_err(status)
     }
@@ -226,7 +224,7 @@ impl Admin for AdminService {
         &self,
         request: Request<DescribeTableRequest>,
     ) -> Result<Response<DescribeTableResponse>, Status> {
-        let (context, request) = self.receive(request).await?;
+        let (context, request) = Self::receive(request);
         let member = self.node.member().map_err(status)?;
         member.describe_table(&context, &request).await.map(Response::new).map_err(status)
     }
@@ -338,7 +336,7 @@ impl Admin for AdminService {
         &self,
         request: Request<ListSlowOperationsRequest>,
     ) -> Result<Response<ListSlowOperationsResponse>, Status> {
-        let (context, request) = self.receive(request).await?;
+        let (context, request) = Self::receive(request);
         let member = self.node.member().map_err(status)?;
         member.list_slow_operations(&context, request).await.map(Response::new).map_err(status)
     }

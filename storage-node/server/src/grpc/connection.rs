@@ -1,51 +1,116 @@
-//! Limits for gRPC clients: the number of connections, and the memory and time for incomplete
-//! request messages.
-//!
-//! ```text
-//!   accept ─▶ AdmittedStream ─▶ HTTP/2 ─▶ ReceivingBody ─▶ decoder, once a message is complete
-//!             limited number              accounts for incomplete messages, with a timeout
-//! ```
-//!
-//! Complete messages do not count, and a message that arrives in one piece never does. So a client
-//! that exhausts the memory limit blocks other large messages, while small ones are still served.
+//! The connections of gRPC clients: their number, and the data that they make the HTTP/2 library buffer.
 
 use std::future::ready;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
-use axum::body::{Bytes, HttpBody};
-use axum::http::Request;
 use futures::{Stream, StreamExt as _};
-use hyper::body::{Frame, SizeHint};
-use proto::failure;
+use parking_lot::Mutex;
 use storage_node::observability::Protocol;
-use storage_node::seams::clock;
 use storage_node::tls::{ServerStream, Tls};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::Sleep;
-use tonic::Status;
-use tonic::body::Body;
+use tokio::task::JoinHandle;
 use tonic::transport::server::Connected;
 
+use super::requests::Inbox;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation};
 use crate::connections::{ClientConnection, Connections};
 
-/// Timeout for a message to be complete after its first bytes. 16 MiB take that long at 2 Mbit/s.
-const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The retry delay reported to clients when incomplete messages exceed the memory limit.
-const RETRY_AFTER_MS: u64 = 100;
-/// The length of a message's prefix: one byte of flags and four bytes of length.
-const PREFIX_BYTES: u8 = 5;
+/// After this many bytes, a connection lets its calls run, and counts the data that they have not read.
+const TURN_BYTES: usize = 64 << 10;
+/// It also lets them run after this many new ones.
+/// Ten bytes can open a call, which takes kilobytes even if it is refused.
+const TURN_CALLS: usize = 32;
+/// How far a read goes past the current frame if the client has not authenticated, or memory is scarce. The
+/// HTTP/2 library opens all calls in a read before it passes on the first.
+const CAUTIOUS_READ_BYTES: usize = 256;
+/// The tables of the HTTP/2 library never shrink. They keep this much for each reservation that the calls
+/// of a connection have had at one time.
+const TABLE_BYTES: usize = 256;
+/// The length of the HTTP/2 preface, the length of a frame's header, and the type of frame that opens a call.
+const PREFACE_BYTES: usize = 24;
+const FRAME_HEADER_BYTES: usize = 9;
+const HEADERS_FRAME: u8 = 1;
+
+/// What the calls of a connection share.
+#[derive(Clone)]
+pub struct GrpcConnection {
+    /// The memory of the calls.
+    pub memory: ConnectionMemory,
+    inboxes: Arc<Mutex<Vec<Weak<Mutex<Inbox>>>>>,
+}
 
 /// A connection that counts towards the connection limit until it is dropped.
 pub struct AdmittedStream {
     stream: ServerStream,
-    held: ConnectionMemory,
+    connection: GrpcConnection,
     has_written: bool,
+    all: Arc<Connections>,
+    frames: Frames,
+    turn: Turn,
+    tables: MemoryReservation,
+}
+
+/// What a connection has done since it last let its calls run.
+#[derive(Default)]
+struct Turn {
+    bytes: usize,
+    calls: usize,
+    has_sent: bool,
+    /// Whether a write had to wait, and none has succeeded.
+    is_blocked: bool,
+    /// A task that runs after those of the calls. The library polls again at once after a plain yield.
+    end: Option<JoinHandle<()>>,
+}
+
+/// The position in the received HTTP/2 frames.
+struct Frames {
+    /// The rest of the current frame.
+    missing: usize,
+    header: Vec<u8>,
+}
+
+impl Frames {
+    /// Follows the frames in these bytes, and returns how many of them open a call.
+    fn count_calls(&mut self, mut data: &[u8]) -> usize {
+        let mut calls = 0;
+        while !data.is_empty() {
+            let mut take = |count: usize| data.split_off(..count.min(data.len())).unwrap_or_default();
+            self.missing -= take(self.missing).len();
+            self.header.extend_from_slice(take(FRAME_HEADER_BYTES - self.header.len()));
+            if let [high, middle, low, kind, _, _, _, _, _] = self.header[..] {
+                self.missing = u32::from_be_bytes([0, high, middle, low]) as usize;
+                calls += usize::from(kind == HEADERS_FRAME);
+                self.header.clear();
+            }
+        }
+        calls
+    }
+}
+
+impl GrpcConnection {
+    /// Stands for all connections of a listener without a connection limit.
+    pub fn shared(max_bytes: usize) -> Self {
+        let permit = Connections::single(ClientConnection::local(Protocol::Grpc), max_bytes);
+        Self { memory: ConnectionMemory::new(permit), inboxes: Arc::default() }
+    }
+
+    pub(super) fn add_inbox(&self, inbox: &Arc<Mutex<Inbox>>) {
+        let mut inboxes = self.inboxes.lock();
+        if inboxes.len() == inboxes.capacity() {
+            inboxes.retain(|inbox| inbox.strong_count() > 0);
+        }
+        inboxes.push(Arc::downgrade(inbox));
+    }
+
+    fn count_unread(&self) {
+        self.inboxes
+            .lock()
+            .retain(|inbox| inbox.upgrade().inspect(|inbox| inbox.lock().count_unread()).is_some());
+    }
 }
 
 /// Applies the connection limit to accepted connections, and serves them with TLS if they use it. A
@@ -58,18 +123,56 @@ pub fn limit_connections(
     incoming.filter_map(move |accepted| {
         let admit = |stream: TcpStream| {
             let (stream, client) = ClientConnection::accept(Protocol::Grpc, stream, &tls);
-            let held = ConnectionMemory::new(connections.admit(client)?);
-            Some(AdmittedStream { stream, held, has_written: false })
+            let memory = ConnectionMemory::new(connections.admit(client)?);
+            let connection = GrpcConnection { memory, inboxes: Arc::default() };
+            let (all, tables) = (Arc::clone(&connections), connection.memory.empty_reservation());
+            let frames = Frames { missing: PREFACE_BYTES, header: Vec::new() };
+            Some(AdmittedStream {
+                stream,
+                connection,
+                has_written: false,
+                all,
+                frames,
+                turn: Turn::default(),
+                tables,
+            })
         };
         ready(accepted.map(admit).transpose())
     })
 }
 
 impl AdmittedStream {
+    fn poll_next_turn(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let tables = self.connection.memory.reservations() * TABLE_BYTES;
+        if self.turn.calls > 0 && tables > self.tables.bytes() {
+            self.tables = self.connection.memory.reserve_anyway(tables);
+        }
+        // Responses would pile up for a client that reads none. The next write wakes this task.
+        if self.turn.is_blocked {
+            return Poll::Pending;
+        }
+        let ended =
+            ready!(Pin::new(self.turn.end.get_or_insert_with(|| tokio::spawn(async {}))).poll(context));
+        if self.turn.bytes >= TURN_BYTES {
+            self.connection.count_unread();
+        }
+        self.turn = Turn { bytes: self.turn.bytes % TURN_BYTES, ..Turn::default() };
+        Poll::Ready(Ok(ended?))
+    }
+
+    fn record_write<T>(&mut self, context: &Context<'_>, written: Poll<T>) -> Poll<T> {
+        if self.turn.is_blocked && written.is_ready() {
+            context.waker().wake_by_ref();
+        }
+        self.turn.has_sent |= written.is_ready();
+        self.turn.is_blocked = !self.turn.has_sent;
+        written
+    }
+
     /// Fails once another client has taken the place of this one. Writes check it too, because a client
     /// that reads no responses also stops the reads.
     fn check_replaced(&self, context: &mut Context<'_>) -> io::Result<()> {
-        match self.held.client().poll_replaced(context) {
+        match self.connection.memory.client().poll_replaced(context) {
             Poll::Ready(()) => Err(io::ErrorKind::ConnectionAborted.into()),
             Poll::Pending => Ok(()),
         }
@@ -77,10 +180,10 @@ impl AdmittedStream {
 }
 
 impl Connected for AdmittedStream {
-    type ConnectInfo = ConnectionMemory;
+    type ConnectInfo = GrpcConnection;
 
-    fn connect_info(&self) -> ConnectionMemory {
-        self.held.clone()
+    fn connect_info(&self) -> GrpcConnection {
+        self.connection.clone()
     }
 }
 
@@ -91,7 +194,22 @@ impl AsyncRead for AdmittedStream {
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.check_replaced(context)?;
-        Pin::new(&mut self.stream).poll_read(context, into)
+        let this = &mut *self;
+        if this.turn.bytes >= TURN_BYTES || this.turn.calls >= TURN_CALLS {
+            ready!(this.poll_next_turn(context))?;
+        }
+        let before = into.filled().len();
+        let is_scarce = this.all.reserved_bytes() > this.all.max_bytes() / 2;
+        if is_scarce || this.connection.memory.client().is_unauthenticated() {
+            let limit = this.frames.missing + CAUTIOUS_READ_BYTES;
+            ready!(Pin::new(&mut (&mut this.stream).take(limit as u64)).poll_read(context, into))?;
+        } else {
+            ready!(Pin::new(&mut this.stream).poll_read(context, into))?;
+        }
+        let read = into.filled().get(before..).unwrap_or_default();
+        this.turn.bytes += read.len();
+        this.turn.calls += this.frames.count_calls(read);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -103,7 +221,8 @@ impl AsyncWrite for AdmittedStream {
     ) -> Poll<io::Result<usize>> {
         self.check_replaced(context)?;
         self.has_written = true;
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.record_write(context, written)
     }
 
     fn poll_write_vectored(
@@ -112,7 +231,8 @@ impl AsyncWrite for AdmittedStream {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.check_replaced(context)?;
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        self.record_write(context, written)
     }
 
     /// h2 asks before its first write. With vectored writes, it would then send each response of 256 bytes or
@@ -131,250 +251,45 @@ impl AsyncWrite for AdmittedStream {
     }
 }
 
-/// Applies the limits for incomplete messages to a request. Its connection must be an
-/// [`AdmittedStream`]; other requests are unchanged.
-pub fn limit_request(request: Request<Body>) -> Request<Body> {
-    let Some(held) = request.extensions().get::<ConnectionMemory>() else { return request };
-    let portion = held.empty_reservation();
-    request.map(|body| {
-        Body::new(ReceivingBody { body, portion, message: PartialMessage::default(), timeout: None })
-    })
-}
-
-/// The body of a request: a sequence of messages.
-struct ReceivingBody {
-    body: Body,
-    portion: MemoryReservation,
-    message: PartialMessage,
-    /// Set while the rest of a message is awaited.
-    timeout: Option<Pin<Box<Sleep>>>,
-}
-
-impl HttpBody for ReceivingBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let this = &mut *self;
-        let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
-            // Between messages, a stream may be idle for any time.
-            if this.message.arrived == 0 {
-                return Poll::Pending;
-            }
-            let wait = || Box::pin(tokio::time::sleep_until(clock::now() + MESSAGE_TIMEOUT));
-            ready!(this.timeout.get_or_insert_with(wait).as_mut().poll(context));
-            let seconds = MESSAGE_TIMEOUT.as_secs();
-            let message = format!("the request message was incomplete after {seconds} s; nothing was done");
-            return Poll::Ready(Some(Err(Status::deadline_exceeded(message))));
-        };
-        if let Some(Ok(frame)) = &frame
-            && let Some(data) = frame.data_ref()
-        {
-            this.message.count(data);
-            // The timeout can elapse here only while the node did not read the stream. That is not
-            // the client's fault, so the timeout starts again.
-            let elapsed = this.timeout.as_ref().is_some_and(|timeout| timeout.is_elapsed());
-            if this.message.arrived == 0 || elapsed {
-                this.timeout = None;
-            }
-            if this.portion.resize(this.message.arrived).is_err() {
-                let message = "this node is receiving too many large requests; nothing was done";
-                return Poll::Ready(Some(Err(failure::retry_after(message, RETRY_AFTER_MS).into_status())));
-            }
-        }
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
-}
-
-/// An incomplete message.
-#[derive(Debug, Default)]
-struct PartialMessage {
-    /// The bytes that have arrived, including the prefix.
-    arrived: usize,
-    /// The bytes of the prefix that have arrived.
-    prefix: u8,
-    /// The missing bytes. Valid when the prefix is complete.
-    missing: u32,
-}
-
-impl PartialMessage {
-    /// Counts received bytes. They may contain the rest of this message, further messages, and the
-    /// start of the next one.
-    fn count(&mut self, mut data: &[u8]) {
-        while let Some((&first, rest)) = data.split_first() {
-            if self.prefix < PREFIX_BYTES {
-                // The first byte, the flags, is shifted out.
-                self.missing = self.missing << 8 | u32::from(first);
-                self.prefix += 1;
-                self.arrived += 1;
-                data = rest;
-            } else {
-                let taken = data.len().min(self.missing as usize);
-                self.missing -= taken as u32;
-                self.arrived += taken;
-                data = data.get(taken..).unwrap_or_default();
-            }
-            if self.prefix == PREFIX_BYTES && self.missing == 0 {
-                *self = Self::default();
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-    use std::net::SocketAddr;
-
-    use futures::stream;
-    use http_body_util::BodyExt as _;
-    use tokio::io::AsyncReadExt as _;
+    use futures::FutureExt as _;
     use tokio::net::TcpListener;
-    use tokio::sync::mpsc;
-    use tokio_stream::wrappers::ReceiverStream;
-    use tonic::Code;
     use tonic::transport::server::TcpIncoming;
-    use tonic::transport::{Channel, Endpoint};
-    use tower::ServiceExt as _;
 
     use super::*;
-    use crate::grpc;
     use crate::node_for_tests::tls_without_certificates;
 
-    /// The timeout of a message would also free its memory, so a test must end earlier.
-    const TEST_TIMEOUT: Duration = MESSAGE_TIMEOUT.saturating_sub(Duration::from_secs(5));
-
-    /// A message with this length in its prefix, of which only `arrived` bytes follow.
-    fn message(length: u32, arrived: usize) -> Bytes {
-        [&[0], length.to_be_bytes().as_slice(), &vec![0; arrived]].concat().into()
-    }
-
-    /// A body that never ends after this data.
-    fn unfinished(data: Bytes) -> Body {
-        let data = stream::iter([Ok::<_, Infallible>(data)]).chain(stream::pending());
-        Body::new(axum::body::Body::from_stream(data))
-    }
-
-    async fn serve(connections: &Arc<Connections>) -> (SocketAddr, Channel) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let incoming = limit_connections(
-            TcpIncoming::from(listener),
-            Arc::clone(connections),
-            tls_without_certificates(),
-        );
-        let (_, health) = tonic_health::server::health_reporter();
-        tokio::spawn(grpc::builder().add_service(health).serve_with_incoming(incoming));
-        let channel = Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap();
-        (address, channel)
-    }
-
-    /// Sends a request with this body. Returns the status code if it is rejected.
-    async fn rejection(channel: &Channel, body: Body) -> Option<Code> {
-        let request =
-            Request::post("/grpc.health.v1.Health/Check").header("content-type", "application/grpc");
-        let response = channel.clone().oneshot(request.body(body).unwrap());
-        let response = tokio::time::timeout(TEST_TIMEOUT, response).await.unwrap().unwrap();
-        Status::from_header_map(response.headers()).map(|status| status.code())
-    }
-
-    async fn wait_until(condition: impl Fn() -> bool) {
-        let poll = async {
-            while !condition() {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        tokio::time::timeout(TEST_TIMEOUT, poll).await.unwrap();
-    }
-
-    #[tokio::test]
-    async fn incomplete_messages_have_a_common_limit_and_do_not_block_small_messages() {
-        let connections = Connections::new(10, 100_000);
-        let (_, channel) = serve(&connections).await;
-        let large = || unfinished(message(90_000, 60_000));
-        let first = tokio::spawn({
-            let (channel, large) = (channel.clone(), large());
-            async move { rejection(&channel, large).await }
-        });
-        wait_until(|| connections.reserved_bytes() >= 60_000).await;
-        assert_eq!(rejection(&channel, large()).await, Some(Code::Unavailable));
-        assert_eq!(rejection(&channel, Body::new(axum::body::Body::from(message(0, 0)))).await, None);
-        first.abort();
-        wait_until(|| connections.reserved_bytes() == 0).await;
+    #[test]
+    fn new_calls_are_found_in_any_fragmentation() {
+        let frame =
+            |kind, length: u8| [&[0, 0, length, kind, 0, 0, 0, 0, 1][..], &vec![1; length.into()]].concat();
+        let whole = [vec![1; PREFACE_BYTES], frame(1, 4), frame(0, 200), frame(4, 0), frame(1, 0)].concat();
+        for size in 1..=whole.len() {
+            let mut frames = Frames { missing: PREFACE_BYTES, header: Vec::new() };
+            assert_eq!(whole.chunks(size).map(|data| frames.count_calls(data)).sum::<usize>(), 2);
+        }
     }
 
     #[tokio::test]
     async fn a_connection_over_the_limit_is_closed() {
-        let connections = Connections::new(1, 100_000);
-        let (address, channel) = serve(&connections).await;
+        let (connections, listener) =
+            (Connections::new(1, 0), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let address = listener.local_addr().unwrap();
+        let mut incoming = limit_connections(
+            TcpIncoming::from(listener),
+            Arc::clone(&connections),
+            tls_without_certificates(),
+        );
+        let _first = TcpStream::connect(address).await.unwrap();
+        let admitted = incoming.next().await;
         let mut another = TcpStream::connect(address).await.unwrap();
-        let read = tokio::time::timeout(TEST_TIMEOUT, another.read(&mut [0])).await.unwrap();
-        assert!(!matches!(read, Ok(1..)), "the connection is served");
-        assert_eq!((connections.open(), connections.rejected()), (1, 1));
-        drop(channel);
-        wait_until(|| connections.open() == 0).await;
-    }
-
-    fn received(body: Body) -> Body {
-        let slot = Connections::new(1, 1000).admit(ClientConnection::local(Protocol::Grpc)).unwrap();
-        let request = Request::builder().extension(ConnectionMemory::new(slot));
-        limit_request(request.body(body).unwrap()).into_body()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_incomplete_message_times_out_and_an_idle_stream_does_not() {
-        let mut idle = received(unfinished(message(3, 3)));
-        assert!(idle.frame().await.unwrap().is_ok());
-        assert!(tokio::time::timeout(100 * MESSAGE_TIMEOUT, idle.frame()).await.is_err());
-
-        let mut incomplete = received(unfinished(message(3, 2)));
-        assert!(incomplete.frame().await.unwrap().is_ok());
-        let start = clock::now();
-        let frame = tokio::time::timeout(2 * MESSAGE_TIMEOUT, incomplete.frame()).await.unwrap();
-        assert_eq!(frame.unwrap().unwrap_err().code(), Code::DeadlineExceeded);
-        assert!(start.elapsed() >= MESSAGE_TIMEOUT);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn time_without_reading_the_stream_does_not_count_towards_the_timeout() {
-        let (send, data) = mpsc::channel(1);
-        let data = ReceiverStream::new(data).map(Ok::<Bytes, Infallible>);
-        let mut body = received(Body::new(axum::body::Body::from_stream(data)));
-        send.send(message(3, 1)).await.unwrap();
-        assert!(body.frame().await.unwrap().is_ok());
-        assert!(tokio::time::timeout(MESSAGE_TIMEOUT / 2, body.frame()).await.is_err());
-        tokio::time::sleep(MESSAGE_TIMEOUT).await;
-        send.send(Bytes::from_static(b"a")).await.unwrap();
-        assert!(body.frame().await.unwrap().is_ok());
-        assert!(tokio::time::timeout(MESSAGE_TIMEOUT / 2, body.frame()).await.is_err());
-        send.send(Bytes::from_static(b"a")).await.unwrap();
-        assert!(body.frame().await.unwrap().is_ok());
-    }
-
-    #[test]
-    fn message_boundaries_are_found_in_any_fragmentation() {
-        let whole = [message(0, 0), message(3, 3), message(300, 300)].concat();
-        let starts = [0, 5, 13, 318];
-        assert_eq!(whole.len(), 318);
-        for size in 1..=whole.len() {
-            let (mut message, mut received) = (PartialMessage::default(), 0);
-            for data in whole.chunks(size) {
-                message.count(data);
-                received += data.len();
-                let start = starts.into_iter().filter(|start| *start <= received).max().unwrap();
-                assert_eq!(message.arrived, received - start, "{received} bytes in fragments of {size}");
-            }
+        tokio::select! {
+            _ = incoming.next() => panic!("the connection is served"),
+            is_closed = another.read_u8().map(|read| read.is_err()) => assert!(is_closed),
         }
+        assert_eq!((connections.open(), connections.rejected()), (1, 1));
+        drop(admitted);
+        assert_eq!(connections.open(), 0);
     }
 }

@@ -1,177 +1,211 @@
 //! The service `trilith.v1.KV`.
+//!
+//! It does not use tonic's codec, which keeps the buffers of a stream's largest messages until the stream
+//! ends. Here each message has its own buffer, which counts as memory of the connection while it exists.
 
-use std::pin::Pin;
-use std::sync::Arc;
+use std::convert::Infallible;
+use std::future::ready;
 
-use futures::stream::{self, Stream, StreamExt};
-use proto::TypedOperation;
-use proto::failure;
-use proto::v1::kv_server::Kv;
+use axum::http::{HeaderMap, HeaderValue, Response, header};
+use bytes::{BufMut as _, Bytes};
+use futures::future::{BoxFuture, FutureExt as _};
+use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use prost::Message;
 use proto::v1::{
-    BatchRequest, BatchResponse, CopyRequest, CopyResponse, DeleteRequest, DeleteResponse, ExistsRequest,
-    ExistsResponse, Failure, GetRequest, GetResponse, ModifyRequest, ModifyResponse, PutRequest, PutResponse,
-    QueryRequest, QueryResponse, ScanRequest, ScanResponse, StreamRequest, StreamResponse, TxnRequest,
-    TxnResponse, WatchRequest, WatchResponse, watch_request::Request as WatchAction,
+    BatchRequest, CopyRequest, DeleteRequest, ExistsRequest, GetRequest, ModifyRequest, PutRequest,
+    QueryRequest, QueryResponse, Result as OperationResult, ScanRequest, ScanResponse, TxnRequest,
 };
-use storage_node::access::Caller;
-use storage_node::node::Node;
-use storage_node::observability::Protocol;
+use proto::{OperationKind, TypedOperation, failure};
 use storage_node::observability::traces::Trace;
 use storage_node::router::context::DEFAULT_TIMEOUT;
 use storage_node::router::{Context, PagedRead};
-use storage_node::watch::Watch;
+use tonic::Status;
+use tonic::body::Body;
 use tonic::metadata::MetadataMap;
-use tonic::{Extensions, Request, Response, Status, Streaming};
 
-use super::pipeline::Pipeline;
-use super::{Authentication, status};
+use super::pipeline::{Counted, Pipeline, value_count};
+use super::requests::{Requests, decode};
+use super::{PREFIX_BYTES, no_memory, status};
 use crate::Operations;
+use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
 
-/// The service for operations on data.
-#[derive(Clone)]
-pub struct KvService {
-    operations: Operations,
-    authentication: Authentication,
+/// The memory of a response message in the HTTP/2 library, without its bytes.
+const FRAME_BYTES: usize = 512;
+
+type CallResult = Result<Response<Body>, Status>;
+
+/// An authenticated call.
+pub struct KvCall {
+    /// The operations of its caller.
+    pub operations: Operations,
+    /// Its headers.
+    pub metadata: MetadataMap,
+    /// Its memory without messages.
+    pub memory: MemoryReservation,
 }
 
-impl KvService {
-    /// Creates the service of a node.
-    pub fn new(node: Arc<Node>, authentication: Authentication) -> Self {
-        Self { operations: Operations::new(node, Protocol::Grpc), authentication }
+impl KvCall {
+    /// Runs a method.
+    pub fn serve(self, method: &str, requests: Requests) -> BoxFuture<'static, CallResult> {
+        match method {
+            "Get" => self.run::<GetRequest>(requests, |_| false).boxed(),
+            "Exists" => self.run::<ExistsRequest>(requests, |_| false).boxed(),
+            "Put" => self.run::<PutRequest>(requests, |_| true).boxed(),
+            "Delete" => self.run::<DeleteRequest>(requests, |_| true).boxed(),
+            "Modify" => self.run::<ModifyRequest>(requests, |_| true).boxed(),
+            "Copy" => self.run::<CopyRequest>(requests, |_| true).boxed(),
+            "Txn" => self.run::<TxnRequest>(requests, |_| true).boxed(),
+            "Batch" => self.run(requests, has_write).boxed(),
+            "Scan" => self.pages::<ScanRequest, ScanResponse>(requests).boxed(),
+            "Query" => self.pages::<QueryRequest, QueryResponse>(requests).boxed(),
+            "Stream" => ready(self.stream(requests)).boxed(),
+            "Watch" => self.watch(requests).boxed(),
+            _ => ready(Err(Status::unimplemented("this node does not support the method"))).boxed(),
+        }
     }
 
-    async fn caller(&self, metadata: &MetadataMap, extensions: &Extensions) -> Result<Caller, Status> {
-        let access = &self.operations.node().access;
-        self.authentication.caller(metadata, extensions, access).await.map_err(status)
+    fn trace(&self) -> Trace {
+        self.operations.node().traces.from_headers(|name| self.metadata.get(name)?.to_str().ok())
     }
 
-    fn trace(&self, metadata: &MetadataMap) -> Trace {
-        self.operations.node().traces.from_headers(|name| metadata.get(name)?.to_str().ok())
+    fn context(&self) -> Context {
+        Context::from_metadata(&self.metadata, self.operations.caller().clone()).in_trace(self.trace())
     }
 
-    async fn run<O: TypedOperation>(&self, request: Request<O>) -> Result<Response<O::Response>, Status> {
-        let (metadata, extensions, operation) = request.into_parts();
-        let caller = self.caller(&metadata, &extensions).await?;
-        let context = Context::from_metadata(&metadata, caller).in_trace(self.trace(&metadata));
-        self.operations.run(&context, operation).await.map(Response::new).map_err(status)
+    async fn run<O>(mut self, requests: Requests, writes: fn(&O) -> bool) -> CallResult
+    where
+        O: TypedOperation<Response: Message> + Message + Default,
+    {
+        let (operation, request_memory) = requests.single::<O>().await?;
+        let dropped =
+            if writes(&operation) { failure::response_dropped } else { failure::memory_limit_reached };
+        let response = self.operations.run(&self.context(), operation).await.map_err(status)?;
+        // The response takes the place of the request, so one without values always fits.
+        let more = response.encoded_len().saturating_sub(request_memory.bytes() + OPERATION_BYTES);
+        self.memory.grow(more).map_err(|_| status(dropped()))?;
+        let message = self.memory.attach_to(request_memory.attach_to(encode(&response)));
+        Ok(respond(stream::iter([Ok(message)])))
     }
 
     /// Streams all pages of a scan or a query.
-    async fn pages<T: From<QueryResponse> + Send + 'static>(
-        &self,
-        request: Request<impl PagedRead>,
-    ) -> Result<Response<ResponseStream<T>>, Status> {
-        let (metadata, extensions, read) = request.into_parts();
-        let caller = self.caller(&metadata, &extensions).await?;
-        let (operations, trace) = (self.operations.with_caller(caller.clone()), self.trace(&metadata));
-        let context = Context::from_metadata(&metadata, caller).in_trace(trace.clone());
-        let context = metadata.contains_key("grpc-timeout").then_some(context);
-        let pages = stream::try_unfold(Some(read), move |next| {
+    async fn pages<R: PagedRead + Default, T: From<QueryResponse> + Message>(
+        self,
+        requests: Requests,
+    ) -> CallResult {
+        let (read, request_memory) = requests.single::<R>().await?;
+        let (operations, trace) = (self.operations.clone(), self.trace());
+        let context = self.metadata.contains_key("grpc-timeout").then(|| self.context());
+        let pages = stream::try_unfold(Some((read, request_memory)), move |next| {
             let (operations, context, trace) = (operations.clone(), context.clone(), trace.clone());
             async move {
-                let Some(read) = next else { return Ok(None) };
+                let Some((read, memory)) = next else { return Ok(None) };
                 // Without a deadline for the whole stream, each page gets the default timeout.
                 let context = context.unwrap_or_else(|| operations.context(DEFAULT_TIMEOUT).in_trace(trace));
                 let page = operations.member()?.router.read_page(&context, &read).await?;
-                let next = read.next_page(&page);
-                Ok::<_, Failure>(Some((page.into(), next)))
+                let next = read.next_page(&page).map(|read| (read, memory));
+                Ok(Some((page, next)))
             }
         });
-        Ok(Response::new(pages.map(|page| page.map_err(status)).boxed()))
-    }
-}
-
-type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
-
-#[tonic::async_trait]
-impl Kv for KvService {
-    async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
-        self.run(request).await
+        let memory = self.memory;
+        Ok(respond(pages.map(move |page| encode_read(&T::from(page.map_err(status)?), &memory))))
     }
 
-    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        self.run(request).await
-    }
-
-    async fn delete(&self, request: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
-        self.run(request).await
-    }
-
-    async fn exists(&self, request: Request<ExistsRequest>) -> Result<Response<ExistsResponse>, Status> {
-        self.run(request).await
-    }
-
-    async fn batch(&self, request: Request<BatchRequest>) -> Result<Response<BatchResponse>, Status> {
-        self.run(request).await
-    }
-
-    async fn modify(&self, request: Request<ModifyRequest>) -> Result<Response<ModifyResponse>, Status> {
-        self.run(request).await
-    }
-
-    async fn copy(&self, request: Request<CopyRequest>) -> Result<Response<CopyResponse>, Status> {
-        self.run(request).await
-    }
-
-    async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        self.run(request).await
-    }
-
-    type ScanStream = ResponseStream<ScanResponse>;
-
-    async fn scan(&self, request: Request<ScanRequest>) -> Result<Response<Self::ScanStream>, Status> {
-        self.pages(request).await
-    }
-
-    type QueryStream = ResponseStream<QueryResponse>;
-
-    async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Self::QueryStream>, Status> {
-        self.pages(request).await
-    }
-
-    type StreamStream = ResponseStream<StreamResponse>;
-
-    async fn stream(
-        &self,
-        request: Request<Streaming<StreamRequest>>,
-    ) -> Result<Response<Self::StreamStream>, Status> {
-        let (metadata, extensions, requests) = request.into_parts();
+    fn stream(self, requests: Requests) -> CallResult {
         // One caller and one trace for the whole stream, because its messages have no headers.
-        let operations = self.operations.with_caller(self.caller(&metadata, &extensions).await?);
-        let trace = self.trace(&metadata);
-        let member = operations.member().map_err(status)?;
-        let (closing, renewal) =
-            (member.closing(), operations.node().access.until_renewal(operations.caller()));
-        let start = move |kind| {
+        let trace = self.trace();
+        let Self { operations, memory, .. } = self;
+        let closing = operations.member().map_err(status)?.closing();
+        let renewal = operations.node().access.until_renewal(operations.caller());
+        let connection = memory.connection().clone();
+        let start = move |kind: OperationKind| {
             let context = operations.context(super::STREAM_OPERATION_TIMEOUT).in_trace(trace.clone());
-            operations.begin(&context, kind)
+            let (has_values, writes) = (value_count(&kind) > 0, kind.is_write());
+            let mut running = operations.begin(&context, kind);
+            if !has_values {
+                return running.map(Counted::from).left_future();
+            }
+            if let Some(result) = (&mut running).now_or_never() {
+                return ready(count_result(result, writes, &connection)).left_future().right_future();
+            }
+            // A task counts the values when they arrive. The stream does not run while its client reads nothing.
+            let connection = connection.clone();
+            let task = tokio::spawn(async move { count_result(running.await, writes, &connection) });
+            let stopped = |_| OperationResult::from(failure::outcome_unknown("the node is stopping")).into();
+            task.map(move |result| result.unwrap_or_else(stopped)).right_future().right_future()
         };
+        let requests = requests.map(|next| {
+            let (message, memory) = next?;
+            Ok(Counted { value: decode(message)?, memory: Some(memory) })
+        });
         // Operations that were already received still get a response.
-        let operations = requests.take_until(async move {
+        let requests = requests.take_until(async move {
             tokio::select! {
                 () = closing.cancelled_owned() => {}
                 () = renewal => {}
             }
         });
-        Ok(Response::new(Pipeline::new(operations.boxed(), start).boxed()))
+        Ok(respond(Pipeline::new(requests.boxed(), start).map_ok(move |response| {
+            let message = encode(&response);
+            memory.connection().reserve_anyway(FRAME_BYTES + message.len()).attach_to(message)
+        })))
     }
 
-    type WatchStream = ResponseStream<WatchResponse>;
-
-    async fn watch(
-        &self,
-        request: Request<Streaming<WatchRequest>>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let (metadata, extensions, mut requests) = request.into_parts();
-        let operations = self.operations.with_caller(self.caller(&metadata, &extensions).await?);
-        let member = operations.member().map_err(status)?;
-        let context = operations.context(DEFAULT_TIMEOUT);
-        let Some(Some(WatchAction::Begin(begin))) = requests.message().await?.map(|first| first.request)
-        else {
-            return Err(status(failure::invalid("the first message of a watch stream must be `begin`")));
-        };
-        let watch = Watch::begin(&member.router, &context, begin).await.map_err(status)?;
+    async fn watch(self, requests: Requests) -> CallResult {
+        let Self { operations, memory, .. } = self;
+        let responses = super::watch::begin(&operations, requests).await?;
         let renewal = operations.node().access.until_renewal(operations.caller());
-        Ok(Response::new(super::watch::run(watch, requests, member.closing()).take_until(renewal).boxed()))
+        Ok(respond(responses.take_until(renewal).map(move |response| encode_read(&response?, &memory))))
     }
+}
+
+fn has_write(batch: &BatchRequest) -> bool {
+    batch.operations.iter().filter_map(|operation| operation.operation.as_ref()).any(OperationKind::is_write)
+}
+
+/// Reserves the memory of a result, or replaces it by an error. The request has reserved enough for a small one.
+fn count_result(
+    value: OperationResult,
+    writes: bool,
+    connection: &ConnectionMemory,
+) -> Counted<OperationResult> {
+    let bytes = value.encoded_len();
+    match (bytes > OPERATION_BYTES).then(|| connection.reserve(bytes)).transpose() {
+        Ok(memory) => Counted { value, memory },
+        Err(_) if writes => OperationResult::from(failure::response_dropped()).into(),
+        Err(_) => OperationResult::from(failure::memory_limit_reached()).into(),
+    }
+}
+
+/// Encodes a response that the client can request again, if there is memory for it.
+fn encode_read(response: &impl Message, call: &MemoryReservation) -> Result<Bytes, Status> {
+    let memory = call.connection().reserve(FRAME_BYTES + response.encoded_len()).map_err(no_memory)?;
+    Ok(memory.attach_to(encode(response)))
+}
+
+fn encode(response: &impl Message) -> Bytes {
+    let length = response.encoded_len();
+    let mut message = Vec::with_capacity(PREFIX_BYTES + length);
+    message.put_u8(0);
+    message.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+    response.encode_raw(&mut message);
+    message.into()
+}
+
+/// A response with these messages. Their end or their first error becomes the status in the trailers.
+fn respond(messages: impl Stream<Item = Result<Bytes, Status>> + Send + 'static) -> Response<Body> {
+    let frames = messages.chain(stream::once(async { Err(Status::ok("")) })).map(|message| {
+        Ok::<_, Infallible>(message.map_or_else(|status| Frame::trailers(trailers(&status)), Frame::data))
+    });
+    let mut response = Response::new(Body::new(StreamBody::new(frames)));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response
+}
+
+fn trailers(status: &Status) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    // The code comes first, and the rest is encoded so that it is always a valid header.
+    let _ = status.add_header(&mut trailers);
+    trailers
 }

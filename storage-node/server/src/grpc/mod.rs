@@ -1,29 +1,34 @@
 //! The gRPC services: `KV` and `Admin` for clients on one port, `Peer` for other nodes on another.
+//!
+//! ```text
+//!   connection ─▶ gate ─▶ requests ─┬─ kv ─▶ pipeline, watch
+//!                                   └─ admin, health, reflection
+//! ```
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::Request;
+use proto::failure;
 use proto::v1::Failure;
 use proto::v1::admin_server::AdminServer;
-use proto::v1::kv_server::KvServer;
-use storage_node::node::Node;
-use tonic::body::Body;
+use storage_node::node::{Node, PeerService};
+use storage_node::raft::network::rpc;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 use tower::layer::util::{Identity, Stack};
-use tower::util::MapRequestLayer;
 
-pub mod admin;
-pub mod authentication;
+use self::admin::AdminService;
+use self::gate::{Audience, Gate};
+use crate::connections::MemoryLimitReached;
+
+mod admin;
 pub mod connection;
-pub mod kv;
-pub mod pipeline;
-pub mod watch;
-
-pub use admin::AdminService;
-pub use authentication::Authentication;
-pub use kv::KvService;
+mod decoded_size;
+mod gate;
+mod kv;
+mod pipeline;
+mod requests;
+mod watch;
 
 /// The largest request or response message: a full batch, with a margin.
 pub const MAX_MESSAGE_BYTES: usize = 20 << 20;
@@ -31,45 +36,51 @@ pub const MAX_MESSAGE_BYTES: usize = 20 << 20;
 /// order, so an operation without a leader delays those behind it. It must fail before the client
 /// closes the whole stream; our own clients do that after three seconds.
 const STREAM_OPERATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most open calls of a connection. A client waits with further ones.
+const MAX_STREAMS: u32 = 4096;
+/// The data that a client may send on a stream before the node reads it.
+const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+/// The length of a message's prefix: one byte of flags and four bytes of length.
+const PREFIX_BYTES: usize = 5;
 
-/// The middleware for the requests of all services.
-type RequestLayer = MapRequestLayer<fn(Request<Body>) -> Request<Body>>;
+type GatedServer = Router<Stack<Gate, Identity>>;
 
 /// A server for clients, with the services `KV` and `Admin`.
-pub fn server(node: &Arc<Node>) -> Router<Stack<RequestLayer, Identity>> {
-    server_with(node, Authentication::Credentials)
+pub fn server(node: &Arc<Node>) -> GatedServer {
+    with_gate(builder(), node, Audience::Clients)
 }
 
 /// A server with the same services for a listener that only the owner of this node can connect to.
-pub fn system_server(node: &Arc<Node>) -> Router<Stack<RequestLayer, Identity>> {
-    server_with(node, Authentication::System)
+pub fn system_server(node: &Arc<Node>) -> GatedServer {
+    with_gate(builder(), node, Audience::Owner)
 }
 
-/// The service `Admin` for the callers of one listener.
-pub fn admin_service(node: &Arc<Node>, authentication: Authentication) -> AdminServer<AdminService> {
-    AdminServer::new(AdminService::new(Arc::clone(node), authentication))
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES)
+/// A server for other nodes. It has `Admin` for the operator, which has a certificate as the nodes have.
+pub fn peer_server(node: &Arc<Node>, peers: PeerService) -> GatedServer {
+    with_gate(rpc::server(), node, Audience::Peers).add_service(rpc::service(peers))
 }
 
-fn server_with(node: &Arc<Node>, authentication: Authentication) -> Router<Stack<RequestLayer, Identity>> {
-    let kv = KvServer::new(KvService::new(Arc::clone(node), authentication))
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    builder().add_service(kv).add_service(admin_service(node, authentication))
+fn with_gate(server: Server, node: &Arc<Node>, audience: Audience) -> GatedServer {
+    let admin =
+        AdminServer::new(AdminService::new(Arc::clone(node))).max_encoding_message_size(MAX_MESSAGE_BYTES);
+    server.layer(Gate::new(node, audience)).add_service(admin)
 }
 
-fn builder() -> Server<Stack<RequestLayer, Identity>> {
+fn builder() -> Server {
     Server::builder()
-        .initial_stream_window_size(8 << 20)
+        .max_concurrent_streams(MAX_STREAMS)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(16 << 20)
         .http2_keepalive_interval(Some(Duration::from_secs(10)))
-        .layer(RequestLayer::new(connection::limit_request))
 }
 
 /// Maps the failure of an operation to a gRPC status. This happens only here.
-pub(super) fn status(failure: Failure) -> tonic::Status {
+fn status(failure: Failure) -> tonic::Status {
     failure.into_status()
+}
+
+fn no_memory(_: MemoryLimitReached) -> tonic::Status {
+    status(failure::memory_limit_reached())
 }
 
 #[cfg(test)]

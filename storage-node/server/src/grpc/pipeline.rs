@@ -20,8 +20,14 @@ use proto::v1::{Failure, GetRequest, Operation, Result as OperationResult, Strea
 use proto::{Code, OperationKind};
 use tonic::Status;
 
+use crate::connection_memory::MemoryReservation;
+
 /// The most operations of a stream that run concurrently. At this limit, the stream is not read.
 const MAX_IN_FLIGHT: usize = 1024;
+/// The stream is not read while its running requests take this much memory.
+const MAX_REQUEST_BYTES: usize = 8 << 20;
+/// The number of operations that an idle stream keeps room for.
+const IDLE_CAPACITY: usize = 8;
 /// The target size of a response message.
 const TARGET_RESPONSE_BYTES: usize = 1 << 20;
 /// The approximate limit for results that wait for an earlier one.
@@ -34,11 +40,28 @@ const MAX_AWAITED_VALUES: usize = 32;
 /// as much as the limit for waiting results.
 const VALUES_PER_BATCH: usize = 16;
 
+/// A request or a result, and the memory that is reserved for it.
+pub struct Counted<T> {
+    /// The request or result.
+    pub value: T,
+    /// None: it is too small to count.
+    pub memory: Option<MemoryReservation>,
+}
+
+impl<T> From<T> for Counted<T> {
+    fn from(value: T) -> Self {
+        Self { value, memory: None }
+    }
+}
+
 /// One stream of operations.
 pub struct Pipeline<I, B> {
     input: Option<I>,
     begin: B,
     arrived: VecDeque<Operation>,
+    /// The memory of each request, with the number of the first operation after it.
+    requests: VecDeque<(u64, MemoryReservation)>,
+    request_bytes: usize,
     running: FuturesUnordered<BoxFuture<'static, FinishedOperation>>,
     /// The number of values that the running operations read.
     awaited: usize,
@@ -58,7 +81,7 @@ pub struct Pipeline<I, B> {
 struct FinishedOperation {
     number: u64,
     values: usize,
-    result: OperationResult,
+    result: Counted<OperationResult>,
 }
 
 /// A started operation whose result was not sent.
@@ -70,10 +93,11 @@ struct PendingOperation {
     state: State,
 }
 
+#[expect(clippy::large_enum_variant, reason = "a box would be one more allocation for each operation")]
 enum State {
     Running,
     /// The result and its size.
-    Done(OperationResult, usize),
+    Done(Counted<OperationResult>, usize),
     /// The result was dropped and must be read again.
     Dropped,
 }
@@ -84,10 +108,11 @@ struct KeyUse {
     writers: usize,
 }
 
-impl<I, B> Pipeline<I, B>
+impl<I, B, F> Pipeline<I, B>
 where
-    I: Stream<Item = Result<StreamRequest, Status>> + Unpin,
-    B: FnMut(OperationKind) -> BoxFuture<'static, OperationResult> + Unpin,
+    I: Stream<Item = Result<Counted<StreamRequest>, Status>> + Unpin,
+    B: FnMut(OperationKind) -> F + Unpin,
+    F: Future<Output = Counted<OperationResult>> + Send + Unpin + 'static,
 {
     /// Creates a pipeline. `begin` starts an operation.
     pub fn new(input: I, begin: B) -> Self {
@@ -95,6 +120,8 @@ where
             input: Some(input),
             begin,
             arrived: VecDeque::new(),
+            requests: VecDeque::new(),
+            request_bytes: 0,
             running: FuturesUnordered::new(),
             awaited: 0,
             pending: VecDeque::new(),
@@ -107,10 +134,22 @@ where
     }
 
     fn read(&mut self, context: &mut Context<'_>) {
-        while self.arrived.is_empty() && self.pending.len() < MAX_IN_FLIGHT {
+        while self.arrived.is_empty()
+            && self.pending.len() < MAX_IN_FLIGHT
+            && self.request_bytes < MAX_REQUEST_BYTES
+        {
             let Some(input) = &mut self.input else { return };
             match input.poll_next_unpin(context) {
-                Poll::Ready(Some(Ok(frame))) => self.arrived.extend(frame.operations),
+                Poll::Ready(Some(Ok(Counted { value, memory }))) => {
+                    self.arrived = value.operations.into();
+                    self.pending.reserve(self.arrived.len().min(MAX_IN_FLIGHT));
+                    self.keys_in_use.reserve(self.arrived.len().min(MAX_IN_FLIGHT));
+                    if let Some(memory) = memory.filter(|_| !self.arrived.is_empty()) {
+                        let end = self.first_number + (self.pending.len() + self.arrived.len()) as u64;
+                        self.request_bytes += memory.bytes();
+                        self.requests.push_back((end, memory));
+                    }
+                }
                 Poll::Ready(Some(Err(status))) => {
                     self.input = None;
                     self.input_error = Some(status);
@@ -131,7 +170,7 @@ where
             let Some(kind) = operation.operation else {
                 let message = "unknown operation: this node does not support it";
                 let failure = Failure::new(Code::InvalidArgument, message, None);
-                let state = State::Done(failure.into(), 0);
+                let state = State::Done(OperationResult::from(failure).into(), 0);
                 self.pending.push_back(PendingOperation {
                     keys: Vec::new(),
                     writes: false,
@@ -184,10 +223,10 @@ where
         }
     }
 
-    fn record_result(&mut self, number: u64, result: OperationResult) {
+    fn record_result(&mut self, number: u64, result: Counted<OperationResult>) {
         let index = usize::try_from(number - self.first_number).ok();
         let Some(operation) = index.and_then(|index| self.pending.get_mut(index)) else { return };
-        let bytes = result.encoded_len();
+        let bytes = result.value.encoded_len();
         let over_limit = self.waiting_bytes + bytes > MAX_WAITING_BYTES && number != self.first_number;
         operation.state = if over_limit && operation.repeatable_read.is_some() {
             self.dropped += 1;
@@ -212,7 +251,7 @@ where
             State::Done(result, bytes) => {
                 self.waiting_bytes -= bytes;
                 self.release_oldest();
-                Some((result, bytes))
+                Some((result.value, bytes))
             }
         }
     }
@@ -220,6 +259,9 @@ where
     fn release_oldest(&mut self) {
         let Some(oldest) = self.pending.pop_front() else { return };
         self.first_number += 1;
+        if let Some((_, memory)) = self.requests.pop_front_if(|(end, _)| *end == self.first_number) {
+            self.request_bytes -= memory.bytes();
+        }
         for key in oldest.keys {
             let Some(used) = self.keys_in_use.get_mut(&key) else { continue };
             let count = if oldest.writes { &mut used.writers } else { &mut used.readers };
@@ -235,10 +277,11 @@ where
     }
 }
 
-impl<I, B> Stream for Pipeline<I, B>
+impl<I, B, F> Stream for Pipeline<I, B>
 where
-    I: Stream<Item = Result<StreamRequest, Status>> + Unpin,
-    B: FnMut(OperationKind) -> BoxFuture<'static, OperationResult> + Unpin,
+    I: Stream<Item = Result<Counted<StreamRequest>, Status>> + Unpin,
+    B: FnMut(OperationKind) -> F + Unpin,
+    F: Future<Output = Counted<OperationResult>> + Send + Unpin + 'static,
 {
     type Item = Result<StreamResponse, Status>;
 
@@ -262,6 +305,13 @@ where
                 Poll::Ready(None) | Poll::Pending => break,
             }
         }
+        if this.pending.is_empty() && this.arrived.is_empty() {
+            // An idle stream has no memory reserved for these.
+            this.arrived = VecDeque::new();
+            this.pending.shrink_to(IDLE_CAPACITY);
+            this.requests.shrink_to(IDLE_CAPACITY);
+            this.keys_in_use.shrink_to(IDLE_CAPACITY);
+        }
         if !results.is_empty() {
             return Poll::Ready(Some(Ok(StreamResponse { results })));
         }
@@ -273,7 +323,7 @@ where
 }
 
 /// The number of values that the result of an operation counts as.
-fn value_count(kind: &OperationKind) -> usize {
+pub fn value_count(kind: &OperationKind) -> usize {
     match kind {
         OperationKind::Get(get) => usize::from(!get.without_value),
         OperationKind::Modify(modify) => usize::from(modify.return_before),
@@ -305,12 +355,12 @@ mod tests {
     ) -> (mpsc::UnboundedReceiver<StartedOperation>, impl Stream<Item = Result<StreamResponse, Status>> + Unpin)
     {
         let (sender, started) = mpsc::unbounded_channel();
-        let start = move |kind| -> BoxFuture<'static, OperationResult> {
+        let start = move |kind| -> BoxFuture<'static, Counted<OperationResult>> {
             let (respond, result) = oneshot::channel();
             sender.send((kind, respond)).unwrap();
-            Box::pin(async move { result.await.unwrap() })
+            Box::pin(async move { Counted::from(result.await.unwrap()) })
         };
-        (started, Pipeline::new(stream::iter(vec![Ok(StreamRequest { operations })]), start))
+        (started, Pipeline::new(stream::iter(vec![Ok(StreamRequest { operations }.into())]), start))
     }
 
     fn numbered(number: i32) -> OperationResult {
@@ -380,12 +430,12 @@ mod tests {
 
     #[tokio::test]
     async fn the_size_of_waiting_values_is_limited() {
-        let many = vec![Ok(StreamRequest { operations: vec![get("a"); MAX_IN_FLIGHT] })];
+        let many = vec![Ok(StreamRequest { operations: vec![get("a"); MAX_IN_FLIGHT] }.into())];
         let started = std::rc::Rc::new(std::cell::Cell::new(0));
         let count = std::rc::Rc::clone(&started);
         let start = move |_| {
             count.set(count.get() + 1);
-            std::future::ready(value(1 << 20)).boxed()
+            std::future::ready(value(1 << 20).into()).boxed()
         };
         let mut responses = Pipeline::new(stream::iter(many), start);
         let first = responses.next().await.unwrap().unwrap().results.len();

@@ -1,41 +1,54 @@
 //! The stream of a watch over gRPC.
 
-use futures::stream::{self, Stream};
+use futures::stream::{self, Stream, TryStreamExt as _};
 use proto::failure;
 use proto::v1::{Failure, WatchRequest, WatchResponse, watch_request::Request as WatchAction};
+use storage_node::router::context::DEFAULT_TIMEOUT;
 use storage_node::watch::Watch;
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
-use super::status;
+use super::requests::{Requests, decode};
+use super::{no_memory, status};
+use crate::Operations;
+use crate::connection_memory::MemoryReservation;
 
 struct WatchStream {
     watch: Watch,
+    memory: MemoryReservation,
     /// `None` after the client has closed its side of the stream. It still receives events.
-    requests: Option<Streaming<WatchRequest>>,
+    requests: Option<Requests>,
     closing: CancellationToken,
 }
 
 /// Streams the responses of a watch, and handles further requests of the client meanwhile. The next
 /// response is read from the partitions only when the client has taken the previous one.
-pub fn run(
-    watch: Watch,
-    requests: Streaming<WatchRequest>,
-    closing: CancellationToken,
-) -> impl Stream<Item = Result<WatchResponse, Status>> {
-    let state = WatchStream { watch, requests: Some(requests), closing };
-    stream::unfold(Some(state), |state| async move {
+pub async fn begin(
+    operations: &Operations,
+    requests: Requests,
+) -> Result<impl Stream<Item = Result<WatchResponse, Status>> + use<>, Status> {
+    let (member, mut requests) = (operations.member().map_err(status)?, Some(requests));
+    let Some((WatchRequest { request: Some(WatchAction::Begin(begin)) }, memory)) =
+        next_request(&mut requests).await?
+    else {
+        return Err(status(failure::invalid("the first message of a watch stream must be `begin`")));
+    };
+    let watch =
+        Watch::begin(&member.router, &operations.context(DEFAULT_TIMEOUT), begin).await.map_err(status)?;
+    let state = WatchStream { watch, memory, requests, closing: member.closing() };
+    Ok(stream::unfold(Some(state), |state| async move {
         let mut state = state?;
         match state.next().await {
             Ok(response) => Some((Ok(response), Some(state))),
             Err(status) => Some((Err(status), None)),
         }
-    })
+    }))
 }
 
 impl WatchStream {
     async fn next(&mut self) -> Result<WatchResponse, Status> {
         loop {
+            self.memory.resize(self.watch.held_bytes()).map_err(no_memory)?;
             tokio::select! {
                 biased;
                 () = self.closing.cancelled() => {
@@ -43,10 +56,13 @@ impl WatchStream {
                     return Err(status(failure::retry_after(message, 50)));
                 }
                 request = next_request(&mut self.requests) => match request? {
-                    Some(request) => self.handle(request).map_err(status)?,
+                    Some((request, _)) => self.handle(request).map_err(status)?,
                     None => self.requests = None,
                 },
-                response = self.watch.next() => return response.map_err(status),
+                response = self.watch.next() => {
+                    self.memory.resize(self.watch.held_bytes()).map_err(no_memory)?;
+                    return response.map_err(status);
+                }
             }
         }
     }
@@ -64,10 +80,10 @@ impl WatchStream {
 }
 
 async fn next_request(
-    requests: &mut Option<Streaming<WatchRequest>>,
-) -> Result<Option<WatchRequest>, Status> {
-    match requests {
-        Some(requests) => requests.message().await,
-        None => std::future::pending().await,
-    }
+    requests: &mut Option<Requests>,
+) -> Result<Option<(WatchRequest, MemoryReservation)>, Status> {
+    let Some(requests) = requests else { return std::future::pending().await };
+    let Some((message, memory)) = requests.try_next().await? else { return Ok(None) };
+    // Decoded from a slice, so that an interest does not keep its whole message.
+    Ok(Some((decode(&message[..])?, memory)))
 }

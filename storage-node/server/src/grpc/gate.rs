@@ -1,0 +1,208 @@
+//! The entrance of all gRPC calls: it authenticates a call before it reads the body, and counts the memory
+//! of the call, its requests and its responses.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::body::HttpBody as _;
+use axum::http::request::Parts;
+use axum::http::{Request, Response, header};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryStreamExt as _};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
+use parking_lot::Mutex;
+use proto::v1::Failure;
+use storage_node::access::{Action, Caller, Transport};
+use storage_node::node::Node;
+use storage_node::observability::Protocol;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::metadata::MetadataMap;
+use tonic::service::Routes;
+use tower::{Layer, Service, ServiceExt as _};
+
+use super::connection::GrpcConnection;
+use super::decoded_size::MessageType;
+use super::kv::KvCall;
+use super::requests::Requests;
+use super::{MAX_MESSAGE_BYTES, no_memory, status};
+use crate::connection_memory::MemoryReservation;
+use crate::{Operations, basic_authorization};
+
+const KV: &str = "/trilith.v1.KV/";
+const PEER: &str = "/trilith.v1.Peer/";
+const HEALTH: &str = "/grpc.health.v1.Health/";
+
+/// The memory of a call without its messages: its task and its state in the HTTP/2 library.
+const CALL_BYTES: usize = 6 << 10;
+/// The memory of a header without its text.
+const HEADER_BYTES: usize = 128;
+/// The buffers of tonic's decoder and encoder.
+const CODEC_BYTES: usize = 16 << 10;
+/// The largest request of the service `Admin`.
+const MAX_ADMIN_REQUEST_BYTES: usize = 1 << 20;
+/// The largest request for health or reflection.
+const MAX_OTHER_REQUEST_BYTES: usize = 1 << 10;
+
+/// Who can connect to a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Audience {
+    /// Anyone. The metadata of a call has the name and the secret of its user.
+    Clients,
+    /// The owner of this node, who may do everything.
+    Owner,
+    /// Other nodes and the operator, who may do everything.
+    Peers,
+}
+
+/// The layer around the services of a listener.
+#[derive(Clone)]
+pub struct Gate {
+    operations: Operations,
+    audience: Audience,
+    /// For connections that have no memory account of their own.
+    shared: GrpcConnection,
+}
+
+/// The services of a listener behind their gate.
+#[derive(Clone)]
+pub struct GatedRoutes(Arc<(Gate, Routes)>);
+
+impl Gate {
+    /// Creates the gate of a listener.
+    pub fn new(node: &Arc<Node>, audience: Audience) -> Self {
+        let shared = GrpcConnection::shared(node.config.connections.max_connection_bytes);
+        Self { operations: Operations::new(Arc::clone(node), Protocol::Grpc), audience, shared }
+    }
+
+    /// The caller of a call, if it may use this node.
+    async fn authenticate(&self, parts: &Parts) -> Result<Caller, Failure> {
+        let access = &self.operations.node().access;
+        let client = parts.extensions.get::<GrpcConnection>().map(|connection| connection.memory.client());
+        let is_plain =
+            || parts.extensions.get::<Arc<Transport>>().is_some_and(|transport| !transport.is_secure());
+        let caller = match (self.audience, client) {
+            (Audience::Clients, Some(client)) => {
+                let header = parts.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+                let caller = basic_authorization::authenticate(header, client, access).await?;
+                client.record_request(access, &caller);
+                caller
+            }
+            // Only the listeners of simulations have no connection limit.
+            (Audience::Clients, None) => Caller::Anonymous,
+            // The peer port also accepts plain connections until security is required.
+            (Audience::Peers, _) if is_plain() => Caller::Anonymous,
+            (Audience::Owner | Audience::Peers, _) => Caller::System,
+        };
+        if caller == Caller::Anonymous {
+            access.check(Protocol::Grpc, &caller, Action::Inspect)?;
+        }
+        Ok(caller)
+    }
+}
+
+impl Layer<Routes> for Gate {
+    type Service = GatedRoutes;
+
+    fn layer(&self, routes: Routes) -> GatedRoutes {
+        GatedRoutes(Arc::new((self.clone(), routes)))
+    }
+}
+
+impl Service<Request<Body>> for GatedRoutes {
+    type Response = Response<Body>;
+    type Error = std::convert::Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let (gate, routes) = &*self.0;
+        // Replication has its own limits, and must not fail because of other calls.
+        if gate.audience == Audience::Peers && request.uri().path().starts_with(PEER) {
+            return routes.clone().oneshot(request).boxed();
+        }
+        let (parts, body) = request.into_parts();
+        let (connection, path) = (parts.extensions.get().unwrap_or(&gate.shared), parts.uri.path());
+        let headers =
+            parts.headers.iter().map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
+        let memory = match connection.memory.reserve(CALL_BYTES + path.len() + headers.sum::<usize>()) {
+            Ok(memory) => memory,
+            Err(error) => {
+                if connection.memory.client().is_unauthenticated() {
+                    connection.memory.client().replace();
+                }
+                return async { Ok(no_memory(error).into_http()) }.boxed();
+            }
+        };
+        let message_type = MessageType::of_method(path);
+        let max_bytes = match message_type {
+            Some(_) if path.starts_with(KV) => MAX_MESSAGE_BYTES,
+            Some(_) => MAX_ADMIN_REQUEST_BYTES,
+            None => MAX_OTHER_REQUEST_BYTES,
+        };
+        let requests = Requests::new(body, connection, message_type, max_bytes);
+        self.clone()
+            .serve(parts, requests, memory)
+            .map(|result| Ok(result.unwrap_or_else(Status::into_http)))
+            .boxed()
+    }
+}
+
+impl GatedRoutes {
+    async fn serve(
+        self,
+        mut parts: Parts,
+        requests: Requests,
+        memory: MemoryReservation,
+    ) -> Result<Response<Body>, Status> {
+        let (gate, routes) = &*self.0;
+        // Probes have no user.
+        let caller = match parts.uri.path().starts_with(HEALTH) {
+            true => Caller::Anonymous,
+            false => gate.authenticate(&parts).await.map_err(status)?,
+        };
+        if let Some(method) = parts.uri.path().strip_prefix(KV).filter(|_| gate.audience != Audience::Peers) {
+            let (operations, metadata) =
+                (gate.operations.with_caller(caller), MetadataMap::from_headers(parts.headers));
+            return KvCall { operations, metadata, memory }.serve(method, requests).await;
+        }
+        parts.extensions.insert(caller);
+        call_tonic(routes.clone(), parts, requests, memory).boxed().await
+    }
+}
+
+/// Calls a service with tonic's codec. Its decoder keeps the buffer of the largest request, so that memory
+/// stays reserved until the call ends.
+async fn call_tonic(
+    routes: Routes,
+    parts: Parts,
+    requests: Requests,
+    mut memory: MemoryReservation,
+) -> Result<Response<Body>, Status> {
+    memory.grow(CODEC_BYTES).map_err(no_memory)?;
+    let largest = Arc::new(Mutex::new(memory.connection().empty_reservation()));
+    let held = Arc::clone(&largest);
+    let frames = requests.map_ok(move |(message, memory)| {
+        let mut largest = largest.lock();
+        if memory.bytes() > largest.bytes() {
+            *largest = memory;
+        }
+        Frame::data(message)
+    });
+    let Ok(response) = routes.oneshot(Request::from_parts(parts, Body::new(StreamBody::new(frames)))).await;
+    // An error has only headers, which must end the stream.
+    if response.body().is_end_stream() {
+        return Ok(response);
+    }
+    // A response may report a change, so it is never dropped. Further calls are rejected instead.
+    Ok(response.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            let _held_by_the_body = &held;
+            frame.map_data(|data| memory.connection().reserve_anyway(data.len()).attach_to(data))
+        }))
+    }))
+}
