@@ -7,6 +7,7 @@
 //!   hibernation      what idle partitions cost
 //!   hostile          thousands of connections that do not authenticate
 //!   many_partitions  how long a thousand partitions take to elect their leaders
+//!   memory_limit     the peak memory during the worst requests for each port
 //!   scrub            what a scrub costs
 //!   split            how long writes wait while their table is split and merged
 //! ```
@@ -16,5 +17,6 @@ mod first_start;
 mod hibernation;
 mod hostile;
 mod many_partitions;
+mod memory_limit;
 mod scrub;
 mod split;

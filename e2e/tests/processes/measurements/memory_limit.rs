@@ -1,0 +1,180 @@
+//! Nodes with `memory: 512MiB` stay within it during the worst requests for each port, and serve another
+//! client meanwhile.
+//!
+//! The attacks run one after another against the same two nodes, whose caches are full. The first node
+//! receives all requests, and forwards those for half of the partitions.
+
+use std::fs;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use client::PutOptions;
+use e2e::cluster::security::{Certificates, User};
+use e2e::curl::curl;
+use e2e::redis::{Connection, Reply};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
+use proto::v1::{CreateTableRequest, ValueSettings, value_settings::Constraint};
+use tokio::time::{interval, timeout};
+
+use self::attacks::{Attack, LARGE_KEYS};
+use crate::redis_bad_input::crowds;
+
+mod attacks;
+mod wire;
+
+const LIMIT_MIB: u64 = 512;
+/// An attack ends at this size, before it disturbs the machine.
+const ABORT_MIB: u64 = 3 * LIMIT_MIB;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+/// The nodes have done all they can once they use at most `IDLE_TIME` during this many samples.
+const IDLE_SAMPLES: usize = 10;
+const IDLE_TIME: Duration = Duration::from_millis(20);
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-load"]
+async fn the_worst_requests_stay_within_the_memory_limit() -> anyhow::Result<()> {
+    let scenario = Scenario::start("memory limit")?;
+    crowds::raise_limit(&scenario)?;
+    let (mut target, mut failed) = (Target::start().await?, Vec::new());
+    // ATTACKS selects those whose names contain one of its words, separated by commas.
+    let selected = std::env::var("ATTACKS").unwrap_or_default();
+    for attack in
+        attacks::all().iter().filter(|attack| selected.split(',').any(|word| attack.name.contains(word)))
+    {
+        let served = target.endure(attack).await;
+        let peak = target.peak_mib()?;
+        scenario.log(format_args!("{peak:5} MiB  {}", attack.name));
+        if peak > LIMIT_MIB || served.is_err() {
+            failed.push(format!(
+                "{}: {peak} MiB, {:?}",
+                attack.name,
+                served.map_err(|error| format!("{error:#}"))
+            ));
+            target.cluster.kill9_all()?;
+            std::mem::replace(&mut target, Target::start().await?).cluster.finish()?;
+        }
+    }
+    ensure!(failed.is_empty(), "{}", failed.join("\n"));
+    target.cluster.finish()
+}
+
+/// Writes and reads more than the memtables and caches of both nodes hold.
+async fn fill_caches(cluster: &Cluster) -> anyhow::Result<()> {
+    cluster.create_table("filler", 2).await?;
+    let (table, value) =
+        (cluster.client()?.table("filler").with_deadline(TIMEOUT), Bytes::from(vec![b'v'; 32 << 10]));
+    let keys = || stream::iter(0..16_000).map(|key| Ok(format!("{key:05}")));
+    keys()
+        .try_for_each_concurrent(32, |key| table.put(key, value.clone(), PutOptions::default()).map_ok(drop))
+        .await?;
+    Ok(keys().try_for_each_concurrent(32, |key| table.get(key).map_ok(drop)).await?)
+}
+
+struct Target {
+    cluster: Cluster,
+    certificates: Certificates,
+    attacker: User,
+    bystander: User,
+}
+
+impl Target {
+    async fn start() -> anyhow::Result<Self> {
+        let certificates = Certificates::create().await?;
+        // Each thread needs memory for the request that it works on.
+        let arguments = [
+            certificates.arguments(),
+            vec![format!("--memory={LIMIT_MIB}MiB"), "--worker-threads=2".to_owned()],
+        ]
+        .concat();
+        let mut cluster =
+            Cluster::form(ClusterOptions { nodes: 2, arguments, ..ClusterOptions::default() }).await?;
+        let client = cluster.client()?;
+        let values = Some(ValueSettings {
+            constraint: Constraint::JsonOnly.into(),
+            schema: r#"{"type":"array"}"#.into(),
+        });
+        let checked =
+            CreateTableRequest { name: "checked".to_owned(), values, wait: true, ..Default::default() };
+        client.admin().with_deadline(TIMEOUT).create_table(checked).await?;
+        fill_caches(&cluster).await?;
+        let table = client.table("default").with_deadline(TIMEOUT);
+        for key in 0..LARGE_KEYS {
+            table.put(attacks::large_key(key), vec![1; attacks::VALUE_BYTES], PutOptions::default()).await?;
+        }
+        table.put("array", attacks::array_of("0", attacks::VALUE_BYTES), PutOptions::default()).await?;
+        let attacker = cluster
+            .create_user("eve", &["--grant", "default=read,write", "--grant", "checked=read,write,alter"])
+            .await?;
+        let bystander = cluster.create_user("ann", &["--role", "writer"]).await?;
+        client.admin().put_user(attacks::user_with_password()).await?;
+        cluster.set_security("required").await?;
+        Ok(Self { cluster, certificates, attacker, bystander })
+    }
+
+    /// Runs an attack. Another client is served while it begins, and while it holds all that it can.
+    async fn endure(&self, attack: &Attack) -> anyhow::Result<()> {
+        for node in self.cluster.running() {
+            // Sets the peak to the current size.
+            fs::write(self.process_file(node, "clear_refs")?, "5")?;
+        }
+        let mut attackers = wire::start(attack, &self.cluster, &self.attacker)?;
+        tokio::try_join!(
+            self.await_idle(),
+            until("another client is served", async || self.serve_bystander().await)
+        )?;
+        self.serve_bystander().await.context("another client is not served")?;
+        while let Some(ended) = attackers.try_join_next() {
+            ended?.context("the attack did not reach the node")?;
+        }
+        attackers.shutdown().await;
+        self.await_idle().await
+    }
+
+    /// Uses a new connection to each group of ports.
+    async fn serve_bystander(&self) -> anyhow::Result<()> {
+        let user = &self.bystander;
+        let options = user.options(&self.certificates.client_ca());
+        let client = client::Client::connect_lazy(vec![self.cluster.endpoint(0)?], options)?;
+        client.table("default").with_deadline(TIMEOUT).put("small", "1", PutOptions::default()).await?;
+        let url = format!("http://{}/api/v1/kv/small", self.cluster.http_address(0)?);
+        curl(&["-H", &format!("Authorization: {}", user.authorization()), &url]).await?.with_status(200)?;
+        let mut redis = Connection::open(self.cluster.redis_address(0)?).await?;
+        redis.command(&["AUTH", &user.name, &user.secret]).await?;
+        let reply = redis.command(&["STRLEN", "small"]).await?;
+        ensure!(reply == Reply::Integer(1), "STRLEN returned {reply}");
+        Ok(())
+    }
+
+    async fn await_idle(&self) -> anyhow::Result<()> {
+        let used = || anyhow::Ok(self.cluster.processor_time_of(0)? + self.cluster.processor_time_of(1)?);
+        let idle = async {
+            loop {
+                let (before, mut samples) = (used()?, interval(SAMPLE_INTERVAL));
+                for _ in 0..=IDLE_SAMPLES {
+                    samples.tick().await;
+                    ensure!(self.peak_mib()? < ABORT_MIB, "the attack was ended early");
+                }
+                if used()? <= before + IDLE_TIME {
+                    return Ok(());
+                }
+            }
+        };
+        timeout(TIMEOUT, idle).await.context("the nodes stay busy")?
+    }
+
+    /// The highest resident size of a node, as the kernel has recorded it.
+    fn peak_mib(&self) -> anyhow::Result<u64> {
+        let peak = |node| {
+            let status = fs::read_to_string(self.process_file(node, "status")?)?;
+            let size = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+            anyhow::Ok(size.context("the node has ended")?.trim().parse::<u64>()? >> 10)
+        };
+        Ok(peak(0)?.max(peak(1)?))
+    }
+
+    fn process_file(&self, node: usize, name: &str) -> anyhow::Result<String> {
+        Ok(format!("/proc/{}/{name}", self.cluster.process_id(node)?.as_raw_nonzero()))
+    }
+}
