@@ -49,8 +49,23 @@ pub fn stable_message(error: &Error) -> String {
             "no node responded in time".to_owned()
         }
         Error::OutcomeUnknown(_) => "there was no response, so the outcome is unknown".to_owned(),
-        other => other.to_string(),
+        other => without_request_details(&other.to_string()),
     }
+}
+
+/// Errors of object stores have the duration of the request, and its id and time after the error code. Each
+/// new message in a status would trigger the next attempt at once.
+fn without_request_details(message: &str) -> String {
+    let is_duration = |word: &str| {
+        let number = word.trim_end_matches(',').strip_suffix('s').unwrap_or_default();
+        number.trim_end_matches(['m', 'µ']).parse::<f64>().is_ok()
+    };
+    let mut parts = message.split_inclusive("</Code>").next().unwrap_or_default().split(" in ");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |text, part| match part.split_once(' ') {
+        Some((word, rest)) if is_duration(word) => format!("{text} {rest}"),
+        _ => format!("{text} in {part}"),
+    })
 }
 
 /// The result of a check right before a deletion.
@@ -493,5 +508,16 @@ mod tests {
         let (found, refused) = tokio::join!(connection.member(), another.member());
         assert!(found.is_ok(), "{found:?}");
         assert!(matches!(refused, Err(Error::WrongCluster(_))), "{refused:?}");
+    }
+
+    #[test]
+    fn the_error_of_a_store_is_the_same_in_each_attempt() {
+        for (message, stable) in [
+            ("GET /b in 441.9839ms, after 3 retries", "GET /b after 3 retries"),
+            ("GET /b in 1.2s - <Code>NoSuchBucket</Code><RequestId>1Z", "GET /b - <Code>NoSuchBucket</Code>"),
+            ("the key is not in this folder", "the key is not in this folder"),
+        ] {
+            assert_eq!(without_request_details(message), stable);
+        }
     }
 }
