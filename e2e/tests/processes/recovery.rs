@@ -73,7 +73,7 @@ fn commands_in(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter_map(|line| line.strip_prefix("    trilith "))
 }
 
-/// Only the address and the plan differ from the document.
+/// Only the data folder and the plan differ from the document.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_commands_recover_a_cluster_and_reuse_no_version() -> anyhow::Result<()> {
     let scenario = Scenario::start("documented recovery")?;
@@ -87,15 +87,24 @@ async fn the_documented_commands_recover_a_cluster_and_reuse_no_version() -> any
 
     let (partitions, metadata) =
         DOCUMENT.split_once("## Recover the metadata first").context("a section is missing")?;
-    let (endpoint, mut plan) = (cluster.endpoint(2)?, String::new());
+    let endpoint = metadata.lines().find_map(|line| line.strip_prefix("    export TRILITH_ENDPOINT="));
+    let endpoint = endpoint.context("the endpoint is missing")?;
+    let endpoint = endpoint.replace("/var/lib/trilith", &cluster.data(2)?.to_string_lossy());
+    let mut plan = String::new();
     for command in commands_in(metadata).chain(commands_in(partitions)) {
         if command.starts_with("rebalance") {
             for _ in 0..2 {
                 let node = cluster.start_node(None, &[]).await?;
                 cluster.join(node, 2).await?;
             }
+            until("the new nodes are alive", async || {
+                let nodes = cluster.status_of(2).await?.nodes;
+                ensure!(nodes.iter().filter(|node| node.alive).count() == 3, "{nodes:?}");
+                Ok(())
+            })
+            .await?;
         }
-        let command = command.replace("10.0.0.3:7400", &endpoint).replace("7d1e90a2", &plan);
+        let command = command.replace("7d1e90a2", &plan);
         let words: Vec<&str> = command.split(' ').collect();
         // A recovery is refused for some seconds after the loss.
         let output = until(&command, async || trilith(&endpoint, &words).await?.success()).await?;

@@ -30,7 +30,7 @@ const EXAMPLES: &str = "\
 Examples:
   trilith cluster recover --lost node-1,node-2
   trilith cluster recover --lost node-1,node-2 --plan 7d1e90a2 --accept-data-loss
-  trilith cluster recover --metadata --lost UUID,UUID --accept-data-loss -e SURVIVING-NODE:7400
+  trilith cluster recover --metadata --lost UUID,UUID --accept-data-loss -e unix:DATA/admin.sock
 
 Without --accept-data-loss, this only shows the plan.";
 
