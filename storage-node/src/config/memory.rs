@@ -8,11 +8,11 @@
 //!             ├─ 10 %  Raft entry cache
 //!             ├─  5 %  pending writes
 //!             ├─ 10 %  connections: half for Redis and text clients, half for HTTP
-//!             └─ rest  block cache, at least 30 %
+//!             └─ rest  up to 128 MiB of headroom for large requests, and the block cache
 //! ```
 //!
 //! A part whose size is set individually keeps that size. Each part has a minimum and a maximum.
-//! The block cache gets the rest, so the parts always add up to the memory limit. The result
+//! The block cache gets the rest, so the parts never exceed the memory limit. The result
 //! depends only on the settings, so `--print-config` shows it.
 //!
 //! The part for replicas determines how many of them the node can hold.
@@ -82,6 +82,9 @@ const DEFAULT_BUDGET: MemoryBudget = MemoryBudget {
 
 /// With a smaller block cache, index blocks would be read from disk for every request.
 const MIN_BLOCK_CACHE: ByteSize = ByteSize::mib(8);
+/// Four fifths of the rest stay free, up to this size. Large requests need it when the caches are full: for
+/// gRPC, for reads that are not complete, and for copies that the allocator has not returned yet.
+const MAX_HEADROOM: ByteSize = ByteSize::mib(128);
 /// A smaller memtable would produce too many small files.
 pub const MIN_MEMTABLE: ByteSize = ByteSize::mib(1);
 /// The largest request must fit.
@@ -112,7 +115,8 @@ impl MemoryBudget {
         .with_overrides(chosen);
         if chosen.block_cache.is_none() {
             let rest = ByteSize(memory.0.saturating_sub(parts.total_with_other(memory).0));
-            parts.block_cache = rest.max(MIN_BLOCK_CACHE);
+            let headroom = self::share(rest, 80, ByteSize(0)).min(MAX_HEADROOM);
+            parts.block_cache = ByteSize(rest.0 - headroom.0).max(MIN_BLOCK_CACHE);
         }
         parts
     }
@@ -205,11 +209,11 @@ mod tests {
         let none = MemoryOverrides::default();
         // Block cache, state memtables, log memtables, Raft entry cache, pending writes,
         // connections, replicas.
-        assert_eq!(in_mib(of(256, &none)), [15, 40, 20, 25, 16, 64, 28]);
-        assert_eq!(in_mib(of(512, &none)), [145, 80, 40, 51, 25, 64, 56]);
-        assert_eq!(in_mib(of(1024, &none)), [315, 160, 80, 102, 51, 102, 112]);
-        assert_eq!(in_mib(of(4096, &none)), [1_741, 512, 256, 256, 64, 408, 450]);
-        assert_eq!(in_mib(of(16_384, &none)), [11_344, 512, 256, 256, 64, 512, 1_802]);
+        assert_eq!(in_mib(of(256, &none)), [8, 40, 20, 25, 16, 64, 28]);
+        assert_eq!(in_mib(of(512, &none)), [30, 80, 40, 51, 25, 64, 56]);
+        assert_eq!(in_mib(of(1024, &none)), [187, 160, 80, 102, 51, 102, 112]);
+        assert_eq!(in_mib(of(4096, &none)), [1_613, 512, 256, 256, 64, 408, 450]);
+        assert_eq!(in_mib(of(16_384, &none)), [11_216, 512, 256, 256, 64, 512, 1_802]);
     }
 
     #[test]
@@ -230,12 +234,13 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_add_up_to_the_memory_limit() {
+    fn the_parts_and_the_headroom_add_up_to_the_memory_limit() {
         let none = MemoryOverrides::default();
         for mib in (min_memory(&none, BATCH).unwrap().0 >> 20)..3_000 {
             let memory = ByteSize::mib(mib);
             let parts = of(mib, &none);
-            assert_eq!(parts.total_with_other(memory), memory, "{parts:?}");
+            let headroom = memory.0.checked_sub(parts.total_with_other(memory).0).unwrap();
+            assert!(headroom == MAX_HEADROOM.0 || headroom <= 4 * parts.block_cache.0, "{parts:?}");
             assert!(parts.block_cache >= MIN_BLOCK_CACHE, "{parts:?}");
         }
     }
@@ -252,7 +257,7 @@ mod tests {
     #[test]
     fn an_individual_size_is_kept_and_the_block_cache_gets_the_rest() {
         let chosen = MemoryOverrides { write_buffer: Some(ByteSize::mib(32)), ..MemoryOverrides::default() };
-        assert_eq!(in_mib(of(512, &chosen)), [97, 128, 40, 51, 25, 64, 56]);
+        assert_eq!(in_mib(of(512, &chosen)), [20, 128, 40, 51, 25, 64, 56]);
         let chosen = MemoryOverrides { block_cache: Some(ByteSize::mib(64)), ..MemoryOverrides::default() };
         assert_eq!(in_mib(of(512, &chosen)), [64, 80, 40, 51, 25, 64, 56]);
     }

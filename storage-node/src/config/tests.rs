@@ -269,7 +269,11 @@ fn without_any_memory_limit_the_sizes_are_fixed() {
 fn sizes_are_parts_of_the_memory_setting_or_of_the_container_limit() {
     let given = configured("--data /data --memory 512Mi").unwrap();
     assert_eq!(given.storage.memory, Some(512 << 20));
-    assert_eq!(MemoryBudget::from(&given).total_with_other(ByteSize::mib(512)), ByteSize::mib(512));
+    let headroom = 115;
+    assert_eq!(
+        MemoryBudget::from(&given).total_with_other(ByteSize::mib(512)),
+        ByteSize::mib(512 - headroom)
+    );
     let found = validate(flags("--data /data").settings, &CONTAINER).unwrap();
     assert_eq!(found.storage, given.storage);
     let off = validate(flags("--data /data --memory off").settings, &CONTAINER).unwrap();
