@@ -332,6 +332,29 @@ fn an_increment_before_the_settings_of_a_new_partition_leaves_no_gap() {
 }
 
 #[test]
+fn large_records_in_all_buckets_are_read_in_order() {
+    let mut table = Table::new();
+    // The entry has small changes in all buckets, and after them a large one in each bucket.
+    let in_bucket =
+        |bucket| (0..=u8::MAX).find(|key| descriptor(TABLE, bucket, bucket).bucket_of(&name(*key)).is_some());
+    let keys = [2, 0, 3, 1].map(|bucket| name(in_bucket(bucket).unwrap()));
+    let puts = [1, 5 << 20].into_iter().flat_map(|bytes| {
+        keys.clone()
+            .map(|key| PutRequest { key, value: vec![0; bytes].into(), ..PutRequest::default() }.into())
+    });
+    table.apply(
+        LOWER,
+        operation(proto::v1::BatchRequest { operations: puts.collect(), ..Default::default() }),
+    );
+    let all = [RangePosition { buckets: descriptor(TABLE, 0, 3).buckets, after: 0 }];
+    let page =
+        read(&*table.engine, LOWER, TABLE, &all, &[&Interest::Prefix(Bytes::new())], usize::MAX).unwrap();
+    assert_eq!((page.changes.len(), page.up_to), (3, 3), "only three records are open at a time");
+    table.save(false);
+    assert!(table.changes.iter().map(|change| change.revision).eq(1..=8));
+}
+
+#[test]
 fn a_gap_is_noticed() {
     let mut table = Table::new();
     table.save(false);

@@ -1,8 +1,7 @@
 //! Reads changes from the history on disk, for watches that start at an earlier revision or fell
 //! behind.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,6 +18,8 @@ use crate::partition::history::{Floor, floors_of};
 
 /// How many bytes of history are read for one page, even if few of the changes match.
 const MAX_SCANNED_BYTES: usize = 4 << 20;
+/// The size of the records that are open at a time. Each bucket has one, and it can have the largest value.
+const MAX_OPEN_BYTES: usize = 16 << 20;
 
 /// Changes of a partition, ordered by revision.
 #[derive(Debug)]
@@ -66,43 +67,63 @@ pub fn read(
             return Err(HistoryError::Compacted { wanted: run.after, oldest });
         }
     }
-    let wanted = positions.iter().map(|run| run.after).min().unwrap_or(0);
-    let mut buckets = Vec::new();
-    let mut next = BinaryHeap::new();
+    let mut readers = OpenReaders { by_revision: BTreeMap::new(), bytes: 0, up_to: progress.counter };
     for run in positions {
         for bucket in run.buckets.iter() {
-            let mut reader = BucketReader::begin(view, table, bucket, run.after)?;
-            if let Some(seen) = reader.take(group)? {
-                next.push(Reverse((seen.revision(), buckets.len())));
-                buckets.push((reader, seen));
-            }
+            readers.advance(BucketReader::begin(view, table, bucket, run.after)?, group)?;
         }
     }
-    let mut page = Page { changes: Vec::new(), up_to: progress.counter };
-    let (mut bytes, mut scanned_bytes) = (0, 0);
-    let mut last = wanted;
-    while let Some(Reverse((revision, at))) = next.pop() {
+    let (mut changes, mut bytes, mut scanned_bytes) = (Vec::new(), 0, 0);
+    let mut last = positions.iter().map(|run| run.after).min().unwrap_or(0);
+    while let Some((reader, current)) = readers.pop() {
         // A page always ends at the end of a revision. Clearing several buckets is a single
         // revision.
-        if revision > last && (bytes >= max_bytes || scanned_bytes >= MAX_SCANNED_BYTES) {
-            page.up_to = last;
-            return Ok(page);
+        if current.revision() > last && (bytes >= max_bytes || scanned_bytes >= MAX_SCANNED_BYTES) {
+            return Ok(Page { changes, up_to: last });
         }
-        last = revision;
-        let Some((reader, current)) = buckets.get_mut(at) else { continue };
+        last = current.revision();
         let size = current.change().map_or(0, crate::change::StoredChange::size);
         let key = current.change().and_then(|change| change.key());
         scanned_bytes += size;
         if key.is_none_or(|key| interests.iter().any(|interest| interest.matches(key))) {
             bytes += size;
-            page.changes.push(current.clone());
+            changes.push(current);
         }
-        if let Some(seen) = reader.take(group)? {
-            next.push(Reverse((seen.revision(), at)));
-            *current = seen;
-        }
+        readers.advance(reader, group)?;
     }
-    Ok(page)
+    Ok(Page { changes, up_to: readers.up_to })
+}
+
+/// Merges the changes of buckets by revision. Over the memory limit, it closes the readers whose changes
+/// come last, and ends before them.
+struct OpenReaders<'a> {
+    by_revision: BTreeMap<(u64, Bucket), (BucketReader<'a>, ChangeRef)>,
+    bytes: usize,
+    /// The open readers have all changes up to this revision.
+    up_to: u64,
+}
+
+impl<'a> OpenReaders<'a> {
+    /// Adds the next change of a bucket.
+    fn advance(&mut self, mut reader: BucketReader<'a>, group: PartitionId) -> StateResult<()> {
+        let Some(change) = reader.take(group)? else { return Ok(()) };
+        self.bytes += reader.bytes();
+        self.by_revision.insert((change.revision(), reader.bucket), (reader, change));
+        let first = self.by_revision.first_key_value().map_or(0, |((revision, _), _)| *revision);
+        while self.bytes > MAX_OPEN_BYTES
+            && let Some(last) = self.by_revision.last_entry().filter(|last| last.key().0 > first)
+        {
+            self.up_to = self.up_to.min(last.key().0 - 1);
+            self.bytes -= last.remove().0.bytes();
+        }
+        Ok(())
+    }
+
+    fn pop(&mut self) -> Option<(BucketReader<'a>, ChangeRef)> {
+        let next = self.by_revision.first_entry().filter(|first| first.key().0 <= self.up_to)?.remove();
+        self.bytes -= next.0.bytes();
+        Some(next)
+    }
 }
 
 /// Reads the changes of one bucket in order.
@@ -120,6 +141,11 @@ impl<'a> BucketReader<'a> {
         Ok(Self { bucket, after, records, set: None, at: 0 })
     }
 
+    /// The size of the open record.
+    fn bytes(&self) -> usize {
+        self.records.current().map_or(0, |(_, record)| record.len())
+    }
+
     fn take(&mut self, group: PartitionId) -> StateResult<Option<ChangeRef>> {
         loop {
             if let Some(set) = &self.set {
@@ -130,6 +156,7 @@ impl<'a> BucketReader<'a> {
                     }
                 }
                 self.set = None;
+                self.records.advance()?;
             }
             let Some((_, value)) = self.records.current() else { return Ok(None) };
             let set =
@@ -139,7 +166,6 @@ impl<'a> BucketReader<'a> {
                 })?;
             self.set = Some(Arc::new(set));
             self.at = 0;
-            self.records.advance()?;
         }
     }
 }
