@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::cluster_restore::{ClusterRestore, LastProgress};
+use self::increments::Increments;
 use self::restore_test::TestDriver;
 use self::saving::Backup;
 use self::schedule::NewestBackup;
@@ -65,6 +66,7 @@ pub struct JobDriver {
     meta: Arc<MetaLeader>,
     node_calls: Arc<NodeCalls>,
     stores: Arc<Stores>,
+    increments: Arc<Increments>,
     /// The progress of the running or last job, for callers of `StartBackup`.
     progress: Arc<JobProgress>,
     /// The running job, as far as this node has driven it.
@@ -161,12 +163,14 @@ impl JobDriver {
         meta: Arc<MetaLeader>,
         node_calls: Arc<NodeCalls>,
         stores: Arc<Stores>,
+        increments: Arc<Increments>,
         progress: Arc<JobProgress>,
     ) -> Self {
         Self {
             meta,
             node_calls,
             stores,
+            increments,
             progress,
             backup: None,
             restore: None,

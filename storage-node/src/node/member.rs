@@ -401,8 +401,9 @@ impl Member {
             (Arc::clone(&self.meta), Arc::clone(&self.meta_client), Arc::clone(&self.groups));
         self.spawn(Scheduler::new(meta, link, groups, calls()).run(stop()));
         let (meta, stores) = (Arc::clone(&self.meta), Arc::clone(&node.stores));
-        let progress = Arc::clone(&self.service.job_progress);
-        self.spawn(JobDriver::new(meta, calls(), stores, progress).run(stop()));
+        let (increments, progress) =
+            (Arc::clone(&self.service.increments), Arc::clone(&self.service.job_progress));
+        self.spawn(JobDriver::new(meta, calls(), stores, increments, progress).run(stop()));
         self.spawn(Arc::clone(&self.service.increments).run(stop()));
         self.spawn(Arc::clone(&self.service.backup_monitor).run(stop()));
         self.spawn(run_until(stop(), Arc::clone(&self.service.scrubber).run()));

@@ -29,6 +29,20 @@ async fn a_dropped_table_returns_with_its_last_write() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn changes_continue_a_backup_that_follows_the_start_of_continuous_backup_at_once() -> anyhow::Result<()>
+{
+    let store = BackupStore::start().await?;
+    let cluster = store.node_with_orders().await?;
+    run_all(
+        &cluster,
+        &["table create t", "put -t t early 1", "table alter t --history-backup", "backup now"],
+    )
+    .await?;
+    run_all(&cluster, &["put -t t late 1", "table drop t --yes", "restore t", "get -t t late"]).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_empty_table_of_the_same_name_does_not_hide_the_data() -> anyhow::Result<()> {
     let store = BackupStore::start().await?;
     let cluster = store.node_with_orders().await?;

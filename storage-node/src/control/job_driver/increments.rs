@@ -37,12 +37,13 @@ use crate::seams::{clock, runtime};
 const INTERVAL: Duration = Duration::from_secs(10);
 /// How often a node checks whether it is the metadata leader, and has to add one.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The first backup of a table waits for an increment with it. So many are added before they are due.
+/// The most increments in a row that are added before they are due, because a new table waits for one.
 const MAX_EARLY_INCREMENTS: u32 = 3;
 /// A node reads changes for about five seconds. The store may need more time.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the drop of a table waits until its last changes are saved.
-const LAST_CHANGES_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a backup or the drop of a table waits for an increment.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(400);
 /// How often a common moment is tried for a mark.
 const MARK_ATTEMPTS: u32 = 3;
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
@@ -132,15 +133,31 @@ impl Increments {
         if self.stores.url().is_none() || !self.meta.applied_state().is_some_and(has_table) {
             return;
         }
-        let save = async {
-            let mut known = self.known.lock().await;
-            while !Box::pin(self.add(&mut known, Bytes::new())).await.is_ok_and(|added| added.is_complete) {
-                tokio::time::sleep(LAST_CHANGES_TIMEOUT / 6).await;
-            }
-        };
-        if tokio::time::timeout(LAST_CHANGES_TIMEOUT, save).await.is_err() {
+        if !self.add_until(|added| added.is_complete).await {
             tracing::warn!(table, "the last changes of a table may be missing in the backup store");
         }
+    }
+
+    /// Waits until the changes of all tables with continuous backup are being saved. Increments cannot
+    /// continue a backup from before that. After a timeout, the monitor finds the gap.
+    pub(super) async fn begin_new_tables(&self, state: &MetaState) {
+        let Some(store) = self.stores.url() else { return };
+        let tables = tables(state);
+        let has_all = |last: &BackupIncrement| tables.iter().all(|table| has_begun(last, table));
+        if !has_all(&self.last_in(&store).unwrap_or_default()) {
+            self.add_until(|added| has_all(&added.increment)).await;
+        }
+    }
+
+    /// Adds increments until one is enough. Returns false after a timeout.
+    async fn add_until(&self, is_enough: impl Fn(&Added) -> bool) -> bool {
+        let add = async {
+            let mut known = self.known.lock().await;
+            while !Box::pin(self.add(&mut known, Bytes::new())).await.is_ok_and(|added| is_enough(&added)) {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(WAIT_TIMEOUT, add).await.is_ok()
     }
 
     /// Adds an increment with all changes since the last one, up to now or up to a moment.

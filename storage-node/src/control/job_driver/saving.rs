@@ -94,6 +94,7 @@ impl JobDriver {
         let draft = match draft {
             Some(draft) => draft,
             None => {
+                self.increments.begin_new_tables(state).await;
                 let draft = self.take_moment(job, &catalog).await?;
                 self.check_is_current(job).await?;
                 catalog.begin(&draft).await?
