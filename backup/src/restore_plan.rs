@@ -30,6 +30,8 @@ pub struct TablePlan {
     pub restore: TableRestore,
     /// The cluster version that the backup needs.
     pub cluster_version: u32,
+    /// The time that a request for this state names. It is never before the last partition of the backup.
+    requestable_ms: u64,
 }
 
 /// How a cluster is restored.
@@ -340,7 +342,7 @@ impl Target {
     }
 
     fn is_reached(&self, plan: &TablePlan) -> bool {
-        self.time_ms.is_none_or(|time_ms| plan.restore.time_ms == time_ms)
+        self.time_ms.is_none_or(|time_ms| plan.requestable_ms == time_ms)
     }
 }
 
@@ -349,17 +351,19 @@ impl TablePlan {
         let (saved, last) = (table.entry.clone().unwrap_or_default(), chain.last.as_deref());
         let clocks = last.into_iter().flat_map(|last| runs(last, table)).map(|(_, run)| run.clock_ms);
         let (complete_ms, newest_ms) = (complete_until(last, table), clocks.fold(saved_ms(table), u64::max));
-        // The reported time can be requested later, so it is never before that of the backup.
         let reached_ms = complete_ms.max(saved_ms(table));
         let is_at_mark = |mark: &Arc<BackupIncrement>| {
             last.is_some_and(|last| last.number == mark.number && follows(last, table))
         };
-        let time_ms = match (target.time_ms, &target.mark) {
+        let requestable_ms = match (target.time_ms, &target.mark) {
             (Some(time_ms), Some(mark)) if is_at_mark(mark) => time_ms,
             (Some(time_ms), Some(_)) => reached_ms.min(time_ms.saturating_sub(1)),
             (time_ms, _) => reached_ms.min(time_ms.unwrap_or(u64::MAX)),
         };
-        let until_ms = newest_ms.min(target.time_ms.unwrap_or(u64::MAX)).max(time_ms);
+        let until_ms = newest_ms.min(target.time_ms.unwrap_or(u64::MAX)).max(requestable_ms);
+        // A backup that was interrupted has saved some partitions later than others.
+        let is_complete = backup.has_one_moment || complete_ms >= saved_ms(table);
+        let time_ms = if is_complete { requestable_ms } else { complete_ms };
         let left_out = match chain.end {
             _ if target.mark.is_none() && complete_ms + MAX_UNREPORTED_LAG_MS < until_ms => format!(
                 "some partitions were saved only until {}, and others until {}",
@@ -385,7 +389,7 @@ impl TablePlan {
             to: target.to.clone(),
             first_increment,
             last_increment,
-            until_ms: if last.is_some() { until_ms } else { 0 },
+            until_ms: if last.is_some() || !is_complete { until_ms } else { 0 },
             time_ms,
             bytes: table.files.iter().map(|file| file.bytes).sum(),
             left_out,
@@ -393,7 +397,7 @@ impl TablePlan {
         };
         let mut newer = last.filter(|last| is_later(last, backup)).into_iter().flat_map(|last| &last.tables);
         let entry = newer.find(|entry| entry.table == saved.table).cloned().unwrap_or(saved);
-        Self { entry, restore, cluster_version: backup.cluster_version }
+        Self { entry, restore, cluster_version: backup.cluster_version, requestable_ms }
     }
 }
 
@@ -401,7 +405,7 @@ impl NearestStates {
     /// The plan for the target, or an error that names the nearest times.
     fn into_plan(self, name: &str, target: &Target) -> Result<TablePlan, BackupError> {
         let Self { before, after_ms, damage } = self;
-        let before_ms = before.as_ref().map(|(plan, _)| plan.restore.time_ms);
+        let before_ms = before.as_ref().map(|(plan, _)| plan.requestable_ms);
         let why = match (before, damage) {
             (Some((plan, _)), damage)
                 if target.is_reached(&plan) && (damage.is_none() || target.time_ms.is_some()) =>

@@ -286,3 +286,13 @@ async fn increments_are_deleted_with_the_last_backup_that_needs_them() {
     catalog.delete(&[&backup_id(500)], Vec::new()).await.unwrap();
     assert_eq!(catalog.increments().await.unwrap(), Some(59..=60), "the next one must be number 61");
 }
+
+#[test]
+fn a_backup_with_several_moments_reports_the_earliest() {
+    let files = [1_000, 4_000].map(|clock_ms| BackupFile { clock_ms, ..BackupFile::default() });
+    let table = BackupTable { entry: None, files: files.into() };
+    let chain = Chain { first: None, last: None, end: ChainEnd::NotContinuous };
+    let target = Target { to: LATEST.to_owned(), time_ms: None, mark: None };
+    let plan = TablePlan::new(&BackupManifest::default(), &table, &chain, &target);
+    assert_eq!((plan.restore.time_ms, plan.restore.until_ms, plan.requestable_ms), (1_000, 4_000, 4_000));
+}

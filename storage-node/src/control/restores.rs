@@ -69,7 +69,7 @@ impl ClusterAdmin {
             )),
             error => error,
         });
-        let TablePlan { entry, restore, cluster_version } = plan.map_err(to_failure)?;
+        let TablePlan { entry, restore, cluster_version, .. } = plan.map_err(to_failure)?;
         self.check_cluster_version("the backup needs", cluster_version).await?;
         let mut restore =
             TableRestore { start, end, started_ms: self.clocks.now_ms(), ..in_store(restore, &store) };
