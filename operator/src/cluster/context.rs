@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use crds::KVTable;
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::jiff::Timestamp;
 use kube::{Api, Client};
 use parking_lot::Mutex;
 
 use super::certificates::Certificates;
-use crate::dataplane::{Connections, NamespacedName};
+use crate::dataplane::{Connections, NamespacedName, TableView};
 use crate::faults::Fault;
 use crate::runtime::backoff::Backoff;
-use crate::runtime::caches::{Caches, TableSelector};
+use crate::runtime::caches::{self, Caches, TableSelector};
 use crate::runtime::events::Events;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::work_queue::WorkQueue;
@@ -66,6 +67,24 @@ pub struct Monitored {
 }
 
 impl Context {
+    /// Triggers a reconcile for the tables of a cluster that were dropped or restored by hand. No Kubernetes
+    /// object changes with that.
+    pub fn queue_outdated_tables(&self, cluster: &NamespacedName, present: &[TableView]) {
+        let ids: BTreeMap<_, _> =
+            present.iter().map(|table| (table.name.as_str(), i64::from(table.id))).collect();
+        let is_member = |table: &KVTable| caches::in_namespace_of(table, &table.spec.cluster) == *cluster;
+        for table in self.caches.tables.state_filter(is_member) {
+            let Some(status) = table.status.as_ref().filter(|status| status.table_id.is_some()) else {
+                continue;
+            };
+            // The status of a missing table has no partitions.
+            if status.partitions.and(status.table_id) != ids.get(table.table_name()).copied() {
+                let table = Some(table.table_name().to_owned());
+                self.table_queue.add(TableSelector { cluster: cluster.clone(), table });
+            }
+        }
+    }
+
     /// Whether a cluster exists, and neither it nor its namespace is being deleted. Only then does a deleted
     /// resource delete its table, user or backup: the next cluster restores them. Kubernetes deletes the
     /// resources of a namespace in any order.

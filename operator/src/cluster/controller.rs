@@ -28,7 +28,6 @@ use super::validate::{Invalid, ValidCluster, is_paused, validate};
 use crate::dataplane::NamespacedName;
 use crate::runtime::caches;
 use crate::runtime::objects::{self, ObjectError};
-use crate::table;
 
 /// The interval between reconciles of an idle cluster.
 pub const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
@@ -82,7 +81,7 @@ async fn reconcile_at(resource: Arc<KVCluster>, context: &Context, now: Timestam
     observe::query_data_plane(&context.connections, &key, tls, &mut found).await;
     if let Some(view) = found.observed.data.known() {
         context.certificates.observe(&key, view);
-        table::controller::queue_outdated(context, &key, &view.tables);
+        context.queue_outdated_tables(&key, &view.tables);
     }
     certificates::refresh_files(context, &key).await;
 

@@ -1,6 +1,5 @@
 //! Reconciles a table: observe, validate, plan, apply, update the status.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +17,6 @@ use super::status::{invalid_status, is_building, split_or_merge, status};
 use super::validate::{for_deletion, validate};
 use crate::cluster::context::Context;
 use crate::cluster::controller::{Error, RESYNC_INTERVAL};
-use crate::dataplane::{NamespacedName, TableView};
-use crate::runtime::caches::TableSelector;
 use crate::runtime::{caches, objects};
 
 /// The delay while the connection to an available cluster is being opened.
@@ -108,22 +105,6 @@ async fn reconcile_at(resource: &KVTable, context: &Context, now: Timestamp) -> 
         _ if in_progress => OPERATION_REQUEUE_DELAY,
         _ => RESYNC_INTERVAL,
     }))
-}
-
-/// Triggers a reconcile for the tables of a cluster that were dropped or restored by hand. No Kubernetes
-/// object changes with that.
-pub fn queue_outdated(context: &Context, cluster: &NamespacedName, present: &[TableView]) {
-    let ids: BTreeMap<_, _> =
-        present.iter().map(|table| (table.name.as_str(), i64::from(table.id))).collect();
-    let is_member = |table: &KVTable| caches::in_namespace_of(table, &table.spec.cluster) == *cluster;
-    for table in context.caches.tables.state_filter(is_member) {
-        let Some(status) = table.status.as_ref().filter(|status| status.table_id.is_some()) else { continue };
-        // The status of a missing table has no partitions.
-        if status.partitions.and(status.table_id) != ids.get(table.table_name()).copied() {
-            let table = Some(table.table_name().to_owned());
-            context.table_queue.add(TableSelector { cluster: cluster.clone(), table });
-        }
-    }
 }
 
 /// Handles a failed reconcile.

@@ -13,6 +13,7 @@ use tonic::Status;
 use uuid::Uuid;
 
 use super::*;
+use crate::dataplane::NamespacedName;
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
 use crate::runtime::caches::Caches;
 
