@@ -9,6 +9,11 @@ use jiff::tz::TimeZone;
 use crate::id;
 
 const DAY_MS: i64 = 86_400_000;
+/// An automatic backup stays this long after the next other one. It can be the only one with a dropped
+/// table, or with the items that a recovery has lost.
+const AUTOMATIC_RETENTION_MS: u64 = 7 * DAY_MS.cast_unsigned();
+/// The most automatic backups that stay. A failing store can cause one each minute.
+const MAX_AUTOMATIC_BACKUPS: usize = 50;
 
 /// The number of the period that a backup belongs to, from its rank and its start.
 type Period = fn(i64, i64) -> i64;
@@ -38,17 +43,23 @@ pub struct BadRetention;
 
 impl Retention {
     /// The backups that no rule selects. `ids` are all complete backups, newest first. The newest one
-    /// always stays. Those in the future have the time of a wrong clock: they stay, and do not count. The
-    /// rules apply to automatic backups separately, so that these never take the place of others.
+    /// always stays. Those in the future have the time of a wrong clock: they stay, and do not count.
+    /// Automatic backups do not count either: they follow an incident, when earlier ones are needed most.
     pub fn expired<'a>(&self, ids: &'a [String], now_ms: u64) -> Vec<&'a str> {
         let started = ids.iter().filter_map(|id| Some((id.as_str(), id::started_ms(id)?)));
         let past = started.filter(|(_, started_ms)| *started_ms <= now_ms);
-        let mut selected = [self.0.map(|count| (count, None)); 2];
-        let mut expired = Vec::new();
+        let mut selected = self.0.map(|count| (count, None));
+        let (mut expired, mut automatic, mut next_other_ms) = (Vec::new(), 0, now_ms);
         for (rank, (id, started_ms)) in (0..).zip(past) {
+            if id::is_automatic(id) {
+                automatic += 1;
+                if automatic > MAX_AUTOMATIC_BACKUPS || now_ms - next_other_ms > AUTOMATIC_RETENTION_MS {
+                    expired.push(id);
+                }
+                continue;
+            }
+            next_other_ms = started_ms;
             let mut is_kept = rank == 0;
-            let [others, automatic] = &mut selected;
-            let selected = if id::is_automatic(id) { automatic } else { others };
             for ((left, last), (_, period)) in selected.iter_mut().zip(&RULES) {
                 let period = Some(period(rank, started_ms.cast_signed()));
                 if *left > 0 && *last != period {
@@ -125,9 +136,13 @@ mod tests {
     fn automatic_backups_do_not_take_the_place_of_others() {
         let ids = ["06-auto", "05-auto", "04", "03-auto", "02", "01"];
         let ids = ids.map(|hour| format!("20261224T{}0000Z-0000{}", &hour[..2], &hour[2..]));
-        let now_ms = id::started_ms("20261224T070000Z-0000").unwrap();
-        let expired = "last=2".parse::<Retention>().unwrap().expired(&ids, now_ms);
-        assert_eq!(expired, ["20261224T030000Z-0000-auto", "20261224T010000Z-0000"]);
+        let expired =
+            |now| "last=2".parse::<Retention>().unwrap().expired(&ids, id::started_ms(now).unwrap());
+        assert_eq!(expired("20261231T040000Z-0"), ["20261224T010000Z-0000"]);
+        assert_eq!(expired("20271231T000000Z-0"), ["20261224T030000Z-0000-auto", "20261224T010000Z-0000"]);
+
+        let ids: Vec<_> = (0..=50).rev().map(|hour| id::create_automatic(hour * HOUR_MS, 0)).collect();
+        assert_eq!("last=1".parse::<Retention>().unwrap().expired(&ids, 50 * HOUR_MS), [&ids[50]]);
     }
 
     proptest! {
