@@ -1,7 +1,8 @@
 //! The backups of a cluster in a store.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
+use futures::future::try_join;
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use placement::ClusterId;
 use prost::Message;
@@ -13,7 +14,10 @@ use crate::{BackupError, DataFileReader, Store, block, damage};
 /// How many manifests or footers are read at the same time.
 pub(crate) const CONCURRENT_READS: usize = 32;
 /// The folder with the drafts of started backups.
-pub(crate) const DRAFTS: &str = "started";
+const DRAFTS: &str = "started";
+pub(crate) const MANIFESTS: &str = "backups";
+/// The folder with an empty file for each complete backup. Nothing else shows that a manifest is lost.
+const COMPLETED: &str = "completed";
 
 /// The folder of a cluster in a store.
 #[derive(Debug, Clone)]
@@ -46,19 +50,32 @@ impl Catalog {
 
     /// The ids of all complete backups, newest first.
     pub async fn ids(&self) -> Result<Vec<String>, BackupError> {
-        let manifests = self.store.list("backups").await?;
-        let ids = manifests.iter().rev().filter_map(|(path, _)| path.strip_prefix("backups/"));
-        Ok(ids.map(str::to_owned).collect())
+        Ok(self.all_and_lost_ids().await?.0)
+    }
+
+    /// The same, and those among them that have no manifest.
+    pub(crate) async fn all_and_lost_ids(&self) -> Result<(Vec<String>, Vec<String>), BackupError> {
+        let (completed, present) = Box::pin(try_join(self.ids_in(COMPLETED), self.ids_in(MANIFESTS))).await?;
+        Ok((
+            (&completed | &present).into_iter().rev().collect(),
+            completed.difference(&present).cloned().collect(),
+        ))
+    }
+
+    async fn ids_in(&self, folder: &str) -> Result<BTreeSet<String>, BackupError> {
+        Ok(self.store.folder(folder).list("").await?.into_iter().map(|(id, _)| id).collect())
     }
 
     /// The manifest of a complete backup; with an empty id, of the newest one.
     pub async fn manifest(&self, id: &str) -> Result<BackupManifest, BackupError> {
-        if !id.is_empty() {
-            return self.read_manifest(&format!("backups/{id}"), id).await;
-        }
-        match self.ids().await?.first() {
-            Some(newest) => self.read_manifest(&format!("backups/{newest}"), newest).await,
-            None => Err(BackupError::NotFound(format!("backup of cluster {}", self.cluster))),
+        let id = if id.is_empty() { self.ids().await?.into_iter().next() } else { Some(id.to_owned()) };
+        let id = id.ok_or_else(|| BackupError::NotFound(format!("backup of cluster {}", self.cluster)))?;
+        let path = format!("{MANIFESTS}/{id}");
+        match self.read_manifest(&path, &id).await {
+            Err(error @ BackupError::Damaged { .. }) => {
+                Box::pin(damage::record_failure(&self.store, &path, Err(error))).await
+            }
+            manifest => manifest,
         }
     }
 
@@ -129,14 +146,15 @@ impl Catalog {
     pub async fn finish(&self, manifest: &BackupManifest) -> Result<(), BackupError> {
         let (id, manifest) = self.with_source(manifest)?;
         self.check_files(&manifest).await?;
-        match self.create_manifest(&format!("backups/{id}"), &manifest).await {
-            Ok(()) | Err(BackupError::Exists(_)) => self.discard_draft(&id).await,
+        match self.create_manifest(&format!("{MANIFESTS}/{id}"), &manifest).await {
+            Ok(()) | Err(BackupError::Exists(_)) => self.record_completion(&id).await,
             Err(error) => Err(error),
         }
     }
 
-    /// Deletes the draft of a backup.
-    pub async fn discard_draft(&self, id: &str) -> Result<(), BackupError> {
+    /// Records that a backup has a manifest, and deletes its draft.
+    pub async fn record_completion(&self, id: &str) -> Result<(), BackupError> {
+        self.store.create_marker(&format!("{COMPLETED}/{id}")).await?;
         self.store.delete(vec![format!("{DRAFTS}/{id}")]).await
     }
 
@@ -186,7 +204,9 @@ impl Catalog {
     /// the oldest backup. Missing objects are no error. No backup may be running after the files were listed.
     /// If one starts later, its files stay, and the call fails: it must be repeated.
     pub(crate) async fn delete(&self, ids: &[&str], mut files: Vec<String>) -> Result<(), BackupError> {
-        self.store.delete(ids.iter().map(|id| format!("backups/{id}")).collect()).await?;
+        for folder in [COMPLETED, MANIFESTS] {
+            self.store.delete(ids.iter().map(|id| format!("{folder}/{id}")).collect()).await?;
+        }
         // A new backup may already use files of the deleted ones. Those that start after this do not.
         if self.store.list(DRAFTS).await?.iter().any(|(path, _)| !files.contains(path)) {
             let why = "a backup has started: try again when it has ended".to_owned();
@@ -208,11 +228,15 @@ impl Catalog {
         let is_later = |path: &str| path.split('/').nth(1).is_some_and(|id| id > unreadable.as_str());
         let is_unused = |path: &str| !needed.contains(path) && is_later(path);
         files.retain(|path| is_unused(path));
-        // Data files without a draft would look like a backup whose manifest is lost.
+        // After an interruption, the drafts make the next backup repeat this.
         let (drafts, data) = files.into_iter().partition(|path| path.starts_with(DRAFTS));
         self.store.delete(data).await?;
         self.store.delete(drafts).await?;
-        damage::remove(&self.store, |path| path.starts_with("data/") && is_unused(path)).await?;
+        let is_deleted = |path: &str| match path.split_once('/') {
+            Some((MANIFESTS, id)) => ids.contains(&id),
+            _ => path.starts_with("data/") && is_unused(path),
+        };
+        damage::remove(&self.store, is_deleted).await?;
         self.delete_unused_increments().await
     }
 

@@ -69,17 +69,11 @@ impl Catalog {
         if name.is_empty() {
             return Ok(());
         }
-        match self.store().create(&name_path(name), Vec::new()).await {
-            Err(BackupError::Exists(_)) => Ok(()),
-            created => created,
-        }
+        self.store().create_marker(&name_path(name)).await
     }
 
     async fn has_name(&self, name: &str) -> Result<bool, BackupError> {
-        match self.store().size(&name_path(name)).await {
-            Err(BackupError::NotFound(_)) => Ok(false),
-            size => size.map(|_| true),
-        }
+        self.store().exists(&name_path(name)).await
     }
 
     async fn all(store: &Store) -> Result<Vec<Self>, BackupError> {

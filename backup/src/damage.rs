@@ -16,10 +16,7 @@ pub async fn list(store: &Store) -> Result<BTreeSet<String>, BackupError> {
 
 /// Records a file.
 pub async fn record(store: &Store, path: &str) -> Result<(), BackupError> {
-    match store.folder(FOLDER).create(path, Vec::new()).await {
-        Err(BackupError::Exists(_)) => Ok(()),
-        created => created,
-    }
+    store.folder(FOLDER).create_marker(path).await
 }
 
 /// Records a file if the result of its use is a permanent error. Returns the result.

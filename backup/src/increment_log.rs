@@ -15,7 +15,7 @@ const MAX_CACHED_INCREMENTS: usize = 128;
 /// The increments of a cluster at one time.
 pub struct IncrementLog {
     catalog: Catalog,
-    numbers: RangeInclusive<u64>,
+    pub(crate) numbers: RangeInclusive<u64>,
     /// The recorded damage, also that of backups.
     pub(crate) damaged: BTreeSet<String>,
     /// Only this many of the newest increments are listed to find missing ones.

@@ -1,13 +1,13 @@
 //! What the folder of a cluster has, and which of it is intact as far as is known. Lists, restores, new
 //! backups, retention and the status all ask here.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
 use proto::v1::{BackupManifest, BackupTable};
 
-use crate::catalog::DRAFTS;
+use crate::catalog::MANIFESTS;
 use crate::increment_log::{ChainEnd, complete_until};
 use crate::increments::{follows, parse_path};
 use crate::{BackupError, Catalog, IncrementLog, Retention, damage};
@@ -20,6 +20,8 @@ pub struct Inventory {
     pub(crate) catalog: Catalog,
     pub(crate) log: IncrementLog,
     ids: Vec<String>,
+    /// Those whose manifests are not listed.
+    lost: Vec<String>,
     /// The sizes of all data files.
     sizes: HashMap<String, u64>,
     /// Manifests, or why they cannot be read.
@@ -30,27 +32,15 @@ impl Inventory {
     /// Lists the folder of a cluster.
     pub async fn read(catalog: &Catalog) -> Result<Self, BackupError> {
         // In this order, each listed backup has all its files in the list.
-        let mut ids = catalog.ids().await?;
+        let (ids, lost) = catalog.all_and_lost_ids().await?;
         let (files, log) =
             Box::pin(async { tokio::try_join!(catalog.store().list("data"), IncrementLog::read(catalog)) })
                 .await?;
-        let owners = files.iter().filter_map(|(path, _)| path.split('/').nth(1));
-        let mut lost: BTreeSet<&str> =
-            owners.filter(|id| Some(*id) > ids.first().map(String::as_str)).collect();
-        if !lost.is_empty() {
-            // A backup is running, has failed, or has just ended. Otherwise the store has lost its manifest.
-            for (draft, _) in catalog.store().folder(DRAFTS).list("").await? {
-                lost.remove(draft.as_str());
-            }
-            for id in catalog.ids().await? {
-                lost.remove(id.as_str());
-            }
-        }
-        ids.splice(..0, lost.into_iter().rev().map(str::to_owned));
         Ok(Self {
             catalog: catalog.clone(),
             log,
             ids,
+            lost,
             sizes: files.into_iter().collect(),
             cache: HashMap::new(),
         })
@@ -77,9 +67,27 @@ impl Inventory {
         Ok(manifest)
     }
 
-    /// Describes a file that is recorded as damaged, if there is any.
-    pub fn recorded_damage(&self) -> Option<String> {
-        self.log.damaged.first().map(|path| damage::describe(self.catalog.store(), path))
+    /// Describes a file that is known to be damaged or missing, if there is any.
+    pub async fn known_damage(&mut self) -> Result<Option<String>, BackupError> {
+        let mut suspects = self.lost.clone();
+        for path in &self.log.damaged {
+            match path.split_once('/') {
+                Some((MANIFESTS, id)) => suspects.extend(self.ids.iter().find(|other| *other == id).cloned()),
+                _ => return Ok(Some(damage::describe(self.catalog.store(), path))),
+            }
+        }
+        // A manifest can have been repaired, or listed late.
+        for id in suspects {
+            if let Err(why) = self.manifest(&id).await? {
+                return Ok(Some(why));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds an increment that the caller has written. If the store has lost it, a restore then fails.
+    pub fn expect_increment(&mut self, number: u64) {
+        self.log.numbers = *self.log.numbers.start()..=number.max(self.log.newest_number());
     }
 
     /// Describes a damaged or missing data file of some tables, if there is any.

@@ -5,6 +5,7 @@
 //!   STORE/<cluster>/
 //!     backups/<id>                           BackupManifest: written last, so it only lists complete files
 //!     started/<id>                           the same without files, until the backup is complete
+//!     completed/<id>                         empty: the backup must have a manifest
 //!     data/<id>/<table>/<first>-<last>       the items of these buckets
 //!     increments/…, changes/…, marks/…       continuous backups: see [`increments`]
 //!     damaged/<path>                         empty: a reader has found this file damaged or missing

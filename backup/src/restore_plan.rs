@@ -315,7 +315,7 @@ fn choose(
         _ => {
             let choices = choices.iter().map(|(id, saved)| {
                 format!(
-                    "`--backup {id} --to {LATEST}` (saved at {}, {})",
+                    "`--backup {id} --to {LATEST}` (backup of {}, {})",
                     format_time(saved.time_ms),
                     saved.size
                 )
@@ -375,9 +375,12 @@ impl TablePlan {
                 format!("later changes were left out: `--to {LATEST}` includes them")
             }
             ChainEnd::NotContinuous => {
-                "later changes were not saved, because it had no continuous backup".to_owned()
+                "later changes were left out, because it had no continuous backup".to_owned()
             }
             ChainEnd::Gap => "later changes were not saved completely".to_owned(),
+            ChainEnd::Complete if last.is_none() && is_continuous(&saved) => {
+                "the store has no later changes".to_owned()
+            }
             ChainEnd::Complete | ChainEnd::Dropped | ChainEnd::Damage(_) => String::new(),
         };
         let (first_increment, last_increment) =
@@ -413,7 +416,7 @@ impl NearestStates {
                 return Ok(plan);
             }
             (_, Some(damage)) => damage,
-            (None, None) => "it had no backup yet".to_owned(),
+            (None, None) => "it has no backup from before then".to_owned(),
             (Some((_, ChainEnd::Dropped)), None) => "it had been dropped".to_owned(),
             (Some((_, ChainEnd::NotContinuous)), None) => "it had no continuous backup".to_owned(),
             (Some(_), None) => "its changes are not saved up to then".to_owned(),

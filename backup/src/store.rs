@@ -202,6 +202,22 @@ impl Store {
         self.location(path).to_string()
     }
 
+    /// Creates an empty object, unless it exists.
+    pub(crate) async fn create_marker(&self, path: &str) -> Result<(), BackupError> {
+        match self.create(path, Vec::new()).await {
+            Err(BackupError::Exists(_)) => Ok(()),
+            created => created,
+        }
+    }
+
+    /// Whether an object exists.
+    pub(crate) async fn exists(&self, path: &str) -> Result<bool, BackupError> {
+        match self.size(path).await {
+            Err(BackupError::NotFound(_)) => Ok(false),
+            size => size.map(|_| true),
+        }
+    }
+
     /// The size of an object.
     pub(crate) async fn size(&self, path: &str) -> Result<u64, BackupError> {
         let head = self.objects.get_opts(&self.location(path), GetOptions::new().with_head(true)).await;

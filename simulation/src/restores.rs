@@ -281,10 +281,8 @@ impl Scenario {
             true => self.setup.store.lose(path).await?,
             false => self.setup.store.damage(path, self.random.random::<u16>().into()).await?,
         }
-        // No other file refers to a manifest or to the newest increment.
-        self.record_damage(
-            !is_lost || kind != "backups" && (kind != "increments" || Some(path) != paths.last()),
-        );
+        // No other file refers to the newest increment.
+        self.record_damage(!is_lost || kind != "increments" || Some(path) != paths.last());
         Ok(())
     }
 

@@ -246,7 +246,7 @@ async fn a_table_that_was_created_again_does_not_hide_the_dropped_one() {
     let mut history = History::with_two_backups().await;
     history.tables[0].table = 3;
     history.run_until(610).await.back_up().await.run_until(650).await;
-    let choice = format!("`--backup {} --to latest` (saved at {}, items: 5", backup_id(500), time(500_000));
+    let choice = format!("`--backup {} --to latest` (backup of {}, items: 5", backup_id(500), time(500_000));
     history.assert_error("", &choice).await;
     assert_eq!(history.plan(&backup_id(500), LATEST).await, Ok([500, 51, 60, 600]));
     assert_eq!(history.plan("", &time(555_000)).await, Ok([500, 51, 56, 555]));
@@ -281,7 +281,7 @@ async fn increments_are_deleted_with_the_last_backup_that_needs_them() {
     catalog.delete(&[&backup_id(100)], Vec::new()).await.unwrap();
     assert_eq!(catalog.increments().await.unwrap(), Some(49..=60));
     assert!(catalog.mark("before").await.is_err());
-    assert_eq!(history.inventory().await.recorded_damage(), None);
+    assert_eq!(history.inventory().await.known_damage().await.unwrap(), None);
     assert!(history.plan("", &time(555_000)).await.is_ok());
     catalog.delete(&[&backup_id(500)], Vec::new()).await.unwrap();
     assert_eq!(catalog.increments().await.unwrap(), Some(59..=60), "the next one must be number 61");
@@ -295,4 +295,23 @@ fn a_backup_with_several_moments_reports_the_earliest() {
     let target = Target { to: LATEST.to_owned(), time_ms: None, mark: None };
     let plan = TablePlan::new(&BackupManifest::default(), &table, &chain, &target);
     assert_eq!((plan.restore.time_ms, plan.restore.until_ms, plan.requestable_ms), (1_000, 4_000, 4_000));
+}
+
+#[tokio::test]
+async fn an_unreadable_manifest_is_known_after_later_backups() {
+    for is_lost in [true, false] {
+        let mut history = History::new();
+        history.tables[0].settings = None;
+        history.run_until(10).await.back_up().await.run_until(20).await.back_up().await.tables.remove(0);
+        history.run_until(30).await.back_up().await;
+        let path = format!("backups/{}", backup_id(20));
+        match is_lost {
+            true => history.lose(&path).await,
+            false => history.overwrite(&path).await,
+        }
+        history.assert_error("", &path).await;
+        assert!(history.inventory().await.known_damage().await.unwrap().unwrap().contains(&path));
+        history.catalog.delete(&[&backup_id(20)], Vec::new()).await.unwrap();
+        assert_eq!(history.inventory().await.known_damage().await.unwrap(), None);
+    }
 }

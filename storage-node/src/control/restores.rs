@@ -62,6 +62,11 @@ impl ClusterAdmin {
         let name = TableName::parse(&name).map_err(invalid)?;
         let (catalog, store) = self.find_catalog(&source).await?;
         let mut inventory = Inventory::read(&catalog).await.map_err(to_failure)?;
+        if self.meta.state().await?.cluster() == Some(catalog.cluster())
+            && let Some(last) = store.parse().ok().and_then(|store| self.increments.last_in(&store))
+        {
+            inventory.expect_increment(last.number);
+        }
         let (backup, to) = with_disabled_rules(&inventory, source.backup, to);
         let plan = inventory.plan_table(table, &backup, &to).await.map_err(|error| match error {
             BackupError::NotFound(what) if source.cluster.is_empty() => BackupError::NotFound(format!(

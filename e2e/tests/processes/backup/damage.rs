@@ -99,6 +99,17 @@ async fn lost_changes_fail_a_restore_test_and_affect_no_later_time() -> anyhow::
     cluster.finish()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cluster_notices_the_loss_of_its_last_increments_at_once() -> anyhow::Result<()> {
+    let store = BackupStore::start().await?;
+    let cluster = store.node_with_orders().await?;
+    let earlier = store.files("increments")?;
+    run_all(&cluster, &["put -t orders late 1", "table drop orders --yes"]).await?;
+    store.files("increments")?.iter().filter(|file| !earlier.contains(file)).try_for_each(fs::remove_file)?;
+    run(&cluster, "restore orders").await?.failed_with(1, "/increments/")?;
+    cluster.finish()
+}
+
 /// Waits until a new backup has replaced a damaged one by itself. The list and the status still show the damage.
 async fn await_replacement(cluster: &Cluster, damaged: &str) -> anyhow::Result<()> {
     until("the damaged backup is replaced", async || {

@@ -91,7 +91,7 @@ impl Increments {
     }
 
     /// The last increment that this node has added to a store.
-    pub(super) fn last_in(&self, store: &StoreUrl) -> Option<Arc<BackupIncrement>> {
+    pub fn last_in(&self, store: &StoreUrl) -> Option<Arc<BackupIncrement>> {
         self.last.lock().as_ref().filter(|(url, _)| url == store).map(|(_, last)| Arc::clone(last))
     }
 

@@ -32,6 +32,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the store is checked, and how soon after an error.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// After this many failed checks, the store counts as lost.
+const MAX_FAILED_CHECKS: u32 = 6;
 /// Each check looks at the newest increments, and at some older ones in turn. Those of a day take three hours.
 const CHECKED_NEW_INCREMENTS: usize = 12;
 const CHECKED_OLD_INCREMENTS: usize = 48;
@@ -59,6 +61,8 @@ struct MonitorState {
     next_check: Option<Instant>,
     /// None: the last check has failed.
     check: Option<StoreCheck>,
+    /// The number of checks in a row that have not succeeded.
+    failed_checks: u32,
     /// The next one of the older increments to check.
     cursor: u64,
     /// When all changes could be restored the last time.
@@ -110,6 +114,11 @@ impl BackupMonitor {
             Some((state, store)) => {
                 self.protect(known, &state, &store, &tables).await.unwrap_or_else(|Problem(problem)| {
                     tracing::warn!(problem, "the backups cannot be checked");
+                    // Tables with continuous backup have a problem of their own.
+                    if known.failed_checks > MAX_FAILED_CHECKS && state.job().is_some() && tables.is_empty() {
+                        let why = "the backup store cannot be read".to_owned();
+                        self.meta.record_backup_damage(Some((Kind::BackupDamaged, why)));
+                    }
                     false
                 })
             }
@@ -144,10 +153,12 @@ impl BackupMonitor {
         if self.is_check_requested.swap(false, Ordering::Relaxed) || is_due {
             (known.checked_after, known.check, known.next_check) =
                 (inputs, None, Some(clock::now() + RETRY_INTERVAL));
+            known.failed_checks += 1;
             let catalog = Catalog::new(self.stores.open(store)?, cluster);
             let latest_ms = ended.map_or(now_ms, |job| job.ended_ms.max(now_ms));
             let check = Box::pin(StoreCheck::run(&catalog, latest_ms, &mut known.cursor)).await?;
             self.meta.record_backup_damage(check.damage.clone());
+            known.failed_checks = 0;
             (known.check, known.next_check) = (Some(check), Some(clock::now() + CHECK_INTERVAL));
         }
         let Some(check) = &known.check else { return Ok(false) };
@@ -203,7 +214,7 @@ impl StoreCheck {
             try_join_all(checked.into_iter().map(|number| catalog.check_increment(number))).await?;
             (*cursor, inventory) = (first + CHECKED_OLD_INCREMENTS as u64, Inventory::read(catalog).await?);
         }
-        let mut damage = inventory.recorded_damage().map(|why| (Kind::OldBackupDamaged, why));
+        let mut damage = inventory.known_damage().await?.map(|why| (Kind::OldBackupDamaged, why));
         for table in &backup.tables {
             if let (_, Some(why)) = inventory.restorable_until(&backup, table).await? {
                 tracing::warn!(why, "the newest backup or the changes since cannot be restored");

@@ -79,7 +79,7 @@ impl JobDriver {
         let cannot_continue = |error| Ok(ControlFlow::Break(format!("the backup cannot continue: {error}")));
         match catalog.manifest(&job.id).await {
             Ok(_) => {
-                catalog.discard_draft(&job.id).await?;
+                catalog.record_completion(&job.id).await?;
                 return Ok(ControlFlow::Break(String::new()));
             }
             Err(BackupError::NotFound(_)) => {}
