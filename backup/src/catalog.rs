@@ -18,6 +18,8 @@ const DRAFTS: &str = "started";
 pub(crate) const MANIFESTS: &str = "backups";
 /// The folder with an empty file for each complete backup. Nothing else shows that a manifest is lost.
 const COMPLETED: &str = "completed";
+/// An empty file in the folder of a cluster that encrypts its backups.
+const ENCRYPTED: &str = "encrypted";
 
 /// The folder of a cluster in a store.
 #[derive(Debug, Clone)]
@@ -93,6 +95,18 @@ impl Catalog {
             }
         });
         manifests.buffered(CONCURRENT_READS).boxed()
+    }
+
+    /// Records whether new files are encrypted. Fails if earlier ones were, and the key is only missing.
+    pub async fn check_encryption(&self) -> Result<(), BackupError> {
+        match (self.store.key().is_some(), self.store.exists(ENCRYPTED).await?) {
+            (true, false) => self.store.create_marker(ENCRYPTED).await,
+            (false, true) if self.store.keys().is_empty() => Err(BackupError::Options(
+                "the backups are encrypted, but `encryption_key` is missing: put it back, or write `none` into it".to_owned(),
+            )),
+            (false, true) => self.store.delete(vec![ENCRYPTED.to_owned()]).await,
+            _ => Ok(()),
+        }
     }
 
     /// Stores the draft of a manifest: without files, when the state of all nodes is pinned. If there is

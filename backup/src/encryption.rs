@@ -33,9 +33,9 @@ pub struct FileCipher(Option<LessSafeKey>);
 pub struct KeyRing(Arc<[Option<EncryptionKey>]>);
 
 impl KeyRing {
-    /// A single key.
+    /// A single key, or an empty ring.
     pub fn new(key: Option<EncryptionKey>) -> Self {
-        Self([key].into())
+        Self(key.into_iter().map(Some).collect())
     }
 
     /// Parses one key on each line, or the word `none`.
@@ -53,7 +53,12 @@ impl KeyRing {
 
     /// Whether plain files are accepted. Anyone who can write to the store can forge them.
     pub fn accepts_plain(&self) -> bool {
-        self.0.iter().any(Option::is_none)
+        self.is_empty() || self.0.iter().any(Option::is_none)
+    }
+
+    /// Whether there is neither a key nor the word `none`.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// The possible encryptions of the file with this salt.

@@ -9,6 +9,7 @@
 //!     data/<id>/<table>/<first>-<last>       the items of these buckets
 //!     increments/…, changes/…, marks/…       continuous backups: see [`increments`]
 //!     damaged/<path>                         empty: a reader has found this file damaged or missing
+//!     encrypted                              empty: nodes without a key must not write plain files
 //!     names/<name>                           empty: the name of the cluster, for readers without its key
 //!
 //!   every file    header │ block … │ last block │ trailer

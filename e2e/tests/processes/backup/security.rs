@@ -45,6 +45,10 @@ async fn earlier_keys_decrypt_and_plain_backups_are_refused() -> anyhow::Result<
         .await?;
         ensure!(value.trim() == mark, "{value}");
     }
+    fs::remove_file(&file)?;
+    run(&cluster, "backup mark plain").await?.failed_with(1, "`encryption_key` is missing")?;
+    fs::write(&file, format!("none\n{new}\n"))?;
+    run_all(&cluster, &["backup now"]).await?;
     cluster.finish()
 }
 

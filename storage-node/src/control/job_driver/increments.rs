@@ -167,6 +167,7 @@ impl Increments {
         let cluster = cluster.ok_or_else(|| Problem("this node is not the metadata leader".to_owned()))?;
         Store::create_folder(&url, Some(cluster))?;
         let catalog = Catalog::new(self.stores.open(&url)?, cluster);
+        catalog.check_encryption().await?;
         let has_succeeded = std::mem::take(&mut known.has_succeeded);
         let last = match self.last_in(&url).filter(|_| has_succeeded) {
             Some(last) => last,

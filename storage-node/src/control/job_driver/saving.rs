@@ -76,6 +76,7 @@ impl JobDriver {
         let source = job.source.clone().unwrap_or_default();
         Store::create_folder(&source.store.parse()?, state.cluster())?;
         let catalog = self.open(&source)?;
+        catalog.check_encryption().await?;
         let cannot_continue = |error| Ok(ControlFlow::Break(format!("the backup cannot continue: {error}")));
         match catalog.manifest(&job.id).await {
             Ok(_) => {
