@@ -43,6 +43,19 @@ async fn changes_continue_a_backup_that_follows_the_start_of_continuous_backup_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_first_mark_survives_the_automatic_backups_after_a_restore() -> anyhow::Result<()> {
+    let store = BackupStore::start().await?;
+    let cluster = Cluster::form(store.node_options()).await?;
+    run_all(&cluster, &["config set backup_keep daily=7", CREATE_ORDERS, "put -t orders key 1"]).await?;
+    run_all(&cluster, &[&format!("backup store {}", store.url())]).await?;
+    until("the node uses the store", async || run_all(&cluster, &["backup mark good"]).await).await?;
+    run_all(&cluster, &["table drop orders --yes", "restore orders", "backup mark later", "backup now"])
+        .await?;
+    run_all(&cluster, &["restore orders --as copy --to good", "get -t copy key"]).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_empty_table_of_the_same_name_does_not_hide_the_data() -> anyhow::Result<()> {
     let store = BackupStore::start().await?;
     let cluster = store.node_with_orders().await?;

@@ -17,7 +17,8 @@ use backup::{BackupError, Catalog, IncrementLog, Store, StoreUrl};
 use bytes::Bytes;
 use futures::future::join_all;
 use proto::v1::{
-    BackupIncrement, BackupMark, BucketRun, Failure, SaveChangesRequest, SaveChangesResponse, TableEntry,
+    BackupIncrement, BackupManifest, BackupMark, BackupTable, BucketRun, Failure, SaveChangesRequest,
+    SaveChangesResponse, TableEntry,
 };
 use proto::{Code, failure};
 use state_machine::meta::MetaState;
@@ -236,7 +237,15 @@ impl Increments {
             return Err(failed(Problem(why.to_owned())));
         }
         // Then few changes are left, and the state is pinned for a short time.
-        self.add(&mut known, Bytes::new()).await.map_err(failed)?;
+        let Added { catalog, .. } = self.add(&mut known, Bytes::new()).await.map_err(failed)?;
+        let backup = match catalog.manifest("").await {
+            Err(error) if !error.is_permanent() => return Err(failed(error.into())),
+            backup => backup.unwrap_or_default(),
+        };
+        if let Some(table) = tables(&state).iter().find(|table| saved_in(&backup, table).is_none()) {
+            let why = format!("a mark needs a backup of table {}, which is not complete yet", table.name);
+            return Err(failure::retry_after(why, 500));
+        }
         for _ in 0..MARK_ATTEMPTS {
             let state = self.meta.state().await?;
             let buckets = buckets_of(&tables(&state));
@@ -274,6 +283,12 @@ async fn last_increment(catalog: &Catalog) -> Result<BackupIncrement, BackupErro
 pub(super) fn has_begun(increment: &BackupIncrement, table: &TableEntry) -> bool {
     let mut runs = increment.saved.iter().filter(|run| run.table == table.table).peekable();
     runs.peek().is_some() && runs.all(|run| run.clock_ms > 0 && run.complete_after <= run.revision)
+}
+
+/// A table in a backup, if it had continuous backup then.
+pub(super) fn saved_in<'a>(backup: &'a BackupManifest, table: &TableEntry) -> Option<&'a BackupTable> {
+    let is_same = |entry: &TableEntry| entry.table == table.table && is_continuous(entry);
+    backup.tables.iter().find(|saved| saved.entry.as_ref().is_some_and(is_same))
 }
 
 /// The tables with continuous backup that clients can see.

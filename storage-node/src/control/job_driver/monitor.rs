@@ -10,19 +10,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use backup::increments::{continues, follows, is_continuous};
+use backup::increments::{continues, follows};
 use backup::{BackupError, Catalog, IncrementLog, Inventory, StoreUrl, id};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use proto::v1::meta_command::Command;
 use proto::v1::problem::Kind;
-use proto::v1::{BackupJob, BackupManifest, BackupTable, MetaCommand, StartJob, TableEntry};
+use proto::v1::{BackupJob, BackupManifest, MetaCommand, StartJob, TableEntry};
 use state_machine::meta::MetaState;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Problem;
-use super::increments::{Increments, has_begun, tables};
+use super::increments::{Increments, has_begun, saved_in, tables};
 use crate::backups::Stores;
 use crate::control::backups::new_automatic_backup;
 use crate::control::meta_leader::MetaLeader;
@@ -164,12 +164,14 @@ impl BackupMonitor {
         let Some(check) = &known.check else { return Ok(false) };
         let last = self.increments.last_in(store).unwrap_or_default();
         // Another backup does not help if the last changes are only late.
-        let mut begun = tables.iter().filter(|table| has_begun(&last, table)).map(|table| check.saved(table));
+        let mut begun =
+            tables.iter().filter(|table| has_begun(&last, table)).map(|table| saved_in(&check.backup, table));
         let lacks_table = begun.clone().any(|saved| saved.is_none());
         let has_gap = begun.any(|saved| saved.is_some_and(|saved| !continues(&last, saved)));
         let is_damaged = matches!(check.damage, Some((Kind::BackupDamaged, _)));
 
         let interval_ms = match ended {
+            Some(job) if job.source.as_ref().is_some_and(|source| source.store != store.to_string()) => 0,
             _ if state.failed_backup().is_some() => FAILED_BACKUP_INTERVAL_MS,
             Some(job) if id::is_automatic(&job.id) && (!lacks_table || !check.is_of(job)) => {
                 MIN_BACKUP_INTERVAL_MS
@@ -192,7 +194,9 @@ impl BackupMonitor {
         }
         let is_recent = last.saved.iter().all(|run| run.clock_ms + MAX_AGE_MS > now_ms);
         Ok(is_recent
-            && tables.iter().all(|table| check.saved(table).is_some_and(|saved| follows(&last, saved))))
+            && tables
+                .iter()
+                .all(|table| saved_in(&check.backup, table).is_some_and(|saved| follows(&last, saved))))
     }
 }
 
@@ -227,12 +231,6 @@ impl StoreCheck {
 
     fn is_of(&self, job: &BackupJob) -> bool {
         self.backup.source.as_ref().is_some_and(|source| source.backup == job.id)
-    }
-
-    /// A table in the backup, if it had continuous backup then.
-    fn saved(&self, table: &TableEntry) -> Option<&BackupTable> {
-        let is_same = |entry: &TableEntry| entry.table == table.table && is_continuous(entry);
-        self.backup.tables.iter().find(|saved| saved.entry.as_ref().is_some_and(is_same))
     }
 }
 
