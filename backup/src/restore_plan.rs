@@ -151,6 +151,15 @@ impl Inventory {
         Ok(ClusterPlan { backup, metadata, tables, failures, left_out })
     }
 
+    /// The last saved settings. Empty: they cannot be read.
+    pub async fn newest_settings(&mut self) -> Result<ClusterSettings, BackupError> {
+        let (ids, target) = (self.ids().to_vec(), self.target("", LATEST).await?);
+        match self.metadata_at(&ids, &target).await {
+            Err(error) if error.is_permanent() => Ok(ClusterSettings::default()),
+            metadata => Ok(metadata?.1.settings),
+        }
+    }
+
     /// The definition of a table in the plan of a cluster.
     pub async fn entry(
         &mut self,

@@ -124,7 +124,8 @@ impl ClusterAdmin {
                 table: None,
             });
         }
-        left_out.extend(self.check_security(&state, &metadata.settings)?);
+        let newest = Box::pin(inventory.newest_settings()).await.map_err(to_failure)?;
+        left_out.extend(self.check_security(&state, &metadata.settings, &newest)?);
         if state.running_job().is_none() && state.has_restores() {
             for name in
                 tables.iter().map(|table| &table.entry.name).chain(failures.iter().map(|(name, _)| name))
@@ -142,12 +143,22 @@ impl ClusterAdmin {
             left_out,
             ..new_job(self.clocks.now_ms())
         };
+        let has_tables = !job.tables.is_empty();
         let job = with_existing_tables(job, failures, &*self.meta.state().await?);
+        // It would only add users and settings to a cluster that is in use.
+        if has_tables && job.tables.is_empty() {
+            return Err(failure::rejected(format!("nothing was restored: {}", job.failure)));
+        }
         Ok(RestoreResponse { source: Some(source), job: self.start_job(job).await?.job, table: None })
     }
 
     /// Data that needed a user becomes open only by an explicit setting. Returns a remark in that case.
-    fn check_security(&self, state: &MetaState, saved: &ClusterSettings) -> Result<Option<String>, Failure> {
+    fn check_security(
+        &self,
+        state: &MetaState,
+        saved: &ClusterSettings,
+        newest: &ClusterSettings,
+    ) -> Result<Option<String>, Failure> {
         let mode = |settings: &ClusterSettings| {
             settings
                 .settings
@@ -163,12 +174,19 @@ impl ClusterAdmin {
                 .as_ref()
                 .is_some_and(|security| security.certificate_expires_ms > self.clocks.now_ms())
         });
-        match (mode(saved), mode(state.settings())) {
-            (Some(SecurityMode::Required), None) if !has_certificates => Err(failure::rejected(
+        let [was_required, was_required_last] =
+            [saved, newest].map(|settings| mode(settings) == Some(SecurityMode::Required));
+        match mode(state.settings()) {
+            _ if !was_required && !was_required_last => Ok(None),
+            None if !was_required => Err(failure::rejected(
+                "the saved cluster required security after this time: choose the mode of this cluster first, with \
+                 `trilith config set security MODE`",
+            )),
+            None if !has_certificates => Err(failure::rejected(
                 "the saved cluster required security, but these nodes have no certificates: restart them with \
                  certificates, or allow anonymous access with `trilith config set security open`",
             )),
-            (Some(SecurityMode::Required), Some(SecurityMode::Open | SecurityMode::Offered)) => Ok(Some(
+            Some(SecurityMode::Open | SecurityMode::Offered) => Ok(Some(
                 "the saved cluster required security, but this one allows anonymous access".to_owned(),
             )),
             _ => Ok(None),

@@ -8,7 +8,7 @@ use e2e::cluster::security::Certificates;
 use e2e::{Cluster, ClusterOptions};
 
 use super::store::CREATE_ORDERS;
-use super::{BackupStore, run, run_all};
+use super::{BackupStore, admin, backup_ids, run, run_all};
 
 fn node(arguments: Vec<String>) -> ClusterOptions {
     ClusterOptions { nodes: 1, partitions: 0, arguments, ..ClusterOptions::default() }
@@ -93,4 +93,24 @@ async fn a_restore_lowers_the_security_mode_only_on_request() -> anyhow::Result<
     let restored = run_all(&open, &["config set security open", &restore]).await?;
     ensure!(restored.contains("allows anonymous access"), "{restored}");
     open.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_earlier_backup_brings_back_no_open_mode_and_no_user_by_accident() -> anyhow::Result<()> {
+    let (store, certificates) = (BackupStore::folder(&std::env::temp_dir())?, Certificates::create().await?);
+    let mut lost = Cluster::form(node(certificates.arguments())).await?;
+    let (set_store, create) = (format!("backup store {}", store.url()), "table create orders");
+    run_all(&lost, &[&set_store, create, "user create bob --role admin", "backup now", "user drop bob"])
+        .await?;
+    let backup = backup_ids(&admin(&lost)?).await?.remove(0);
+    let restore = format!("cluster init --restore {} --backup {backup}", store.url());
+    run(&lost, &restore).await?.failed_with(1, "nothing was restored")?;
+    ensure!(!run_all(&lost, &["user list"]).await?.contains("bob"), "the dropped user is back");
+    lost.set_security("required").await?;
+    lost.trilith_as_owner(&["backup", "now"]).await?.success()?;
+    lost.finish()?;
+
+    let cluster = Cluster::start_nodes(node(certificates.arguments())).await?;
+    run(&cluster, &restore).await?.failed_with(1, "required security after this time")?;
+    cluster.finish()
 }
