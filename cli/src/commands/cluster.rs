@@ -94,7 +94,7 @@ pub struct Init {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  trilith cluster join 10.0.0.1:7400 -e 10.0.0.2:7400")]
 pub struct Join {
-    /// The gRPC address of any node of the cluster.
+    /// The gRPC address of any node of the cluster, or its peer address if security is required.
     #[arg(value_name = "HOST:PORT")]
     address: String,
 }

@@ -14,7 +14,6 @@ use state_machine::access::Caller;
 use tokio::time::Instant;
 
 use crate::observability::Protocol;
-use crate::router::Context;
 
 /// The interval in which equal refusals are counted.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -88,13 +87,14 @@ impl Refusals {
 /// The change may be committed although the client cancels the call or the node crashes. So the first
 /// line is written before the call begins.
 pub async fn audited<T>(
-    context: &Context,
+    caller: &Caller,
+    protocol: Protocol,
     call: &str,
     object: &str,
     change: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     let object = object.chars().take(MAX_REASON_LENGTH).collect();
-    let mut record = ChangeRecord { context, call, object, result: Code::Unknown };
+    let mut record = ChangeRecord { caller, protocol, call, object, result: Code::Unknown };
     record.log("Started");
     let result = change.await;
     record.result = result.as_ref().map_or_else(Failure::status_code, |_| Code::Ok);
@@ -103,7 +103,8 @@ pub async fn audited<T>(
 
 /// A running change. Dropping it logs the result.
 struct ChangeRecord<'a> {
-    context: &'a Context,
+    caller: &'a Caller,
+    protocol: Protocol,
     call: &'a str,
     object: String,
     result: Code,
@@ -111,9 +112,9 @@ struct ChangeRecord<'a> {
 
 impl ChangeRecord<'_> {
     fn log(&self, result: &str) {
-        let Self { context, call, object, .. } = self;
-        let (user, client) = identity(&context.caller);
-        let (client, protocol) = (client.map(|client| client.to_string()), context.protocol.label());
+        let Self { caller, protocol, call, object, .. } = self;
+        let (user, client) = identity(caller);
+        let (client, protocol) = (client.map(|client| client.to_string()), protocol.label());
         tracing::info!(target: "audit", user, client, protocol, call, object, result, "admin change");
     }
 }

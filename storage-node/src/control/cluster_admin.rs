@@ -44,8 +44,9 @@ use super::meta_leader::{MAX_LAG, MetaLeader, not_leader};
 use super::node_calls::{NodeCalls, handle};
 use super::node_clock::NodeClock;
 use super::scrub::Scrubber;
-use crate::access::{AccessControl, Action, audited};
+use crate::access::{AccessControl, Action, Caller, audited};
 use crate::backups::Stores;
+use crate::observability::Protocol;
 use crate::raft::network::transport::{PROTOCOL_VERSION, other_protocol_error};
 use crate::router::Context;
 use crate::seams::clock;
@@ -103,7 +104,16 @@ impl ClusterAdmin {
         context.authorize(&self.access, action).await?;
         let call = self.call_leader(method, &bytes, context.deadline);
         let result = match is_change(method, &bytes) {
-            true => audited(context, method, &changed_object(method, &bytes, table), call).await,
+            true => {
+                audited(
+                    &context.caller,
+                    context.protocol,
+                    method,
+                    &changed_object(method, &bytes, table),
+                    call,
+                )
+                .await
+            }
             false => call.await,
         };
         let undecodable =
@@ -243,7 +253,12 @@ impl ClusterAdmin {
         if let Some(damage) = request.damage {
             self.handle_damaged_node(node, NodeId::from_bytes(&request.replaces), damage).await?;
         }
-        self.propose(Command::RegisterNode(RegisterNode { node: Some(entry) })).await?;
+        let name = entry.name.clone();
+        let registration = self.propose(Command::RegisterNode(RegisterNode { node: Some(entry) }));
+        match known {
+            Some(_) => registration.await?,
+            None => audited(&Caller::System, Protocol::Grpc, "Register", &name, registration).await?,
+        };
         let nodes = state.map().nodes.keys().filter_map(|node| state.node_entry(*node));
         let settings = Some(state.settings().clone());
         Ok(RegisterResponse { cluster: own, nodes: nodes.collect(), settings, ..RegisterResponse::default() })

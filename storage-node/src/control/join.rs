@@ -45,7 +45,12 @@ pub async fn discover(address: &str) -> Result<ClusterInfo, Failure> {
     let mut maps = client
         .map(MapRequest { watch: false })
         .await
-        .map_err(|status| Failure::from_status(&status))?
+        .map_err(|status| match status.code() {
+            tonic::Code::Unauthenticated => failure::rejected(format!(
+                "the cluster at {address} requires security: join through a peer address (port 7401)"
+            )),
+            _ => Failure::from_status(&status),
+        })?
         .into_inner();
     let first = maps.message().await.map_err(|status| Failure::from_status(&status))?;
     let map = first.ok_or_else(|| unreachable("it sent no map".to_owned()))?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proto::v1::SettingsReport;
+use state_machine::access::SecurityMode;
 
 use crate::config::cluster_settings::{self, CachedSettings};
 use crate::config::{NodeConfig, Settings, ThisMachine};
@@ -56,6 +57,11 @@ impl SharedSettings {
     /// Changes the log level.
     pub fn set_log_filter(&self, filter: &str) {
         self.at_start.levels.set(filter);
+    }
+
+    /// The security mode in the node's own settings.
+    pub fn own_security(&self) -> Option<SecurityMode> {
+        self.at_start.node_settings.security
     }
 
     /// The configuration with new cluster settings. Also records which of them need a restart.

@@ -78,6 +78,9 @@ pub async fn apply_changes(
             if mode < before {
                 tracing::warn!(target: "audit", %before, %mode, "security mode lowered");
             }
+            if let Some(own) = node.settings.own_security().filter(|own| is_first && mode < *own) {
+                tracing::warn!(target: "audit", %own, %mode, "the cluster has a lower security mode than this node's own setting, which is ignored");
+            }
             if std::mem::take(&mut is_first) && mode != SecurityMode::Open && current.security().is_none() {
                 tracing::warn!(
                     "only this node has the security mode {mode}, and other nodes may be open: run `trilith \

@@ -17,10 +17,17 @@ async fn no_join_restart_or_reset_lowers_the_security_mode() -> anyhow::Result<(
         .await?;
 
     let second = cluster.start_node(None, &[]).await?;
+    let refused =
+        trilith(&cluster.admin_socket(second)?, &["cluster", "join", &cluster.endpoint(first)?]).await?;
+    refused.failed_with(1, "peer address")?;
     let join = ["cluster", "join", &cluster.peer_endpoint(first)?];
     trilith(&cluster.admin_socket(second)?, &join).await?.exited_with(0)?;
     refuses_anonymous_clients(&cluster, second).await?;
 
+    anyhow::ensure!(
+        cluster.log_of(first)?.contains(r#"call="Register""#),
+        "the audit log lacks the new node"
+    );
     cluster.trilith_as_owner(&["config", "unset", "security"]).await?.failed_with(1, "set it to open")?;
 
     // The second node starts alone, so it cannot ask for the mode.

@@ -120,13 +120,19 @@ impl Admin for AdminService {
                     .ok_or_else(|| status(failure::invalid("the cluster id must be a UUID of 16 bytes")))?,
             ),
         };
-        audited(&context, "Init", "", self.node.init(cluster)).await.map(Response::new).map_err(status)
+        audited(&context.caller, context.protocol, "Init", "", self.node.init(cluster))
+            .await
+            .map(Response::new)
+            .map_err(status)
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let (context, request) = self.receive_permitted("Join", request).await?;
         let join = self.node.join(&request.address, context.remaining());
-        audited(&context, "Join", &request.address, join).await.map(Response::new).map_err(status)
+        audited(&context.caller, context.protocol, "Join", &request.address, join)
+            .await
+            .map(Response::new)
+            .map_err(status)
     }
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
@@ -290,7 +296,10 @@ impl Admin for AdminService {
         let (context, NodeRequest { node: name }) =
             self.receive_permitted("TransferLeaders", request).await?;
         let transfer = self.transfer_leaders_of(&name);
-        audited(&context, "TransferLeaders", &name, transfer).await.map(Response::new).map_err(status)
+        audited(&context.caller, context.protocol, "TransferLeaders", &name, transfer)
+            .await
+            .map(Response::new)
+            .map_err(status)
     }
 
     async fn compact_node(
@@ -429,7 +438,10 @@ impl Admin for AdminService {
     ) -> Result<Response<RecoverMetadataResponse>, Status> {
         let (context, request) = self.receive_permitted("RecoverMetadata", request).await?;
         let recovery = self.node.recover_metadata(request);
-        audited(&context, "RecoverMetadata", "", recovery).await.map(Response::new).map_err(status)
+        audited(&context.caller, context.protocol, "RecoverMetadata", "", recovery)
+            .await
+            .map(Response::new)
+            .map_err(status)
     }
 
     async fn current_user(
