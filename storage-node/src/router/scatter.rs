@@ -22,6 +22,7 @@ use proto::failure;
 use proto::v1::{BatchRequest, BatchResponse, Failure, GetResponse, Operation, Result as OperationResult};
 use proto::{OperationKind, ResultKind};
 use state_machine::partition::operations::{MAX_OPERATION_READ_BYTES, read_limit_failure};
+use state_machine::partition::rewrites;
 use tokio::sync::Semaphore;
 
 use super::context::Context;
@@ -177,13 +178,30 @@ impl Router {
                 .map(move |(outcome, _)| vec![(place, outcome.unwrap_or_else(ResultKind::Failure).into())])
                 .boxed();
         }
-        let PartitionOperations { places, operations } = share;
-        let kind = BatchRequest { operations, ..BatchRequest::default() }.into();
-        let prepared = Arc::new(Prepared { table: table.clone(), kind });
+        let PartitionOperations { mut places, operations } = share;
+        let mut prepared = prepare(table, operations);
         let done = self.begin_routed(context, Arc::clone(&prepared));
         let (router, context) = (Arc::clone(self), context.clone());
         async move {
-            match done.await.0 {
+            let (mut outcome, mut earlier) = (done.await.0, Vec::new());
+            while let Ok(ResultKind::Batch(response)) = &mut outcome
+                && can_continue(&response.results)
+                && !context.remaining().is_zero()
+            {
+                let mut rest = PartitionOperations::default();
+                for ((place, kind), result) in
+                    places.into_iter().zip(prepared.kind.inner()).zip(response.results.drain(..))
+                {
+                    if is_deferred(&result) {
+                        rest.push(place, kind.clone());
+                    } else {
+                        earlier.push((place, result));
+                    }
+                }
+                (places, prepared) = (rest.places, prepare(&prepared.table, rest.operations));
+                outcome = router.begin_routed(&context, Arc::clone(&prepared)).await.0;
+            }
+            let mut results: Vec<_> = match outcome {
                 Ok(ResultKind::Batch(response)) if response.results.len() == places.len() => {
                     places.into_iter().zip(response.results).collect()
                 }
@@ -198,7 +216,9 @@ impl Router {
                     router.begin_shares(&context, &prepared.table, retried).await
                 }
                 Err(failure) => refuse_all(places, &failure),
-            }
+            };
+            results.append(&mut earlier);
+            results
         }
         .boxed()
     }
@@ -238,6 +258,23 @@ fn with_memory_limit(
         Some(results) => std::future::ready(results).boxed(),
         None => limited.boxed(),
     }
+}
+
+fn prepare(table: &Table, operations: Vec<Operation>) -> Arc<Prepared> {
+    Arc::new(Prepared {
+        table: table.clone(),
+        kind: BatchRequest { operations, ..BatchRequest::default() }.into(),
+    })
+}
+
+/// Whether operations did not fit into their entry, and the results of the others are small enough to wait
+/// for them.
+fn can_continue(results: &[OperationResult]) -> bool {
+    results.iter().any(is_deferred) && results.iter().all(|result| result.encoded_len() <= SMALL_RESULT_BYTES)
+}
+
+fn is_deferred(result: &OperationResult) -> bool {
+    matches!(&result.result, Some(ResultKind::Failure(failure)) if rewrites::is_deferred(failure))
 }
 
 fn refuse_all(places: Vec<usize>, failure: &Failure) -> Vec<(usize, OperationResult)> {

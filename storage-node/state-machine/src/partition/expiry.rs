@@ -7,6 +7,7 @@ use proto::v1::{Expire, ExpireResult, ExpiryPosition, Lifetime, lifetime::Lasts,
 
 use super::descriptor::Descriptor;
 use super::indexes::{PartitionView, Replacement};
+use super::rewrites::MAX_REWRITTEN_BYTES;
 use super::state::PartitionState;
 use crate::change::{ChangeKind, StoredChange};
 use crate::engine::{StateResult, StateView};
@@ -21,7 +22,7 @@ impl PartitionState {
             let bucket = Bucket(u16::try_from(place.bucket).unwrap_or(u16::MAX));
             keys::expiry(self.descriptor.table, bucket, place.expires_at_ms, &place.key)
         });
-        let mut removed = 0;
+        let (mut removed, mut bytes) = (0, 0);
         for bucket in self.descriptor.buckets.iter() {
             let due = keys::due_between(self.descriptor.table, bucket, self.nothing_due_before_ms, due_ms);
             let mut walk = state.iterate(&due, false)?;
@@ -29,7 +30,16 @@ impl PartitionState {
                 if last.as_ref().is_some_and(|last| entry > &last[..]) {
                     return Ok(ExpireResult { removed, more: true });
                 }
-                removed += self.expire_entry(bucket, entry, state)?;
+                if let Some((expires_at_ms, key)) = keys::parse_expiry(entry)
+                    && let Some(item_bytes) = self.expire_key(bucket, expires_at_ms, key, state)?
+                {
+                    (removed, bytes) = (removed + 1, bytes + item_bytes);
+                }
+                self.direct.delete(Bytes::copy_from_slice(entry));
+                // Stale entries do not count, so all replicas stop at the same item.
+                if bytes > MAX_REWRITTEN_BYTES {
+                    return Ok(ExpireResult { removed, more: true });
+                }
                 walk.advance()?;
             }
         }
@@ -38,38 +48,31 @@ impl PartitionState {
         Ok(ExpireResult { removed, more: last.is_some() })
     }
 
-    /// Removes an entry of the expiry index, and its item. Returns the number of removed items.
-    fn expire_entry(&mut self, bucket: Bucket, entry: &[u8], state: &dyn StateView) -> StateResult<u32> {
-        let removed = match keys::parse_expiry(entry) {
-            Some((expires_at_ms, key)) => self.expire_key(bucket, expires_at_ms, key, state)?,
-            None => false,
-        };
-        self.direct.delete(Bytes::copy_from_slice(entry));
-        Ok(u32::from(removed))
-    }
-
-    /// Removes an item if it still has the deadline of the expiry entry.
+    /// Removes an item if it still has the deadline of the expiry entry. Returns the size of its value and its
+    /// index entries.
     fn expire_key(
         &mut self,
         bucket: Bucket,
         expires_at_ms: u64,
         key: &[u8],
         state: &dyn StateView,
-    ) -> StateResult<bool> {
+    ) -> StateResult<Option<usize>> {
         let found = self.overlay.get(key, bucket, self.descriptor.table, state)?;
-        let Some(item) = found.filter(|item| item.expires_at_ms == expires_at_ms) else { return Ok(false) };
+        let Some(item) = found.filter(|item| item.expires_at_ms == expires_at_ms) else { return Ok(None) };
         let key = Bytes::copy_from_slice(key);
         let (descriptor, overlay, clock_ms) = (&self.descriptor, &self.overlay, self.progress.clock_ms);
         let view = PartitionView { descriptor, overlay, state, clock_ms };
         let it = Replacement { bucket, key: &key, before: Some(&item), after: None };
+        let index_bytes = self.indexes.bytes();
         // No index rejects a removal.
         let _ = self.indexes.replace(&it, &view)?;
+        let bytes = item.value.len() + self.indexes.bytes() - index_bytes;
         self.progress.counter += 1;
         let before = self.history.keeps_before().then_some(item);
         let what = ChangeKind::Removed { key: key.clone(), expired: true, before };
         self.history.record(bucket, StoredChange { revision: self.progress.counter, kind: what });
         self.overlay.set(key, bucket, None);
-        Ok(true)
+        Ok(Some(bytes))
     }
 }
 

@@ -37,6 +37,9 @@ use crate::keys::{self, KeyRange};
 pub const ENTRY_IS_ONE_OF_MANY: u8 = 1;
 /// The entry has only the beginning of a longer string.
 pub const ENTRY_IS_TRUNCATED: u8 = 2;
+/// The memory of a pending change without its key and value. It is part of the format, like the limit that
+/// it counts towards.
+const CHANGE_OVERHEAD_BYTES: usize = 96;
 
 /// The indexes of a partition.
 #[derive(Debug)]
@@ -61,6 +64,8 @@ struct Pending {
     changes: Changes,
     /// Changed claims on unique values.
     claims: BTreeMap<Bytes, Claim>,
+    /// The size of all changes of claims, also of those that were replaced.
+    claim_bytes: usize,
     /// Buckets whose stored claims are all deleted.
     cleared: BTreeSet<Bucket>,
     undo: Option<Undo>,
@@ -306,15 +311,16 @@ impl Indexes {
         std::mem::take(&mut self.changed).then(|| self.list.iter().map(report).collect())
     }
 
-    /// The approximate size of the pending changes.
+    /// The approximate size of the pending changes. A replacement adds the same on every replica.
     pub fn bytes(&self) -> usize {
-        self.pending.changes.bytes() + 64 * self.pending.claims.len()
+        self.pending.bytes()
     }
 
     /// Moves all pending changes into a write batch.
     pub fn drain_into(&mut self, changes: &mut Changes) {
         changes.append(std::mem::take(&mut self.pending.changes));
         self.pending.cleared.clear();
+        self.pending.claim_bytes = 0;
         for (key, claim) in std::mem::take(&mut self.pending.claims) {
             match claim {
                 Claim::Of(owner) => changes.put(key, owner),
@@ -378,7 +384,7 @@ impl Index {
     ) -> StateResult<Result<bool, String>> {
         let (definition, record) = (&self.definition, &mut self.record);
         let (table, buckets) = (view.descriptor.table, view.descriptor.buckets);
-        let (mut items, mut bytes) = (0, 0);
+        let (mut items, mut bytes, before) = (0, 0, pending.bytes());
         for bucket in buckets.iter() {
             // After a split, the stored position may be before or after this partition's buckets.
             let number = u32::from(bucket.0);
@@ -393,13 +399,13 @@ impl Index {
             }
             let mut walk = view.state.iterate(&range, false)?;
             while let Some((key, value)) = walk.current() {
-                if items == build.items || bytes >= build.bytes {
+                if items == build.items || bytes + pending.bytes() - before >= build.bytes as usize {
                     return Ok(Ok(false));
                 }
                 let key = Bytes::copy_from_slice(keys::user_key(key));
                 items += 1;
                 record.items += 1;
-                bytes = bytes.saturating_add(u32::try_from(value.len()).unwrap_or(u32::MAX));
+                bytes += value.len();
                 let item = StoredItem::decode(Bytes::copy_from_slice(value))
                     .map_err(|why| damaged(table, &key, &why))?;
                 if !item.is_due(view.clock_ms)
@@ -442,6 +448,10 @@ fn index_existing_item(
 }
 
 impl Pending {
+    fn bytes(&self) -> usize {
+        self.changes.bytes() + CHANGE_OVERHEAD_BYTES * self.changes.count() + self.claim_bytes
+    }
+
     /// Checks whether an item with these values may be in the index.
     fn check(
         &self,
@@ -519,6 +529,8 @@ impl Pending {
     }
 
     fn claim(&mut self, key: Bytes, claim: Claim) {
+        let owner_bytes = if let Claim::Of(owner) = &claim { owner.len() } else { 0 };
+        self.claim_bytes += CHANGE_OVERHEAD_BYTES + key.len() + owner_bytes;
         let before = self.claims.insert(key.clone(), claim);
         if let Some(undo) = &mut self.undo {
             undo.claims.push((key, before));

@@ -500,3 +500,29 @@ fn the_bytes_of_index_commands_are_pinned() {
         CommandBatch { clock_ms: 0, commands: vec![proto::v1::Command { command: Some(build(3, 4)) }] };
     assert_eq!(&bytes.encode_to_vec()[..7], [18, 12, 58, 10, 8, 3, 16]);
 }
+
+#[test]
+fn no_entry_writes_index_entries_without_a_limit() {
+    let (mut it, value) = (fixture(), Bytes::from(format!("{:?}", (0..MAX_VALUES).collect::<Vec<_>>())));
+    let puts = (0..200).map(|key| {
+        let key = format!("{{t}}{key:04000}").into();
+        OperationKind::Put(PutRequest { key, value: value.clone(), ttl_ms: 10, ..PutRequest::default() })
+    });
+    let mut apply = |clock_ms, commands| {
+        let results = it.apply(clock_ms, commands);
+        assert!(it.partition().pending_bytes() < 20 << 20);
+        it.write();
+        format!("{:?}", results.last())
+    };
+    apply(1, puts.clone().map(operation).collect());
+    apply(1, vec![configure(1, vec![index(1, "$[*]", IndexType::Number)])]);
+    for _ in 0..7 {
+        apply(1, vec![command::Command::BuildIndex(BuildIndex { index: 1, items: 1000, bytes: 8 << 20 })]);
+    }
+    assert!(apply(2, vec![operation(atomic(puts.clone().collect()))]).contains("OverLimit"));
+    assert!(apply(2, puts.map(operation).collect()).contains("RetryAfter"));
+    for more in [true, true, true, false] {
+        let expired = apply(20, vec![command::Command::Expire(Expire { due_ms: 20, up_to: None })]);
+        assert!(expired.contains(&format!("more: {more}")), "{expired}");
+    }
+}

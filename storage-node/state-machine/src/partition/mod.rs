@@ -27,7 +27,7 @@ pub mod progress;
 pub mod query;
 pub mod read;
 pub mod restore;
-mod rewrites;
+pub mod rewrites;
 pub mod selection;
 pub mod sessions;
 pub mod split;

@@ -52,7 +52,7 @@ pub struct Evaluation<'a> {
     pub read_budget: usize,
     /// How many bytes of values the entry's operations may still read.
     pub entry_read_budget: &'a mut usize,
-    /// The bytes of values that this operation has written, without those in its request.
+    /// The bytes of values and index entries that this operation has written, without those in its request.
     pub rewritten_bytes: usize,
 }
 
@@ -260,7 +260,10 @@ impl Evaluation<'_> {
     fn update_indexes(&mut self, replacement: &Replacement<'_>) -> StateResult<Result<(), Failure>> {
         let (descriptor, overlay, state) = (self.descriptor, &*self.overlay, self.state);
         let view = PartitionView { descriptor, overlay, state, clock_ms: self.progress.clock_ms };
-        self.indexes.replace(replacement, &view)
+        let before = self.indexes.bytes();
+        let result = self.indexes.replace(replacement, &view);
+        self.rewritten_bytes += self.indexes.bytes() - before;
+        result
     }
 
     pub(super) fn next_version(&mut self) -> u64 {

@@ -1,8 +1,9 @@
 //! Limits the values that small operations make a replica write.
 //!
-//! A copy, an append or a patch of a few bytes writes a whole value, and all changes of an entry are in
-//! memory together. Without a limit, one entry could stop all replicas, again at each restart. The limit
-//! is part of the format, because every replica must come to the same results.
+//! A copy, an append or a patch of a few bytes writes a whole value, and a put can write a thousand index
+//! entries. All changes of an entry are in memory together. Without a limit, one entry could stop all
+//! replicas, again at each restart. The limit is part of the format, because every replica must come to the
+//! same results.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use proto::v1::{Failure, ModifyRequest};
 use proto::{OperationKind, failure};
 
 /// No further operation of an entry or a transaction begins after it has rewritten this much.
-const MAX_REWRITTEN_BYTES: usize = 16 << 20;
+pub(super) const MAX_REWRITTEN_BYTES: usize = 16 << 20;
+const DEFERRED: &str = "this partition is changing too many large values; nothing was done";
 /// The keys of smaller values are not worth a lookup.
 const MIN_TRACKED_BYTES: usize = 256;
 
@@ -21,18 +23,28 @@ const MIN_TRACKED_BYTES: usize = 256;
 pub(super) struct EntryRewrites {
     bytes: usize,
     by_key: BTreeMap<Bytes, usize>,
+    /// Whether an operation of the current command was deferred. The later ones must not overtake it.
+    has_deferred: bool,
 }
 
 impl EntryRewrites {
-    /// Rejects an operation that must wait for another entry. `keeps_before`: the history has the previous
-    /// values, so puts and deletes rewrite them.
-    pub fn check(&self, kind: &OperationKind, keeps_before: bool) -> Result<(), Failure> {
+    /// Begins a command, which is independent of the ones before it.
+    pub fn begin_command(&mut self) {
+        self.has_deferred = false;
+    }
+
+    /// Rejects an operation that must wait for another entry. `puts_rewrite`: puts and deletes write more than
+    /// they contain, because the table has indexes, or a history with the previous values.
+    pub fn check(&mut self, kind: &OperationKind, puts_rewrite: bool) -> Result<(), Failure> {
         if self.bytes <= MAX_REWRITTEN_BYTES
-            || !keeps_before && matches!(kind, OperationKind::Put(_) | OperationKind::Delete(_))
+            || !puts_rewrite
+                && !self.has_deferred
+                && matches!(kind, OperationKind::Put(_) | OperationKind::Delete(_))
         {
             return Ok(());
         }
-        Err(failure::retry_after("this partition is changing too many large values; nothing was done", 20))
+        self.has_deferred = true;
+        Err(failure::retry_after(DEFERRED, 20))
     }
 
     /// Counts an operation. Its value takes the place of an earlier one of the key `replaced`.
@@ -44,13 +56,18 @@ impl EntryRewrites {
     }
 }
 
+/// Whether an operation has failed only because it must wait for another entry.
+pub fn is_deferred(failure: &Failure) -> bool {
+    failure.message == DEFERRED
+}
+
 /// Rejects the rest of a transaction or an atomic batch that has rewritten this much.
 pub(super) fn check_operation(bytes: usize) -> Result<(), Failure> {
     if bytes <= MAX_REWRITTEN_BYTES {
         return Ok(());
     }
     Err(failure::over_limit(
-        "size of the rewritten values in bytes",
+        "size of the rewritten values and index entries in bytes",
         MAX_REWRITTEN_BYTES as u64,
         bytes as u64,
     ))
@@ -79,5 +96,9 @@ mod tests {
         assert_eq!(entry.check(&modify, false), Ok(()));
         entry.add(1, None);
         assert!(entry.check(&modify, false).is_err());
+        let put = proto::v1::PutRequest::default().into();
+        assert!(entry.check(&put, false).is_err());
+        entry.begin_command();
+        assert_eq!(entry.check(&put, false), Ok(()));
     }
 }

@@ -242,6 +242,7 @@ impl PartitionState {
         command: Command,
         state: &dyn StateView,
     ) -> Result<Option<CommandResult>, ApplyError> {
+        self.entry_rewrites.begin_command();
         Ok(match command.command {
             Some(command::Command::Operation(operation)) => match operation.operation {
                 Some(OperationKind::Batch(batch)) if !batch.atomic => {
@@ -410,12 +411,15 @@ impl PartitionState {
         state: &dyn StateView,
         room: &mut usize,
     ) -> StateResult<OperationResult> {
-        if let Err(failure) = self.entry_rewrites.check(&kind, self.history.keeps_before()) {
+        let has_indexes = self.indexes.has_active();
+        if let Err(failure) = self.entry_rewrites.check(&kind, has_indexes || self.history.keeps_before()) {
             return Ok(failure.into());
         }
-        // Without a history, only the last value of a key stays in memory.
+        // Without a history and indexes, only the last value of a key stays in memory.
         let replaced = match &kind {
-            OperationKind::Modify(modify) if !self.history.is_on() => Some(modify.key.clone()),
+            OperationKind::Modify(modify) if !self.history.is_on() && !has_indexes => {
+                Some(modify.key.clone())
+            }
             _ => None,
         };
         let earliest = earliest_deadline_of(&kind, self.progress.clock_ms);
