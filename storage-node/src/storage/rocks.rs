@@ -11,9 +11,8 @@ use bytes::Bytes;
 use encryption::Cipher;
 use rocksdb::properties::AGGREGATED_TABLE_PROPERTIES;
 use rocksdb::{
-    BottommostLevelCompaction, CompactOptions, DB, DBRawIterator, ErrorKind, FlushOptions,
-    IngestExternalFileOptions, LiveFile, Options, ReadOptions, SnapshotWithThreadMode, SstFileWriter,
-    WriteBatch, WriteOptions,
+    BottommostLevelCompaction, CompactOptions, DB, ErrorKind, FlushOptions, IngestExternalFileOptions,
+    LiveFile, Options, ReadOptions, SnapshotWithThreadMode, SstFileWriter, WriteBatch, WriteOptions,
 };
 use self_cell::self_cell;
 use state_machine::engine::{
@@ -21,11 +20,13 @@ use state_machine::engine::{
 };
 use state_machine::keys::{self, KeyRange};
 
+use self::iterator::RocksIterator;
 use super::errors::Errors;
 use super::options::{RocksStateOptions, file_bytes};
 use crate::seams::threads;
 
 mod files;
+mod iterator;
 
 const FORMAT: u8 = 1;
 /// Limit on the files of the last level that one compaction of deleted keys takes. A node that
@@ -218,7 +219,7 @@ impl StateView for RocksState {
 
     fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
         let iterator = self.db.raw_iterator_opt(bounded(range));
-        RocksIterator::start(iterator, reverse, &self.errors)
+        RocksIterator::start(&self.db, iterator, reverse, &self.errors)
     }
 }
 
@@ -514,7 +515,7 @@ impl RocksPinned {
         });
         // An iterator keeps its files from now on.
         self.errors.check_snapshot(self.removed_files, |removed| removed.overlaps(range))?;
-        RocksIterator::start(iterator, reverse, &self.errors)
+        RocksIterator::start(self.snapshot.borrow_owner(), iterator, reverse, &self.errors)
     }
 
     /// Writes a range to a file until the file is full. Returns where it ends. The file begins with
@@ -555,47 +556,4 @@ fn bounded(range: &KeyRange) -> ReadOptions {
     options.set_iterate_lower_bound(range.start.to_vec());
     options.set_iterate_upper_bound(range.end.to_vec());
     options
-}
-
-struct RocksIterator<'a> {
-    inner: DBRawIterator<'a>,
-    reverse: bool,
-    errors: &'a Errors,
-}
-
-impl<'a> RocksIterator<'a> {
-    fn start(
-        mut inner: DBRawIterator<'a>,
-        reverse: bool,
-        errors: &'a Errors,
-    ) -> StateResult<Box<dyn StateIterator + 'a>> {
-        if reverse {
-            inner.seek_to_last();
-        } else {
-            inner.seek_to_first();
-        }
-        let iterator = Self { inner, reverse, errors };
-        iterator.check()?;
-        Ok(Box::new(iterator))
-    }
-
-    /// An iterator stops at an error as it does at its end. So its status must be checked.
-    fn check(&self) -> StateResult<()> {
-        self.inner.status().map_err(|why| self.errors.of("cannot be read", why))
-    }
-}
-
-impl StateIterator for RocksIterator<'_> {
-    fn current(&self) -> Option<(&[u8], &[u8])> {
-        self.inner.item()
-    }
-
-    fn advance(&mut self) -> StateResult<()> {
-        if self.reverse {
-            self.inner.prev();
-        } else {
-            self.inner.next();
-        }
-        if self.inner.valid() { Ok(()) } else { self.check() }
-    }
 }

@@ -144,6 +144,12 @@ pub trait StateIterator {
 
     /// Moves to the next key in its direction.
     fn advance(&mut self) -> StateResult<()>;
+
+    /// Whether the last move has left the block cache over its limit. Each open iterator pins blocks, which
+    /// can have the largest values. So a caller with many iterators must close this one.
+    fn exceeds_cache(&self) -> bool {
+        false
+    }
 }
 
 /// Files that are written one by one as the iterator advances. Each step may block.

@@ -18,6 +18,7 @@ pub mod expiry;
 pub mod history;
 pub mod indexes;
 pub mod merge;
+mod merging_iterator;
 pub mod modify;
 pub mod operations;
 pub mod overlay;

@@ -9,9 +9,10 @@ use proto::v1::{ContentKind, IndexHit, IndexPage, IndexPageRequest, IndexPositio
 
 use super::descriptor::Descriptor;
 use super::indexes::{ENTRY_IS_ONE_OF_MANY, ENTRY_IS_TRUNCATED, parse_entry};
+use super::merging_iterator::MergingIterator;
 use super::overlay::read_item;
 use super::read::Clocks;
-use crate::engine::{StateError, StateIterator, StateResult, StateView};
+use crate::engine::{StateError, StateResult, StateView};
 use crate::index::extract::extract;
 use crate::index::value::length_in;
 use crate::index::{Definition, ValueRange};
@@ -41,34 +42,32 @@ pub fn index_page(
 ) -> StateResult<IndexPage> {
     let mut page = IndexPage::default();
     let mut bytes = 0;
-    for range in question.remaining_ranges() {
-        let mut iterators = question.iterators(state, descriptor, &range)?;
-        while let Some(next) = next_iterator(&iterators, question.request.reverse) {
-            let Some(iterator) = iterators.get_mut(next) else { break };
-            if let Some((entry, value)) = iterator.current() {
-                let request = question.request;
-                let full = page.hits.len() as u64 == request.limit || bytes >= request.max_bytes;
-                if page.entries == MAX_PAGE_ENTRIES || (full && !request.count_only) {
-                    page.more = true;
-                    return Ok(page);
-                }
-                page.entries += 1;
-                let position = question.parse_position(keys::parse_index_entry(entry), descriptor)?;
-                if let Some(item) =
-                    question.matching_item(state, descriptor, &position, value, &mut page.items)?
-                {
-                    page.count += 1;
-                    if !request.count_only {
-                        bytes += (item.key.len() + item.value.len()) as u64 + 32;
-                        page.hits.push(IndexHit { value: position.value.clone(), item: Some(item) });
-                    }
-                }
-                page.last = Some(position);
+    let reverse = question.request.reverse;
+    for (start, end) in question.remaining_ranges() {
+        let mut entries = MergingIterator::new(state, reverse, keys::parse_index_entry);
+        for bucket in descriptor.buckets.iter() {
+            let range = keys::index_entries(descriptor.table, bucket, question.definition.id, &start, &end);
+            entries.add(state.iterate(&range, reverse)?, range);
+        }
+        while let Some((entry, value)) = entries.next()? {
+            let request = question.request;
+            let full = page.hits.len() as u64 == request.limit || bytes >= request.max_bytes;
+            if page.entries == MAX_PAGE_ENTRIES || (full && !request.count_only) {
+                page.more = true;
+                return Ok(page);
             }
-            iterator.advance()?;
-            if iterator.current().is_none() {
-                drop(iterators.swap_remove(next));
+            page.entries += 1;
+            let position = question.parse_position(keys::parse_index_entry(entry), descriptor)?;
+            if let Some(item) =
+                question.matching_item(state, descriptor, &position, value, &mut page.items)?
+            {
+                page.count += 1;
+                if !request.count_only {
+                    bytes += (item.key.len() + item.value.len()) as u64 + 32;
+                    page.hits.push(IndexHit { value: position.value.clone(), item: Some(item) });
+                }
             }
+            page.last = Some(position);
         }
     }
     Ok(page)
@@ -95,24 +94,6 @@ impl IndexQuery<'_> {
         }
         ranges.retain(|(start, end)| start < end);
         ranges
-    }
-
-    /// An iterator over a range for each bucket that has entries in it.
-    fn iterators<'s>(
-        &self,
-        state: &'s dyn StateView,
-        descriptor: &Descriptor,
-        (start, end): &(Bytes, Bytes),
-    ) -> StateResult<Vec<Box<dyn StateIterator + 's>>> {
-        let mut iterators = Vec::new();
-        for bucket in descriptor.buckets.iter() {
-            let range = keys::index_entries(descriptor.table, bucket, self.definition.id, start, end);
-            let iterator = state.iterate(&range, self.request.reverse)?;
-            if iterator.current().is_some() {
-                iterators.push(iterator);
-            }
-        }
-        Ok(iterators)
     }
 
     fn parse_position(&self, entry: &[u8], descriptor: &Descriptor) -> StateResult<IndexPosition> {
@@ -169,12 +150,4 @@ impl IndexQuery<'_> {
         let first = if self.request.reverse { wanted.next_back() } else { wanted.next() };
         first.is_some_and(|value| value.encoded == place.value)
     }
-}
-
-/// The position of the iterator with the next entry.
-fn next_iterator(iterators: &[Box<dyn StateIterator + '_>], reverse: bool) -> Option<usize> {
-    let entries = iterators.iter().enumerate();
-    let placed =
-        entries.filter_map(|(at, iterator)| Some((keys::parse_index_entry(iterator.current()?.0), at)));
-    if reverse { placed.max().map(|(_, at)| at) } else { placed.min().map(|(_, at)| at) }
 }

@@ -5,6 +5,7 @@ use placement::Bucket;
 use proto::v1::{ScanPage, ScanPageRequest};
 
 use super::descriptor::Descriptor;
+use super::merging_iterator::MergingIterator;
 use super::overlay::{damaged, read_item};
 use super::selection::Selection;
 use crate::engine::{PinnedState, StateIterator, StateResult, StateView};
@@ -74,15 +75,14 @@ pub fn scan_page(
     clocks: Clocks,
 ) -> StateResult<ScanPage> {
     let only = request.bucket.and_then(|bucket| u16::try_from(bucket).ok()).map(Bucket);
-    let mut iterators = Vec::new();
+    let mut items = MergingIterator::new(state, request.reverse, keys::user_key);
     for bucket in descriptor.buckets.iter().filter(|bucket| only.is_none_or(|only| only == *bucket)) {
-        let mut iterator = state.iterate(&scan_range(descriptor, bucket, request), request.reverse)?;
+        let range = scan_range(descriptor, bucket, request);
+        let mut iterator = state.iterate(&range, request.reverse)?;
         if let Some(hash) = request.after_hash.filter(|_| only.is_some()) {
             iterator = after_hash(state, descriptor, bucket, request, iterator, hash)?;
         }
-        if iterator.current().is_some() {
-            iterators.push(iterator);
-        }
+        items.add(iterator, range);
     }
     let mut page = ScanPage::default();
     let mut selection = match Selection::of_page(request) {
@@ -90,47 +90,40 @@ pub fn scan_page(
         Err(refused) => return Ok(ScanPage { failure: Some(refused), ..page }),
     };
     let (mut bytes, mut last_examined_key) = (0, Vec::new());
-    while let Some(next) = next_iterator(&iterators, request.reverse) {
-        let Some(iterator) = iterators.get_mut(next) else { break };
-        if let Some((key, value)) = iterator.current() {
-            let key = keys::user_key(key);
-            let head = StoredItem::decode_head(value).map_err(|why| damaged(descriptor.table, key, &why))?;
-            if !item::is_due(head.1, clocks.partition_ms) {
-                let full = page.items.len() as u64 == request.limit || bytes >= request.max_bytes;
-                if full || selection.is_exhausted() {
-                    page.more = true;
-                    page.last_examined_key = last_examined_key.into();
-                    return Ok(page);
-                }
-                let stored = StoredItem::decode(Bytes::copy_from_slice(value))
-                    .map_err(|why| damaged(descriptor.table, key, &why))?;
-                let picked = if selection.is_active() {
-                    last_examined_key.clear();
-                    last_examined_key.extend_from_slice(key);
-                    match selection.select(stored) {
-                        Ok(picked) => picked,
-                        Err(refused) => {
-                            return Ok(ScanPage { failure: Some(refused), ..ScanPage::default() });
-                        }
-                    }
-                } else {
-                    Some(stored)
-                };
-                if let Some(picked) = picked {
-                    let key = Bytes::copy_from_slice(key);
-                    let now_ms = clocks.time_before(picked.expires_at_ms);
-                    let shown = match request.keys_only {
-                        true => picked.into_item_without_value(key, now_ms),
-                        false => picked.into_item(key, now_ms),
-                    };
-                    bytes += (shown.key.len() + shown.value.len()) as u64 + 32;
-                    page.items.push(shown);
-                }
+    while let Some((key, value)) = items.next()? {
+        let key = keys::user_key(key);
+        let head = StoredItem::decode_head(value).map_err(|why| damaged(descriptor.table, key, &why))?;
+        if !item::is_due(head.1, clocks.partition_ms) {
+            let full = page.items.len() as u64 == request.limit || bytes >= request.max_bytes;
+            if full || selection.is_exhausted() {
+                page.more = true;
+                page.last_examined_key = last_examined_key.into();
+                return Ok(page);
             }
-        }
-        iterator.advance()?;
-        if iterator.current().is_none() {
-            iterators.swap_remove(next);
+            let stored = StoredItem::decode(Bytes::copy_from_slice(value))
+                .map_err(|why| damaged(descriptor.table, key, &why))?;
+            let picked = if selection.is_active() {
+                last_examined_key.clear();
+                last_examined_key.extend_from_slice(key);
+                match selection.select(stored) {
+                    Ok(picked) => picked,
+                    Err(refused) => {
+                        return Ok(ScanPage { failure: Some(refused), ..ScanPage::default() });
+                    }
+                }
+            } else {
+                Some(stored)
+            };
+            if let Some(picked) = picked {
+                let key = Bytes::copy_from_slice(key);
+                let now_ms = clocks.time_before(picked.expires_at_ms);
+                let shown = match request.keys_only {
+                    true => picked.into_item_without_value(key, now_ms),
+                    false => picked.into_item(key, now_ms),
+                };
+                bytes += (shown.key.len() + shown.value.len()) as u64 + 32;
+                page.items.push(shown);
+            }
         }
     }
     Ok(page)
@@ -232,15 +225,6 @@ fn scan_range(descriptor: &Descriptor, bucket: Bucket, request: &ScanPageRequest
     };
     // RocksDB does not accept a start after the end. Such a range is empty.
     if start > end { KeyRange { start: end.clone(), end } } else { KeyRange { start, end } }
-}
-
-/// The position of the iterator with the next key.
-fn next_iterator(iterators: &[Box<dyn StateIterator + '_>], reverse: bool) -> Option<usize> {
-    let keyed = iterators
-        .iter()
-        .enumerate()
-        .filter_map(|(at, iterator)| Some((keys::user_key(iterator.current()?.0), at)));
-    if reverse { keyed.max().map(|(_, at)| at) } else { keyed.min().map(|(_, at)| at) }
 }
 
 #[cfg(test)]

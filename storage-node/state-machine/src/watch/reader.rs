@@ -107,21 +107,21 @@ impl<'a> OpenReaders<'a> {
     /// Adds the next change of a bucket.
     fn advance(&mut self, mut reader: BucketReader<'a>, group: PartitionId) -> StateResult<()> {
         let Some(change) = reader.take(group)? else { return Ok(()) };
-        self.bytes += reader.bytes();
+        self.bytes += reader.bytes;
         self.by_revision.insert((change.revision(), reader.bucket), (reader, change));
         let first = self.by_revision.first_key_value().map_or(0, |((revision, _), _)| *revision);
         while self.bytes > MAX_OPEN_BYTES
             && let Some(last) = self.by_revision.last_entry().filter(|last| last.key().0 > first)
         {
             self.up_to = self.up_to.min(last.key().0 - 1);
-            self.bytes -= last.remove().0.bytes();
+            self.bytes -= last.remove().0.bytes;
         }
         Ok(())
     }
 
     fn pop(&mut self) -> Option<(BucketReader<'a>, ChangeRef)> {
         let next = self.by_revision.first_entry().filter(|first| first.key().0 <= self.up_to)?.remove();
-        self.bytes -= next.0.bytes();
+        self.bytes -= next.0.bytes;
         Some(next)
     }
 }
@@ -133,17 +133,14 @@ struct BucketReader<'a> {
     records: Box<dyn StateIterator + 'a>,
     set: Option<Arc<ChangeSet>>,
     at: usize,
+    /// The memory that the open record counts as.
+    bytes: usize,
 }
 
 impl<'a> BucketReader<'a> {
     fn begin(view: &'a dyn StateView, table: TableId, bucket: Bucket, after: u64) -> StateResult<Self> {
         let records = view.iterate(&keys::changes_after(table, bucket, after), false)?;
-        Ok(Self { bucket, after, records, set: None, at: 0 })
-    }
-
-    /// The size of the open record.
-    fn bytes(&self) -> usize {
-        self.records.current().map_or(0, |(_, record)| record.len())
+        Ok(Self { bucket, after, records, set: None, at: 0, bytes: 0 })
     }
 
     fn take(&mut self, group: PartitionId) -> StateResult<Option<ChangeRef>> {
@@ -166,6 +163,7 @@ impl<'a> BucketReader<'a> {
                 })?;
             self.set = Some(Arc::new(set));
             self.at = 0;
+            self.bytes = if self.records.exceeds_cache() { MAX_OPEN_BYTES } else { value.len() };
         }
     }
 }
