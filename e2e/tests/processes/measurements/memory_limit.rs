@@ -15,7 +15,11 @@ use e2e::curl::curl;
 use e2e::redis::{Connection, Reply};
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
-use proto::v1::{CreateTableRequest, ValueSettings, value_settings::Constraint};
+use proto::v1::modify_request::Change;
+use proto::v1::{
+    BatchRequest, CreateTableRequest, IndexSettings, IndexType, ModifyRequest, PutRequest, ValueSettings,
+    value_settings::Constraint,
+};
 use tokio::time::{interval, timeout};
 
 use self::attacks::{Attack, LARGE_KEYS};
@@ -72,6 +76,33 @@ async fn fill_caches(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(keys().try_for_each_concurrent(32, |key| table.get(key).map_ok(drop)).await?)
 }
 
+/// Creates tables on which small requests read or write much.
+async fn create_amplifying_tables(cluster: &Cluster) -> anyhow::Result<()> {
+    let client = cluster.client()?;
+    let index = |number| IndexSettings {
+        name: format!("i{number}"),
+        path: "$[*]".to_owned(),
+        r#type: IndexType::Number.into(),
+        ..Default::default()
+    };
+    for (name, indexes) in [("indexed", (0..4).map(index).collect()), ("large", Vec::new())] {
+        let request = CreateTableRequest {
+            name: name.to_owned(),
+            partitions: 1,
+            max_partitions: 1,
+            indexes,
+            wait: true,
+            ..Default::default()
+        };
+        client.admin().with_deadline(TIMEOUT).create_table(request).await?;
+    }
+    let table = client.table("large").with_deadline(TIMEOUT);
+    for key in 0..100 {
+        table.put(attacks::large_key(key), vec![1; attacks::VALUE_BYTES], PutOptions::default()).await?;
+    }
+    Ok(())
+}
+
 struct Target {
     cluster: Cluster,
     certificates: Certificates,
@@ -104,8 +135,9 @@ impl Target {
             table.put(attacks::large_key(key), vec![1; attacks::VALUE_BYTES], PutOptions::default()).await?;
         }
         table.put("array", attacks::array_of("0", attacks::VALUE_BYTES), PutOptions::default()).await?;
+        create_amplifying_tables(&cluster).await?;
         let attacker = cluster
-            .create_user("eve", &["--grant", "default=read,write", "--grant", "checked=read,write,alter"])
+            .create_user("eve", &["--grant", "*=read,write", "--grant", "checked=read,write,alter"])
             .await?;
         let bystander = cluster.create_user("ann", &["--role", "writer"]).await?;
         client.admin().put_user(attacks::user_with_password()).await?;
@@ -177,4 +209,26 @@ impl Target {
     fn process_file(&self, node: usize, name: &str) -> anyhow::Result<String> {
         Ok(format!("/proc/{}/{name}", self.cluster.process_id(node)?.as_raw_nonzero()))
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_rewrites_more_than_one_entry_may_is_applied_in_order() -> anyhow::Result<()> {
+    let cluster =
+        Cluster::form(ClusterOptions { nodes: 1, partitions: 1, ..ClusterOptions::default() }).await?;
+    let table = cluster.client()?.table("default").with_deadline(TIMEOUT);
+    let mut operations = Vec::new();
+    for key in ["a", "b", "c", "d", "e"] {
+        table.put(key, vec![0; 6 << 20], PutOptions::default()).await?;
+        let change = Some(Change::Append("x".into()));
+        operations.push(ModifyRequest { key: key.into(), change, ..Default::default() }.into());
+    }
+    operations.push(PutRequest { key: "e".into(), value: "last".into(), ..Default::default() }.into());
+    cluster.kv_at(0)?.batch(BatchRequest { operations, ..Default::default() }).await?;
+    for (key, length) in [("a", (6 << 20) + 1), ("d", (6 << 20) + 1), ("e", 4)] {
+        ensure!(
+            table.get(key).await?.map(|item| item.value.len()) == Some(length),
+            "{key} has another value"
+        );
+    }
+    cluster.finish()
 }

@@ -111,6 +111,14 @@ fn over_grpc() -> Vec<Attack> {
                 &ScanRequest { prefix: "array".into(), filter: "$[*] == 1".to_owned(), ..Default::default() },
             )
         }),
+        attack("gRPC: short scans over large values", Port::Grpc, 4, |user| {
+            unary(
+                "KV/Scan",
+                user,
+                &ScanRequest { table: "large".to_owned(), limit: 2, keys_only: true, ..Default::default() },
+            )
+        }),
+        attack("gRPC: long keys with many index entries", Port::Grpc, 2, many_index_entries),
         attack("gRPC: large writes", Port::Grpc, 50, |user| {
             unary(
                 "KV/Put",
@@ -271,6 +279,15 @@ fn watch(user: &User, interests: u64, with_items: bool) -> Input {
     let interests = (0..interests).map(|id| Interest { id, ..Default::default() }).collect();
     let begin = BeginWatch { with_items, interests, ..Default::default() };
     unary("KV/Watch", user, &WatchRequest { request: Some(watch_request::Request::Begin(begin)) })
+}
+
+fn many_index_entries(user: &User) -> Input {
+    let value = Bytes::from(format!("{:?}", (0..64).collect::<Vec<_>>()));
+    let put = |key| {
+        PutRequest { key: format!("{key:04000}").into(), value: value.clone(), ..Default::default() }.into()
+    };
+    let operations = (0..500).map(put).collect();
+    unary("KV/Batch", user, &BatchRequest { table: "indexed".to_owned(), operations, ..Default::default() })
 }
 
 fn many_patterns(user: &User) -> Input {
