@@ -110,7 +110,7 @@ impl Limits {
         if !batch.atomic {
             return Ok(());
         }
-        self.check_list(&batch.operations, None)?;
+        self.check_list(&batch.operations, None, None)?;
         check_one_slot(kind)
     }
 
@@ -127,8 +127,9 @@ impl Limits {
         for compare in &txn.compares {
             self.check_key(&compare.key)?;
         }
-        self.check_list(&txn.then, may_contain)?;
-        self.check_list(&txn.otherwise, may_contain)
+        let is_named = may_contain.is_some() && !txn.continue_on_failure;
+        self.check_list(&txn.then, may_contain, is_named.then_some("then"))?;
+        self.check_list(&txn.otherwise, may_contain, is_named.then_some("otherwise"))
     }
 
     fn check_size(&self, count: usize, bytes: usize) -> Result<(), Failure> {
@@ -146,7 +147,13 @@ impl Limits {
         Ok(())
     }
 
-    fn check_list(&self, operations: &[Operation], may_contain: Option<Inner>) -> Result<(), Failure> {
+    /// With the `name` of a transaction's list, an error names its operation.
+    fn check_list(
+        &self,
+        operations: &[Operation],
+        may_contain: Option<Inner>,
+        name: Option<&str>,
+    ) -> Result<(), Failure> {
         for (at, operation) in operations.iter().enumerate() {
             match &operation.operation {
                 None => {
@@ -154,7 +161,12 @@ impl Limits {
                         "this node does not support the type of operation {at}"
                     )));
                 }
-                Some(kind) => self.check_inner(kind, may_contain)?,
+                Some(kind) => self.check_inner(kind, may_contain).map_err(|failure| match name {
+                    Some(name) => {
+                        Failure { message: format!("{name}[{at}]: {}", failure.message), ..failure }
+                    }
+                    None => failure,
+                })?,
             }
         }
         Ok(())

@@ -154,6 +154,11 @@ async fn batch(api: Api, request: Request) -> ApiResult {
         query.parsed::<f64>("ttl", "a number of seconds")?.map(values::ttl_ms).transpose()?.unwrap_or(0);
     let table = url::table_in(url::full_path(&parts))?;
     Media::require_json(&parts.headers)?;
+    if ["if-match", "if-none-match"].iter().any(|name| parts.headers.contains_key(*name)) {
+        return Err(Problem::invalid(
+            "a batch has no condition in a header: add conditions to its operations",
+        ));
+    }
     let body = body::read(&parts, body, Api::max_json_bytes(api.limits().max_batch_bytes)).await?;
     let kinds = parse_operations(&body, ttl, api.limits().max_batch_operations)?;
     let retry = api.idempotency_keys().retry(&parts, &body)?;
