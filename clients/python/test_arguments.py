@@ -3,8 +3,10 @@
 import select
 import socket
 import unittest
+from unittest import mock
 
 import trilith
+from trilith import _lists
 
 NO_NODE = "127.0.0.1:9"
 
@@ -16,6 +18,7 @@ class Arguments(unittest.TestCase):
             lambda: db.put("k", None),
             lambda: db.put("k", {"a": 1}),
             lambda: db.put("k", "v", ttl_ms=5),
+            lambda: db.put("k", "v", ttl=True),
             lambda: db.put("k", "v", condition=True),
             lambda: db.put("k", "v", condition="version"),
             lambda: db.add("k", None),
@@ -36,6 +39,13 @@ class Arguments(unittest.TestCase):
             db = trilith.Client(f"127.0.0.1:{node.getsockname()[1]}", deadline=1)
             self.assertRaises(TypeError, db.batch, [trilith.Put("k", "v")] * 2000 + [trilith.Put("k", 1)])
             self.assertEqual(select.select([node], [], [], 0)[0], [])
+
+    def test_writes_in_an_iterator_count_as_writes(self):
+        db = trilith.Client(NO_NODE, deadline=0.05)
+        for call in (lambda writes: db.txn([], writes), lambda writes: db.batch(writes, atomic=True)):
+            with mock.patch.object(_lists, "Attempts", wraps=_lists.Attempts) as attempts:
+                self.assertRaises(trilith.Error, call, iter([trilith.Add("n", 1)]))
+            self.assertTrue(attempts.call_args.args[1])
 
     def test_a_printed_client_has_no_password(self):
         db = trilith.Client(NO_NODE, user="ann", password="marked")

@@ -53,6 +53,7 @@ class TxnResult:
 
 def batch(core: Core, table: str, operations: Operations, deadline: float) -> Steps[BatchResult]:
     """Runs independent operations. Errors are results."""
+    operations = list(operations)
     ends = time.monotonic() + deadline
     results: list[Any] = [None] * len(operations)
     written = {to_bytes(operation.key) for operation in operations if operation._is_write}
@@ -75,6 +76,7 @@ def batch(core: Core, table: str, operations: Operations, deadline: float) -> St
 
 def atomic_batch(core: Core, table: str, operations: Operations, deadline: float) -> Steps[BatchResult]:
     """Runs all operations or none."""
+    operations = list(operations)
     request = _BatchRequest(table=table, operations=_wire_list(operations), atomic=True)
     response = yield from _attempts(core, table, operations, deadline).send(BATCH, request)
     return BatchResult(response.applied, list(_results(operations, response, History())))
@@ -89,6 +91,8 @@ def txn(
     deadline: float,
 ) -> Steps[TxnResult]:
     """Runs one of two lists of operations, atomically."""
+    # An iterator would be empty at the second look, and its writes would be retried like reads.
+    when, then, otherwise = list(when), list(then), list(otherwise)
     request = _TxnRequest(
         table=table,
         compares=[_compare(to_bytes(key), condition) for key, condition in when],

@@ -231,6 +231,8 @@ def to_bytes(text: Data) -> bytes:
 
 def to_ms(seconds: float) -> int:
     """A time to live in milliseconds. It is never 0, which has a special meaning in the protocol."""
+    if isinstance(seconds, bool):
+        raise TypeError("a TTL must be a number of seconds")
     if seconds <= 0:
         raise errors.InvalidArgument("a TTL must be greater than zero")
     return max(1, round(seconds * 1000))
