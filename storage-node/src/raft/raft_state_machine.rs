@@ -40,6 +40,10 @@ use crate::seams::{fatal, threads};
 /// The maximum size of a write when many entries are applied at once.
 const MAX_WRITE_BYTES: usize = 4 << 20;
 
+/// During a write stall, groups apply entries one after another. Otherwise each would wait on a thread of its
+/// own, with all its changes in memory.
+static STALLED_WRITER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFiles>;
 
 /// A group's applied state, as the rest of the node sees it.
@@ -337,7 +341,11 @@ impl StateMachine {
             + OptionalSend,
     {
         let (mut pending, mut applied, mut bytes) = (Vec::new(), 0, 0);
+        let mut turn = None;
         while let Some(next) = entries.next().await {
+            if turn.is_none() && self.engine.is_stalled() {
+                turn = Some(STALLED_WRITER.lock().await);
+            }
             let (entry, responder) = next?;
             self.check_contiguous(entry.log_id)?;
             let commands = match &entry.payload {
@@ -373,6 +381,7 @@ impl StateMachine {
                 || digest.is_some()
             {
                 self.write(&mut pending)?;
+                turn = None;
             }
             if let Some(id) = digest.filter(|_| !self.applied.is_frozen()) {
                 self.applied.health.pin(PinnedEntry {

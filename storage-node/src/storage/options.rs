@@ -23,9 +23,11 @@ const MIN_FILE_BYTES: u64 = 2 << 20;
 const FILES_ON_DISK: u64 = 512;
 /// The largest compaction takes about this many files.
 const MAX_COMPACTION_FILES: u64 = 40;
-/// How many files in level 0 slow down and stop writes on a small disk. This keeps the first
-/// compaction small. RocksDB's defaults are 20 and 36.
-const SMALL_DISK_LEVEL0_TRIGGERS: (i32, i32) = (8, 12);
+/// How many files in level 0 slow down and stop writes with a small disk or little memory. This keeps the
+/// first compaction small: it reads a block of each file at once. RocksDB's defaults are 20 and 36.
+const LOW_LEVEL0_TRIGGERS: (i32, i32) = (8, 12);
+/// Smaller memtables mean that the node has little memory.
+const SMALL_MEMTABLE_BYTES: usize = 32 << 20;
 /// Writes slow down when pending compactions must rewrite this fraction of the disk. Otherwise
 /// overwritten items could fill the disk, and writes would be rejected.
 const PENDING_COMPACTION_DIVISOR: u64 = 4;
@@ -122,6 +124,11 @@ impl RocksStateOptions {
         options.set_max_background_jobs(2);
         options.set_disable_auto_compactions(self.damage.has_state_damage());
         self.adapt_to_disk_size(&mut options);
+        let has_small_disk = self.disk_bytes.is_some_and(|disk| file_bytes(disk) < FILE_BYTES);
+        if has_small_disk || self.shares_write_buffers && self.write_buffer_bytes < SMALL_MEMTABLE_BYTES {
+            options.set_level_zero_slowdown_writes_trigger(LOW_LEVEL0_TRIGGERS.0);
+            options.set_level_zero_stop_writes_trigger(LOW_LEVEL0_TRIGGERS.1);
+        }
         options.set_bytes_per_sync(1 << 20);
         options.set_max_open_files(4096);
         options.set_paranoid_checks(true);
@@ -151,8 +158,6 @@ impl RocksStateOptions {
         options.set_write_buffer_size(self.write_buffer_bytes.min(file as usize));
         options.set_target_file_size_base(file);
         options.set_max_bytes_for_level_base(4 * file);
-        options.set_level_zero_slowdown_writes_trigger(SMALL_DISK_LEVEL0_TRIGGERS.0);
-        options.set_level_zero_stop_writes_trigger(SMALL_DISK_LEVEL0_TRIGGERS.1);
     }
 
     fn tables(&self, cache: &Cache) -> BlockBasedOptions {

@@ -173,6 +173,10 @@ impl StateView for ReadCache {
 }
 
 impl StateEngine for ReadCache {
+    fn is_stalled(&self) -> bool {
+        self.engine.is_stalled()
+    }
+
     fn write(&self, changes: Changes) -> StateResult<()> {
         let mut begun = Vec::new();
         for change in &changes.changes {

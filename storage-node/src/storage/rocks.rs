@@ -170,18 +170,6 @@ impl RocksState {
         Ok((files, together))
     }
 
-    /// Whether writes are stalled. RocksDB counts each attempted write as one more to slow down, so
-    /// this reads its properties instead.
-    fn is_stalled(&self) -> bool {
-        if !self.stalled.load(Ordering::Relaxed) {
-            return false;
-        }
-        let is = ["rocksdb.actual-delayed-write-rate", "rocksdb.is-write-stopped"];
-        let is = is.into_iter().any(|name| self.property(name) > 0);
-        self.stalled.store(is, Ordering::Relaxed);
-        is
-    }
-
     fn property(&self, name: &str) -> u64 {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
     }
@@ -237,6 +225,18 @@ impl StateEngine for RocksState {
         // Compactions are behind, and this write waits for them: for seconds, or minutes.
         self.delayed_writes.fetch_add(1, Ordering::Relaxed);
         threads::block_in_place(|| self.db.write_opt(batch_of(&changes), &self.no_wal)).map_err(failed)
+    }
+
+    /// Whether writes are stalled. RocksDB counts each attempted write as one more to slow down, so
+    /// this reads its properties instead.
+    fn is_stalled(&self) -> bool {
+        if !self.stalled.load(Ordering::Relaxed) {
+            return false;
+        }
+        let is = ["rocksdb.actual-delayed-write-rate", "rocksdb.is-write-stopped"];
+        let is = is.into_iter().any(|name| self.property(name) > 0);
+        self.stalled.store(is, Ordering::Relaxed);
+        is
     }
 
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>> {

@@ -175,6 +175,11 @@ pub trait StateEngine: StateView + fmt::Debug + 'static {
     /// Writes all changes atomically. They are not synced.
     fn write(&self, changes: Changes) -> StateResult<()>;
 
+    /// Whether writes wait for flushes or compactions.
+    fn is_stalled(&self) -> bool {
+        false
+    }
+
     /// The value of a key that a crash now would leave.
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>>;
 
