@@ -37,10 +37,6 @@ use tonic::transport::server::TcpIncoming;
 mod connection_info;
 mod console;
 
-/// An operation makes dozens of allocations on each of three nodes, on any thread.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// The operator sets this variable to the names of the nodes that must not use their data.
 const FENCED_VARIABLE: &str = "TRILITH_FENCED";
 /// The shutdown timeout for connections that clients or other nodes keep open.
@@ -73,6 +69,7 @@ fn start() -> anyhow::Result<()> {
     if create {
         identity::check_before_creation(&config.data)?;
     }
+    allocator::adapt_to_limit(config.storage.memory);
     let levels = logging::start(&config.logging)?;
     if let Some(error) = cluster_settings_error {
         tracing::error!(%error, "the cluster settings are ignored: they conflict with this node's own settings");
