@@ -140,14 +140,15 @@ impl Increments {
     }
 
     /// Waits until the changes of all tables with continuous backup are being saved. Increments cannot
-    /// continue a backup from before that. After a timeout, the monitor finds the gap.
-    pub(super) async fn begin_new_tables(&self, state: &MetaState) {
-        let Some(store) = self.stores.url() else { return };
-        let tables = tables(state);
+    /// continue a backup from before that. After a timeout, the monitor finds the gap. Returns the ids of
+    /// these tables.
+    pub(super) async fn begin_new_tables(&self) -> Result<Vec<u32>, Problem> {
+        let tables = tables(&*self.meta.state().await?);
         let has_all = |last: &BackupIncrement| tables.iter().all(|table| has_begun(last, table));
-        if !has_all(&self.last_in(&store).unwrap_or_default()) {
+        if self.stores.url().is_some_and(|store| !has_all(&self.last_in(&store).unwrap_or_default())) {
             self.add_until(|added| has_all(&added.increment)).await;
         }
+        Ok(tables.iter().map(|table| table.table).collect())
     }
 
     /// Adds increments until one is enough. Returns false after a timeout.

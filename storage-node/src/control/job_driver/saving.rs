@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use backup::increments::is_continuous;
 use backup::{BackupError, Catalog, Inventory, Store};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -95,7 +96,6 @@ impl JobDriver {
         let draft = match draft {
             Some(draft) => draft,
             None => {
-                self.increments.begin_new_tables(state).await;
                 let draft = self.take_moment(job, &catalog).await?;
                 self.check_is_current(job).await?;
                 catalog.begin(&draft).await?
@@ -121,6 +121,7 @@ impl JobDriver {
         let mut attempt = 1;
         loop {
             let is_last = attempt == MOMENT_ATTEMPTS;
+            let begun = Box::pin(self.increments.begin_new_tables()).await?;
             let state = self.meta.state().await?;
             let moment_ms = self.now_ms(&state, job);
             let moment = moment_id(&job.id, moment_ms);
@@ -131,7 +132,9 @@ impl JobDriver {
                 let state = self.meta.state().await?;
                 let tables = tables_of(&state);
                 let is_complete = covers_all(&tables, &pinned);
-                if is_last || is_complete {
+                let has_new_table =
+                    tables.iter().any(|table| is_continuous(table) && !begun.contains(&table.table));
+                if is_last || is_complete && !has_new_table {
                     tracing::info!(job = job.id, attempt, is_complete, "the moment of a backup is taken");
                     let table = |entry| BackupTable { entry: Some(entry), files: Vec::new() };
                     return Ok(BackupManifest {
