@@ -50,12 +50,23 @@ impl ClusterAdmin {
             })?;
             return Ok(self.job_progress.of(job));
         }
-        if let Some(running) = state.running_job().filter(|job| !job.is_restore) {
-            return Ok(StartBackupResponse { already: true, ..self.job_progress.of(running.clone()) });
+        if let Some(running) = self.running_backup(&state) {
+            return Ok(running);
         }
         let store = self.backup_store(&state).ok_or_else(no_store)?;
         let cluster = state.cluster().ok_or_else(not_leader)?;
-        self.start_job(new_backup(cluster, &store, self.clocks.now_ms())).await
+        match self.start_job(new_backup(cluster, &store, self.clocks.now_ms())).await {
+            // An automatic or scheduled backup can have started at the same time.
+            Err(failure) => {
+                self.meta.applied_state().and_then(|state| self.running_backup(&state)).ok_or(failure)
+            }
+            started => started,
+        }
+    }
+
+    fn running_backup(&self, state: &MetaState) -> Option<StartBackupResponse> {
+        let running = state.running_job().filter(|job| !job.is_restore)?;
+        Some(StartBackupResponse { already: true, ..self.job_progress.of(running.clone()) })
     }
 
     pub(super) async fn list_backups(
