@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use encryption::Cipher;
 use rocksdb::{
-    BlockBasedOptions, BlockBasedTablePinningTier, Cache, DBCompressionType, Options, WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, DBCompressionType, Options,
+    WriteBufferManager,
 };
 
 use crate::config::{Compression, MEMTABLE_COUNT};
@@ -28,6 +29,8 @@ const MAX_COMPACTION_FILES: u64 = 40;
 const LOW_LEVEL0_TRIGGERS: (i32, i32) = (8, 12);
 /// Smaller memtables mean that the node has little memory.
 const SMALL_MEMTABLE_BYTES: usize = 32 << 20;
+/// A partition of the index of a file holds 16 of the longest keys.
+const INDEX_PARTITION_BYTES: usize = 64 << 10;
 /// Writes slow down when pending compactions must rewrite this fraction of the disk. Otherwise
 /// overwritten items could fill the disk, and writes would be rejected.
 const PENDING_COMPACTION_DIVISOR: u64 = 4;
@@ -125,7 +128,7 @@ impl RocksStateOptions {
         options.set_disable_auto_compactions(self.damage.has_state_damage());
         self.adapt_to_disk_size(&mut options);
         let has_small_disk = self.disk_bytes.is_some_and(|disk| file_bytes(disk) < FILE_BYTES);
-        if has_small_disk || self.shares_write_buffers && self.write_buffer_bytes < SMALL_MEMTABLE_BYTES {
+        if has_small_disk || self.has_little_memory() {
             options.set_level_zero_slowdown_writes_trigger(LOW_LEVEL0_TRIGGERS.0);
             options.set_level_zero_stop_writes_trigger(LOW_LEVEL0_TRIGGERS.1);
         }
@@ -145,6 +148,10 @@ impl RocksStateOptions {
             options.set_compression_per_level(&[DBCompressionType::Lz4]);
         }
         options
+    }
+
+    fn has_little_memory(&self) -> bool {
+        self.shares_write_buffers && self.write_buffer_bytes < SMALL_MEMTABLE_BYTES
     }
 
     fn adapt_to_disk_size(&self, options: &mut Options) {
@@ -174,6 +181,11 @@ impl RocksStateOptions {
             // Blocks of mapped files are not cached, so the filter of a whole file would be checked
             // for damage with each read of a key. Pinned to the open file, it is checked once.
             tables.set_unpartitioned_pinning_tier(BlockBasedTablePinningTier::All);
+        } else if self.has_little_memory() {
+            // With long keys, the index is a third of a file.
+            tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+            tables.set_metadata_block_size(INDEX_PARTITION_BYTES);
+            tables.set_partition_pinning_tier(BlockBasedTablePinningTier::None);
         }
         tables
     }

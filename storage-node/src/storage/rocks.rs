@@ -1,5 +1,6 @@
 //! The state in RocksDB: one column family for all tables, no write-ahead log.
 
+use std::borrow::Borrow;
 use std::collections::VecDeque;
 use std::fmt;
 use std::fs;
@@ -29,6 +30,8 @@ mod files;
 mod iterator;
 
 const FORMAT: u8 = 1;
+/// An attempt to write without waiting needs a copy of the changes. Larger ones get no such attempt.
+const MAX_COPIED_BYTES: usize = 12 << 20;
 /// Limit on the files of the last level that one compaction of deleted keys takes. A node that
 /// stops waits for that compaction.
 const MAX_COMPACTED_FILES: usize = 4;
@@ -51,6 +54,8 @@ pub struct RocksState {
     /// Whether the last write would have had to wait.
     stalled: AtomicBool,
     delayed_writes: AtomicU64,
+    /// The number of running writes that may wait.
+    blocking_writes: AtomicU64,
     options: Options,
     import_options: Options,
     export_file_bytes: u64,
@@ -79,6 +84,7 @@ impl RocksState {
             no_wait: at_once,
             stalled: slowed_down,
             delayed_writes: AtomicU64::new(0),
+            blocking_writes: AtomicU64::new(0),
             import_options: chosen.imports(&options),
             options,
             export_file_bytes,
@@ -170,6 +176,18 @@ impl RocksState {
         Ok((files, together))
     }
 
+    /// Whether writes are stalled. RocksDB counts each attempted write as one more to slow down, so
+    /// this reads its properties instead.
+    fn has_write_stall(&self) -> bool {
+        if !self.stalled.load(Ordering::Relaxed) {
+            return false;
+        }
+        let is = ["rocksdb.actual-delayed-write-rate", "rocksdb.is-write-stopped"];
+        let is = is.into_iter().any(|name| self.property(name) > 0);
+        self.stalled.store(is, Ordering::Relaxed);
+        is
+    }
+
     fn property(&self, name: &str) -> u64 {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
     }
@@ -187,10 +205,10 @@ fn failed_at(path: &Path, what: &'static str, why: rocksdb::Error) -> StateError
     StateError::Database { path: path.to_owned(), what, why: why.into_string() }
 }
 
-fn batch_of(changes: &Changes) -> WriteBatch {
-    let mut batch = WriteBatch::with_capacity_bytes(changes.bytes() + 16 * changes.changes.len());
-    for change in &changes.changes {
-        match change {
+fn batch_of(changes: impl ExactSizeIterator<Item: Borrow<Change>>, bytes: usize) -> WriteBatch {
+    let mut batch = WriteBatch::with_capacity_bytes(bytes + 16 * (changes.len() + 1));
+    for change in changes {
+        match change.borrow() {
             Change::Put(key, value) => batch.put(key, value),
             Change::Delete(key) => batch.delete(key),
             Change::DeleteRange(range) => batch.delete_range(&range.start, &range.end),
@@ -214,29 +232,26 @@ impl StateView for RocksState {
 impl StateEngine for RocksState {
     fn write(&self, changes: Changes) -> StateResult<()> {
         let failed = self.write_failed("cannot be written");
-        if !self.is_stalled() {
-            match self.db.write_opt(batch_of(&changes), &self.no_wait) {
+        let bytes = changes.bytes();
+        if bytes <= MAX_COPIED_BYTES && !self.has_write_stall() {
+            match self.db.write_opt(batch_of(changes.changes.iter(), bytes), &self.no_wait) {
                 Err(why) if why.kind() == ErrorKind::Incomplete => {
                     self.stalled.store(true, Ordering::Relaxed);
                 }
                 written => return written.map_err(failed),
             }
         }
-        // Compactions are behind, and this write waits for them: for seconds, or minutes.
-        self.delayed_writes.fetch_add(1, Ordering::Relaxed);
-        threads::block_in_place(|| self.db.write_opt(batch_of(&changes), &self.no_wal)).map_err(failed)
+        // If compactions are behind, this write waits for them: for seconds, or minutes.
+        self.delayed_writes.fetch_add(self.stalled.load(Ordering::Relaxed).into(), Ordering::Relaxed);
+        self.blocking_writes.fetch_add(1, Ordering::Relaxed);
+        let batch = batch_of(changes.changes.into_iter(), bytes);
+        let written = threads::block_in_place(|| self.db.write_opt(batch, &self.no_wal));
+        self.blocking_writes.fetch_sub(1, Ordering::Relaxed);
+        written.map_err(failed)
     }
 
-    /// Whether writes are stalled. RocksDB counts each attempted write as one more to slow down, so
-    /// this reads its properties instead.
     fn is_stalled(&self) -> bool {
-        if !self.stalled.load(Ordering::Relaxed) {
-            return false;
-        }
-        let is = ["rocksdb.actual-delayed-write-rate", "rocksdb.is-write-stopped"];
-        let is = is.into_iter().any(|name| self.property(name) > 0);
-        self.stalled.store(is, Ordering::Relaxed);
-        is
+        self.blocking_writes.load(Ordering::Relaxed) > 0
     }
 
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>> {

@@ -192,6 +192,10 @@ fn over_redis_and_text() -> Vec<Attack> {
                 "PING\n".repeat(50) + &"GET|large-0\n".repeat(4)
             ))
         }),
+        attack("Redis: small transactions that write large values", Port::Redis, 16, |user| {
+            let writes = |tag| repeated(3, |n| format!("SETRANGE {{{tag}}}{n} 8000000 x\r\n"));
+            redis(user, &repeated(8, |tag| format!("MULTI\r\n{}EXEC\r\n", writes(tag))))
+        }),
         attack("Redis: small commands that write large values", Port::Redis, 1, |user| {
             redis(user, &repeated(300, |n| format!("SETRANGE z{n} 8000000 x\r\n")))
         }),
