@@ -55,7 +55,7 @@ fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
     // About one run in 40 has this.
-    is_found("missing-vote-guard", 114, 200)
+    is_found("missing-vote-guard", 8, 200)
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn finds_stale_reads_from_any_replica() -> anyhow::Result<()> {
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_retries_that_are_applied_twice() -> anyhow::Result<()> {
-    is_found("retry-as-new-write", 12, 100)
+    is_found("retry-as-new-write", 26, 100)
 }
 
 #[test]
