@@ -75,9 +75,15 @@ pub async fn patch_status<K: ManagedObject, S: PartialEq + Serialize>(
         return Ok(());
     }
     let api: Api<K> = Api::namespaced(client.clone(), &resource.namespace().unwrap_or_default());
-    let patch = json!({ "apiVersion": K::api_version(&()), "kind": K::kind(&()), "status": after });
-    let params = PatchParams::apply(MANAGER).force();
-    match api.patch_status(&resource.name_any(), &params, &Patch::Apply(patch)).await {
+    // A new resource of the same name must not inherit the record of its table or restore. Server-side apply
+    // ignores the UID for a status.
+    let patch = json!([
+        { "op": "test", "path": "/metadata/uid", "value": resource.uid() },
+        { "op": "add", "path": "/status", "value": after },
+    ]);
+    let patch = Patch::<()>::Json(serde_json::from_value(patch).map_err(kube::Error::SerdeError)?);
+    let params = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+    match api.patch_status(&resource.name_any(), &params, &patch).await {
         Ok(_) => Ok(()),
         // The resource was deleted in the meantime.
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),

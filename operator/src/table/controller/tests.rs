@@ -390,3 +390,14 @@ async fn a_deleted_namespace_drops_no_table() {
     assert_eq!(admin.script.lock().orders, ["create orders"]);
     assert_eq!(server.object(PATH).unwrap()["metadata"]["finalizers"], serde_json::json!([]));
 }
+
+#[tokio::test]
+async fn a_late_reconcile_of_a_deleted_resource_does_not_give_its_status_to_the_next_one() {
+    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let context = context(&server, &admin, Some(Reason::AsDeclared)).await;
+    let mut earlier = declared(&server);
+    earlier.metadata.uid = Some("earlier".to_owned());
+    earlier.status = Some(KVTableStatus { table_id: Some(1), ..KVTableStatus::default() });
+    assert!(reconcile_at(&earlier, &context, now()).await.is_err());
+    assert_eq!(declared(&server).status, None);
+}
