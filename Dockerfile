@@ -15,7 +15,7 @@ ARG NODE=node:22-bookworm-slim
 # The web console, which nodes serve at /console.
 FROM ${NODE} AS console
 WORKDIR /src
-COPY console .
+COPY storage-node/console .
 RUN npm ci --no-audit --no-fund && npm run build
 
 FROM ${RUST} AS build
@@ -26,7 +26,7 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-COPY --from=console /src/dist console/dist
+COPY --from=console /src/dist storage-node/console/dist
 # All packages are built together. A selection would enable other features, and RocksDB would be
 # built again.
 # The target folder is shared by all clones on a machine. Their files may be older than its

@@ -65,7 +65,7 @@ optimised: prerequisites console
 
 .PHONY: console
 console: ## Build the web console, if Node.js is installed
-	@console/build.sh
+	@storage-node/console/build.sh
 
 # The arguments are names of languages, for example: make clients ARGS="go python"
 .PHONY: clients
@@ -136,7 +136,7 @@ verify: checks lints ## Check format, lints, dependencies, generated files and t
 .PHONY: checks
 checks: prerequisites
 	@cargo fmt --all --check
-	@cargo fmt --manifest-path models/Cargo.toml --check
+	@cargo fmt --manifest-path e2e/models/Cargo.toml --check
 	@scripts/deny.sh
 	@scripts/modules.sh
 	@scripts/snippets.sh
@@ -149,7 +149,7 @@ CLONE := --cfg 'clone="$(CURDIR)"'
 .PHONY: lints
 lints: prerequisites console
 	@scripts/prerequisites.sh node
-	@npm --prefix console run --silent check
+	@npm --prefix storage-node/console run --silent check
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' scripts/generated.sh
 	@cargo clippy --locked --workspace --all-targets -- --deny warnings $(CLONE)
 	@cargo clippy --locked --workspace --test kubernetes -- --deny warnings $(CLONE)

@@ -3,9 +3,9 @@
 #
 #   scripts/fuzz.sh [SECONDS] [TARGET...]     20 seconds and all targets by default
 #
-# Failing inputs are written to fuzz/artifacts, and cargo-fuzz prints the command to repeat them. It
+# Failing inputs are written to e2e/fuzz/artifacts, and cargo-fuzz prints the command to repeat them. It
 # needs the variable TRILITH_FUZZ_TARGET, as below.
-# The targets start with samples of real data in fuzz/seeds. The corpus is kept in the cache folder,
+# The targets start with samples of real data in e2e/fuzz/seeds. The corpus is kept in the cache folder,
 # so that each run continues where the last one ended. CI uses a fixed seed and an empty corpus
 # instead, so that a failure is caused by the change.
 set -euo pipefail
@@ -30,12 +30,12 @@ export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR
 # With the dev profile and without a sanitizer, RocksDB has the compiler flags of all other builds,
 # so that .cargo/cxx takes it from its cache. The fuzzed code has no unsafe blocks that a sanitizer
 # could check.
-options=(--fuzz-dir fuzz --dev --sanitizer none)
+options=(--fuzz-dir e2e/fuzz --dev --sanitizer none)
 # In KiB. Without a sanitizer, libFuzzer does not notice a large allocation that is never used.
 max_memory=$((4 << 20))
 export RUSTUP_TOOLCHAIN=nightly
 targets=("$@")
-[ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(sed -n 's/^mod \(.*\);$/\1/p' fuzz/src/main.rs)
+[ ${#targets[@]} -gt 0 ] || mapfile -t targets < <(sed -n 's/^mod \(.*\);$/\1/p' e2e/fuzz/src/main.rs)
 corpus=$cache/fuzz-corpus
 bounds=("-max_total_time=$seconds")
 if [ "${CI:-}" = true ]; then
@@ -53,9 +53,9 @@ for target in "${targets[@]}"; do
     mkdir -p "$corpus/$target"
     # The dictionary has parts of the syntax, which the fuzzer would hardly guess.
     words=()
-    [ -f "fuzz/$target.dict" ] && words=("-dict=fuzz/$target.dict")
+    [ -f "e2e/fuzz/$target.dict" ] && words=("-dict=e2e/fuzz/$target.dict")
     seeds=()
-    [ -d "fuzz/seeds/$target" ] && seeds=("fuzz/seeds/$target")
+    [ -d "e2e/fuzz/seeds/$target" ] && seeds=("e2e/fuzz/seeds/$target")
     log="$cache/fuzz-$target.log"
     echo "fuzzing $target for $seconds s"
     if ! (

@@ -45,7 +45,7 @@ mkdir "$work/$name"
 for program in trilith trilith-node; do
     strip --strip-debug -o "$work/$name/$program" "$built/$program"
 done
-cp LICENSE-APACHE LICENSE-MIT packaging/trilith.service packaging/trilith.yaml "$work/$name"
+cp LICENSE-APACHE LICENSE-MIT storage-node/packaging/trilith.service storage-node/packaging/trilith.yaml "$work/$name"
 tar -C "$work" --owner=0 --group=0 -czf "dist/$name.tar.gz" "$name"
 
 scripts/images.sh --tag "$version" --binaries "$built" --out "$work/images" >/dev/null
@@ -67,8 +67,8 @@ git archive HEAD | tar -C "$work/source" -x
 for program in "${programs[@]}"; do
     mv "$work/source"/**/"${program}_bin.cdx.json" "dist/$program.cdx.json"
 done
-if [ -e console/dist/index.html ]; then
-    (cd console && npm sbom --sbom-format cyclonedx --omit dev --package-lock-only) >dist/trilith-console.cdx.json
+if [ -e storage-node/console/dist/index.html ]; then
+    (cd storage-node/console && npm sbom --sbom-format cyclonedx --omit dev --package-lock-only) >dist/trilith-console.cdx.json
 fi
 
 (cd dist && sha256sum -- * >SHA256SUMS)

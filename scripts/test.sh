@@ -48,7 +48,7 @@ ulimit -n hard
 run_part() {
     case $part in
         docs) suite docs cargo test --locked --workspace --doc -- "${filters[@]}" ;;
-        models) suite models cargo test --locked --manifest-path models/Cargo.toml --lib -- "${filters[@]}" ;;
+        models) suite models cargo test --locked --manifest-path e2e/models/Cargo.toml --lib -- "${filters[@]}" ;;
         counts) suite counts make counts ARGS= ;;
         clients)
             max_jobs=1 rust_tests
@@ -68,7 +68,7 @@ run_part() {
             build
             # Each width has its own cluster, because a node that was killed too often is a problem.
             for width in ${WIDTHS:-wide narrow}; do
-                suite "$width" env --chdir=console TRILITH_PROGRAMS="$CARGO_TARGET_DIR/debug" \
+                suite "$width" env --chdir=storage-node/console TRILITH_PROGRAMS="$CARGO_TARGET_DIR/debug" \
                     npx playwright test --project="$width" "${filters[@]}"
             done
             ;;
@@ -126,7 +126,7 @@ prepare() {
 programs=
 build() {
     [ -z "$programs" ] || return 0
-    console/build.sh || exit
+    storage-node/console/build.sh || exit
     programs=$(cargo build --locked --workspace --exclude fuzz --bins --tests --message-format=json-render-diagnostics |
         sed -nE 's/.*"manifest_path":"([^"]*)\/Cargo.toml".*"name":"([^"]*)".*"profile":\{[^}]*"test":true.*"executable":"([^"]*)".*/\2\t\1\t\3/p' |
         sort --reverse) || exit

@@ -7,8 +7,8 @@ fn main() {
     // Watch one marker file, not the console's own files: only the binary embeds those, and a
     // change to them must not rebuild the library. `make console` touches the marker after its
     // first build.
-    println!("cargo::rerun-if-changed=../../console/dist/.gitignore");
-    if Path::new("../../console/dist/index.html").exists() {
+    println!("cargo::rerun-if-changed=../console/dist/.gitignore");
+    if Path::new("../console/dist/index.html").exists() {
         println!("cargo::rustc-cfg=with_console");
     }
 }

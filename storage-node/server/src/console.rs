@@ -1,4 +1,4 @@
-//! The files of the web console, as `make` built them from `console/`.
+//! The files of the web console, as `make` built them from `storage-node/console/`.
 
 use server::http::console::File;
 
@@ -9,8 +9,8 @@ pub const FILES: &[File] = &[];
 /// All files of the console.
 #[cfg(with_console)]
 pub const FILES: &[File] = &[
-    File { name: "index.html", bytes: include_bytes!("../../../console/dist/index.html") },
-    File { name: "console.js", bytes: include_bytes!("../../../console/dist/console.js") },
-    File { name: "console.css", bytes: include_bytes!("../../../console/dist/console.css") },
-    File { name: "icon.svg", bytes: include_bytes!("../../../console/dist/icon.svg") },
+    File { name: "index.html", bytes: include_bytes!("../../console/dist/index.html") },
+    File { name: "console.js", bytes: include_bytes!("../../console/dist/console.js") },
+    File { name: "console.css", bytes: include_bytes!("../../console/dist/console.css") },
+    File { name: "icon.svg", bytes: include_bytes!("../../console/dist/icon.svg") },
 ];

@@ -134,7 +134,7 @@ fn a_file_is_read_from_disk() {
 
 #[test]
 fn the_packaged_settings_are_valid() {
-    let text = include_str!("../../../packaging/trilith.yaml");
+    let text = include_str!("../../packaging/trilith.yaml");
     let packaged = in_file(text).unwrap();
     assert_eq!(packaged, Settings { data: Some("/var/lib/trilith".into()), ..Settings::default() });
     let known = known_names();
@@ -145,7 +145,7 @@ fn the_packaged_settings_are_valid() {
     assert!(commented.len() > 10, "{commented:?}");
     validate(in_file(&commented.join("\n")).unwrap().or(packaged), &HERE).unwrap();
     // A disk that is not mounted must not become a new cluster.
-    let unit = include_str!("../../../packaging/trilith.service");
+    let unit = include_str!("../../packaging/trilith.service");
     assert!(
         unit.lines().filter(|line| line.starts_with("ExecStart=")).all(|line| !line.contains("--create"))
     );

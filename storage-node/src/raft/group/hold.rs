@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The second confirmation is what counts: no other leader can have acknowledged a write before it. So
-//! the partition did not change between the two calls. The model `moment` in `models/` checks this.
+//! the partition did not change between the two calls. The model `moment` in `e2e/models/` checks this.
 
 use tokio::time::Instant;
 

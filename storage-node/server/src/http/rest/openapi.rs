@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn the_document_of_the_console_is_up_to_date() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../console/openapi.json");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../console/openapi.json");
         let document = serde_json::to_string_pretty(&document()).unwrap() + "\n";
         if std::env::var_os("UPDATE_OPENAPI").is_some() {
             std::fs::write(path, &document).unwrap();
@@ -210,7 +210,7 @@ mod tests {
         let is_same = std::fs::read_to_string(path).is_ok_and(|stored| stored == document);
         assert!(
             is_same,
-            "console/openapi.json is outdated: run this test with UPDATE_OPENAPI=1 to update it"
+            "storage-node/console/openapi.json is outdated: run this test with UPDATE_OPENAPI=1 to update it"
         );
     }
 

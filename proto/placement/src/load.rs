@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The thresholds are so far apart that a constant load never causes a split and a merge in turn.
-//! `models/src/load.rs` checks this.
+//! `e2e/models/src/load.rs` checks this.
 
 use crate::bucket::{Bucket, BucketRange};
 

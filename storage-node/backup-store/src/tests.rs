@@ -451,7 +451,7 @@ async fn a_folder_holds_backups() {
 /// none yet.
 #[tokio::test]
 async fn backups_of_format_1_are_readable() {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../e2e/fixtures/backup-1");
+    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../e2e/fixtures/backup-1");
     let url = format!("file://{}", folder.display()).parse().unwrap();
     let is_update = std::env::var_os("UPDATE_FIXTURES").is_some();
     if is_update {

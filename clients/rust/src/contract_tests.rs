@@ -42,7 +42,7 @@ fn name(error: &Error) -> String {
 
 #[test]
 fn the_decisions_are_those_of_the_contract() {
-    for row in rows(include_str!("../../clients/contract/retry.json")) {
+    for row in rows(include_str!("../../contract/retry.json")) {
         let effect = match row["effect"].as_str().unwrap() {
             "read_only" => Effect::ReadOnly,
             "idempotent" => Effect::Idempotent,
@@ -75,7 +75,7 @@ fn the_decisions_are_those_of_the_contract() {
 #[test]
 fn the_errors_are_those_of_the_contract() {
     let mut names = BTreeSet::new();
-    for row in rows(include_str!("../../clients/contract/errors.json")) {
+    for row in rows(include_str!("../../contract/errors.json")) {
         let error = Error::from_failure(&failure(&row["status"]));
         let fields = &row["fields"];
         let has_fields = match &error {
