@@ -342,5 +342,4 @@ fn not_a_container(steps: &[Token]) -> String {
 }
 
 #[cfg(test)]
-#[path = "json_patch_tests.rs"]
 mod tests;

@@ -647,5 +647,4 @@ pub fn percent(record: &IndexRecord, buckets: BucketRange) -> u32 {
 }
 
 #[cfg(test)]
-#[path = "indexes_tests.rs"]
 mod tests;

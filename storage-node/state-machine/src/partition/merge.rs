@@ -159,5 +159,4 @@ fn absorbed_range(absorb: &Absorb) -> Option<BucketRange> {
 }
 
 #[cfg(test)]
-#[path = "merge_tests.rs"]
 mod tests;

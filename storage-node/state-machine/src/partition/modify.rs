@@ -314,5 +314,4 @@ fn unsuitable(why: Why) -> Failure {
 }
 
 #[cfg(test)]
-#[path = "modify_tests.rs"]
 mod tests;

@@ -69,5 +69,4 @@ fn patch_failure(error: &PatchError) -> Failure {
 }
 
 #[cfg(test)]
-#[path = "patching_tests.rs"]
 mod tests;

@@ -149,5 +149,4 @@ impl RestoreMarker {
 }
 
 #[cfg(test)]
-#[path = "restore_tests.rs"]
 mod tests;

@@ -169,5 +169,4 @@ fn replicas_of(split: &Split) -> Option<Vec<Replica>> {
 }
 
 #[cfg(test)]
-#[path = "split_tests.rs"]
 mod tests;

@@ -501,5 +501,4 @@ pub(super) fn holds_items(state: &dyn StateView, descriptor: &Descriptor) -> Sta
 }
 
 #[cfg(test)]
-#[path = "state_tests.rs"]
 pub(in crate::partition) mod tests;

@@ -189,5 +189,4 @@ fn compares(compare: &Compare, current: Option<&StoredItem>) -> bool {
 }
 
 #[cfg(test)]
-#[path = "transaction_tests.rs"]
 mod tests;

@@ -476,5 +476,4 @@ fn expiry_does_not_depend_on_stale_entries_of_the_expiry_index() {
     }
 }
 
-#[path = "history_tests.rs"]
 mod history;
