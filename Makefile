@@ -1,7 +1,7 @@
 # Common development tasks. `make` without arguments lists them.
 #
 # The dev profile is used for everything except measurements and releases, which need optimised builds:
-# see docs/decisions/0002 and 0047.
+# see docs/internals/decisions/0002 and 0047.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -72,7 +72,7 @@ console: ## Build the web console, if Node.js is installed
 clients: ## Build the clients in other languages whose tools are installed
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' clients/build.sh $(ARGS)
 
-# docs/testing.md describes the parts. The arguments select tests by name, for example:
+# docs/internals/testing.md describes the parts. The arguments select tests by name, for example:
 #     make test ARGS=hibernation
 .PHONY: test
 test: ## Run the unit tests, and short scenarios with real nodes

@@ -26,12 +26,12 @@ spec:
     replicas: 2
     resources: *resources
     storage: *storage
-  # Caches and buffers are sized from the memory limit above: see docs/tuning.md.
+  # Caches and buffers are sized from the memory limit above: see docs/operating/tuning.md.
   engine:
     compression: Zstd
   updates:
     timeout: 15m
-  # Plans are shown in the status and must be approved: see docs/operator.md.
+  # Plans are shown in the status and must be approved: see docs/operating/operator.md.
   rebalance:
     mode: Manual
     concurrentMoves: 4

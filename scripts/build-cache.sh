@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Makes this clone share compiled dependencies with the other clones of this user, and with CI: see
-# docs/decisions/0002. The settings are in a file, so that editors use them too.
+# docs/internals/decisions/0002. The settings are in a file, so that editors use them too.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Fails if top-level modules of a crate import each other in a circle. Also checks the module graph of
-# the storage node in docs/architecture.md against the imports in the sources.
+# the storage node in docs/internals/architecture.md against the imports in the sources.
 #
 #   scripts/modules.sh            checks, and changes nothing
 #   scripts/modules.sh --update   writes the graph to the document
@@ -68,7 +68,7 @@ for crate in server storage-node state-machine; do
 done
 graph+=$'\n```'
 
-page=docs/architecture.md
+page=docs/internals/architecture.md
 current=$(sed '1,/^<!-- modules -->$/d; /^<!-- end of modules -->$/,$d' "$page")
 if [ "$graph" = "$current" ]; then
     exit

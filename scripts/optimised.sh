@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds programs for shipping and for measurements into target/optimised: see docs/decisions/0047.
+# Builds programs for shipping and for measurements into target/optimised: see docs/internals/decisions/0047.
 #
 #     scripts/optimised.sh PROGRAM...
 #

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks that the code in docs/clients.md equals that of the examples, which the tests run.
+# Checks that the code in docs/developing/clients.md equals that of the examples, which the tests run.
 #
 #   scripts/snippets.sh            checks, and changes nothing
 #   scripts/snippets.sh --update   writes the code to the document
@@ -9,7 +9,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-page=docs/clients.md
+page=docs/developing/clients.md
 code=$(awk '
     function fail(message) {
         print FILENAME ":" FNR ": " message >"/dev/stderr"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs parts of the tests, and prints one summary. docs/testing.md describes the parts.
+# Runs parts of the tests, and prints one summary. docs/internals/testing.md describes the parts.
 #
 #     scripts/test.sh PART...              `make test` is the part `fast`; `all` stands for all parts
 #     scripts/test.sh --prepare PART...    only checks and installs what they need
@@ -234,7 +234,7 @@ summarize() {
     [ ${#failures[@]} -eq 0 ] || printf 'Failed: %s\n' "${failures[@]}"
     if [ ${#skipped[@]} -gt 0 ]; then
         printf '%s\n' "${skipped[@]}" | sort | uniq -c |
-            awk '{ list = list (NR > 1 ? ", " : "") $2 " " $1 } END { print "Skipped, by part (docs/testing.md): " list }'
+            awk '{ list = list (NR > 1 ? ", " : "") $2 " " $1 } END { print "Skipped, by part (docs/internals/testing.md): " list }'
     fi
     echo "$passed passed, $failed failed, ${#skipped[@]} skipped"
     [ $((passed + failed)) -gt 0 ] || fail "No test has run."

@@ -25,12 +25,12 @@ keeps the map=has a metadata replica'
 
 # Not checked: other authors, generated files, and the old names of settings and files.
 others=(':!*.lock' ':!*-lock.json' ':!proto/src/generated' ':!CHANGELOG.md' ':!scripts/words.sh')
-moved=$(grep -n '^## Moved files$' docs/architecture.md)
+moved=$(grep -n '^## Moved files$' docs/internals/architecture.md)
 
 { git grep -InowiE "$(sed 's/=.*//' <<<"$WORDS" | paste -sd '|')" -- . "${others[@]}" || [ $? -eq 1 ]; } |
     awk -F: -v moved="${moved%%:*}" '
         BEGIN { count = split(ENVIRON["WORDS"], words, "\n") }
-        $1 == "docs/architecture.md" && $2 > moved + 0 { next }
+        $1 == "docs/internals/architecture.md" && $2 > moved + 0 { next }
         {
             found = 1
             for (i = 1; i <= count; i++) {

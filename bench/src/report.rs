@@ -37,7 +37,7 @@ impl Report {
         lines.join("\n") + "\n"
     }
 
-    /// Formats the report as Markdown, for `docs/benchmarks/`.
+    /// Formats the report as Markdown, for `docs/internals/benchmarks/`.
     pub fn markdown(&self) -> String {
         let mut lines = vec![format!("# Trilith compared with {}", self.baseline), String::new()];
         lines.extend(self.machine.to_string().lines().map(|line| format!("- {line}")));

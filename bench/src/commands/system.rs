@@ -10,7 +10,7 @@ use bench::{
 /// One connection to each of three nodes, for all systems and any number of clients.
 ///
 /// HTTP/2 multiplexes many calls over one connection. With few connections, both ends combine more
-/// data into each system call. More connections cost more wake-ups. `docs/benchmarks` has
+/// data into each system call. More connections cost more wake-ups. `docs/internals/benchmarks` has
 /// measurements with etcd.
 pub const DEFAULT_CONNECTIONS: usize = 3;
 

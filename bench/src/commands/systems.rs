@@ -54,7 +54,7 @@ pub struct SystemsArguments {
     #[arg(long, value_delimiter = ',', default_value = "1,64,512")]
     clients: Vec<usize>,
     /// Output file for the page. Plots and raw results go into a folder with the same name.
-    /// Default: docs/benchmarks/compare.md, or .trilith/compare.md with --quick.
+    /// Default: docs/internals/benchmarks/compare.md, or .trilith/compare.md with --quick.
     #[arg(long, value_name = "FILE")]
     page: Option<PathBuf>,
     /// Keep the existing raw results and add rounds to them.
@@ -110,7 +110,8 @@ impl RunSettings {
 /// Runs `systems`.
 pub async fn run(arguments: SystemsArguments) -> anyhow::Result<()> {
     let settings = RunSettings::of(&arguments);
-    let default_page = if arguments.quick { ".trilith/compare.md" } else { "docs/benchmarks/compare.md" };
+    let default_page =
+        if arguments.quick { ".trilith/compare.md" } else { "docs/internals/benchmarks/compare.md" };
     let files = Files { page: arguments.page.clone().unwrap_or_else(|| default_page.into()) };
     let machine = Machine::detect(&arguments.launcher.work_dir);
     let mut results = if arguments.add {

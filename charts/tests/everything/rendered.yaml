@@ -131,7 +131,7 @@ data:
        "id": 33,
        "type": "timeseries",
        "title": "Problems",
-       "description": "Affected nodes and partitions. docs/observability.md explains each kind.",
+       "description": "Affected nodes and partitions. docs/operating/observability.md explains each kind.",
        "datasource": {
         "type": "prometheus",
         "uid": "${source}"
@@ -2236,7 +2236,7 @@ spec:
           labels: {severity: critical}
           annotations:
             summary: "Some partitions of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} are unavailable"
-            description: "`kubectl describe kvcluster` shows the reason. docs/operator.md explains what to do for each reason."
+            description: "`kubectl describe kvcluster` shows the reason. docs/operating/operator.md explains what to do for each reason."
         - alert: TrilithDegraded
           expr: max by (cluster_namespace, cluster) (trilith_operator_cluster_condition{type="Degraded"}) == 1
           for: 15m

@@ -1,6 +1,6 @@
 """A tour of the client. It needs a cluster, for example that of `make run`.
 
-`docs/clients.md` shows the same tour in all languages.
+`docs/developing/clients.md` shows the same tour in all languages.
 """
 
 # [connect]

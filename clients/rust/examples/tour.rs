@@ -2,7 +2,7 @@
 //!
 //!     cargo run --package client --example tour
 //!
-//! `docs/clients.md` shows the same tour in all languages.
+//! `docs/developing/clients.md` shows the same tour in all languages.
 
 use std::time::Duration;
 

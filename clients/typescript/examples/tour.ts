@@ -1,4 +1,4 @@
-// A tour of the client. It needs a cluster, for example that of `make run`. `docs/clients.md` shows the same
+// A tour of the client. It needs a cluster, for example that of `make run`. `docs/developing/clients.md` shows the same
 // tour in all languages.
 
 import assert from 'node:assert/strict';

@@ -1,4 +1,4 @@
-"""Tests the caches of web frameworks with the settings in docs/frameworks.md.
+"""Tests the caches of web frameworks with the settings in docs/developing/frameworks.md.
 
     frameworks.py redis SERVER...     Django and Flask with their Redis backends, and the first server
     frameworks.py trilith ENDPOINTS   Django with the backend of the Python client
@@ -42,8 +42,8 @@ def await_expiry(cache, key):
 
 
 def documented(backend, address, actual_address):
-    """Executes the code with this backend in docs/frameworks.md, and returns its variables."""
-    page = pathlib.Path(__file__).parents[3] / "docs/frameworks.md"
+    """Executes the code with this backend in docs/developing/frameworks.md, and returns its variables."""
+    page = pathlib.Path(__file__).parents[3] / "docs/developing/frameworks.md"
     examples = re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL)
     (example,) = (example for example in examples if f'"{backend}"' in example and address in example)
     variables = {}
@@ -140,7 +140,7 @@ def with_redis(server):
         try:
             cache.set_many(pairs)
         except ClusterCrossSlotError:
-            # Only Redis accepts this. See docs/frameworks.md.
+            # Only Redis accepts this. See docs/developing/frameworks.md.
             for key, value in pairs.items():
                 cache.set(key, value)
 

@@ -1,4 +1,4 @@
-// Tests the operations of Lettuce, and Spring Cache with the settings in docs/frameworks.md:
+// Tests the operations of Lettuce, and Spring Cache with the settings in docs/developing/frameworks.md:
 // Rounds PAGE SERVER NODE...
 //
 // Lettuce is used with a single server and with the cluster of the nodes, Spring Cache with the server. Then

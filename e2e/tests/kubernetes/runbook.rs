@@ -1,4 +1,4 @@
-//! Runs the manifest and the commands of `docs/backup.md`, as they are written there.
+//! Runs the manifest and the commands of `docs/operating/backup.md`, as they are written there.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -11,7 +11,7 @@ use e2e::s3::S3Server;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-pub const DOCUMENT: &str = include_str!("../../../docs/backup.md");
+pub const DOCUMENT: &str = include_str!("../../../docs/operating/backup.md");
 pub const LOST_CLUSTER: &str = "A lost cluster on Kubernetes";
 /// The key of the backups.
 pub const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";

@@ -11,7 +11,7 @@ use proto::v1::CreateTableRequest;
 use serde_json::Value;
 
 const KEYS: u32 = 200;
-const DOCUMENT: &str = include_str!("../../../docs/recovery.md");
+const DOCUMENT: &str = include_str!("../../../docs/operating/recovery.md");
 
 /// A cluster with some items, which all replicas have.
 async fn cluster_with_items(nodes: usize, partitions: u32) -> anyhow::Result<Cluster> {

@@ -1,4 +1,4 @@
-//! The commands, metrics and errors in `docs/troubleshooting.md`.
+//! The commands, metrics and errors in `docs/operating/troubleshooting.md`.
 
 use anyhow::{Context as _, ensure};
 use e2e::commands::{CommandResult, trilith};
@@ -6,7 +6,7 @@ use e2e::curl::curl;
 use e2e::{Cluster, ClusterOptions, Scenario, programs};
 use tokio::process::Command;
 
-const PAGE: &str = include_str!("../../../docs/troubleshooting.md");
+const PAGE: &str = include_str!("../../../docs/operating/troubleshooting.md");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_has_valid_commands_and_explains_errors() -> anyhow::Result<()> {

@@ -26,7 +26,7 @@ export async function put(page: Page, table: string, key: string, value: unknown
   expect(done.ok()).toBe(true);
 }
 
-/** Takes a screenshot for `docs/console.md`: `CONSOLE_PICTURES=folder make test-console`. */
+/** Takes a screenshot for `docs/operating/console.md`: `CONSOLE_PICTURES=folder make test-console`. */
 export async function takePicture(page: Page, name: string) {
   const folder = process.env.CONSOLE_PICTURES;
   const suffix = test.info().project.name === 'narrow' ? '-phone' : '';

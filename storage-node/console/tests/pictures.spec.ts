@@ -1,4 +1,4 @@
-// Takes the screenshots of an incident for `docs/console.md`: a node is lost under load, and then the disk of another one
+// Takes the screenshots of an incident for `docs/operating/console.md`: a node is lost under load, and then the disk of another one
 // is slow. It takes four minutes: `CONSOLE_PICTURES=FOLDER make test-console WIDTHS=wide ARGS=pictures`.
 
 import { setTimeout } from 'node:timers/promises';

@@ -24,7 +24,7 @@ pub const MEMTABLE_COUNT: u64 = 4;
 /// Connection limits: one for Redis and text clients, one for HTTP.
 const CONNECTION_LIMITS: u64 = 2;
 /// The memory of a replica without client sessions: the tasks, channels and buffers of its Raft
-/// group. `docs/benchmarks/data-plane.md` has the measurement.
+/// group. `docs/internals/benchmarks/data-plane.md` has the measurement.
 const IDLE_REPLICA_MEMORY: ByteSize = ByteSize::kib(170);
 /// The memory that each replica needs on average, with its part of all client sessions.
 const REPLICA_MEMORY: ByteSize = ByteSize::kib(200);

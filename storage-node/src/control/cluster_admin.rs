@@ -51,7 +51,7 @@ use crate::raft::network::transport::{PROTOCOL_VERSION, other_protocol_error};
 use crate::router::Context;
 use crate::seams::clock;
 
-/// The cluster splits partitions by load: see docs/decisions/0046.
+/// The cluster splits partitions by load: see docs/internals/decisions/0046.
 const DEFAULT_PARTITIONS: u32 = 1;
 const DEFAULT_REPLICAS: u32 = 3;
 /// A node that was silent for this long can be removed without being drained.
@@ -147,7 +147,7 @@ impl ClusterAdmin {
 
     /// Executes a call as the metadata leader. The node that received it has checked the rights.
     ///
-    /// The future is boxed, so that it is compiled only once: see docs/decisions/0002.
+    /// The future is boxed, so that it is compiled only once: see docs/internals/decisions/0002.
     pub fn execute<'a>(
         &'a self,
         method: &'a str,

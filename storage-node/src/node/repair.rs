@@ -8,7 +8,7 @@
 //!
 //! A file that cannot be removed from an open database takes a restart, which sets the whole state aside.
 //! Without any healthy replica, nothing is deleted: the replicas serve what they can read, and compactions
-//! stay off. `docs/decisions/0049-repair-damaged-state-from-other-replicas.md` has the reasons.
+//! stay off. `docs/internals/decisions/0049-repair-damaged-state-from-other-replicas.md` has the reasons.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Measures the numbers in `docs/tuning.md`, which says how to run this.
+//! Measures the numbers in `docs/operating/tuning.md`, which says how to run this.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //
 //	go run ./examples/tour
 //
-// docs/clients.md shows the same tour in all languages.
+// docs/developing/clients.md shows the same tour in all languages.
 package main
 
 import (

@@ -1,4 +1,4 @@
-//! The first commands of `docs/backup.md`.
+//! The first commands of `docs/operating/backup.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The emergency commands of `docs/backup.md`, as they are written there.
+//! The emergency commands of `docs/operating/backup.md`, as they are written there.
 
 use anyhow::{Context as _, ensure};
 use e2e::commands::CommandResult;
@@ -8,7 +8,7 @@ use k8s_openapi::jiff::Timestamp;
 use super::store::CREATE_ORDERS;
 use super::{BackupStore, admin, backup_ids, run, run_all};
 
-const DOCUMENT: &str = include_str!("../../../../docs/backup.md");
+const DOCUMENT: &str = include_str!("../../../../docs/operating/backup.md");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_table_returns_with_its_last_write() -> anyhow::Result<()> {

@@ -75,7 +75,10 @@ impl Language {
                 }
                 "spring" => {
                     let spring = Self::jars(&folder, "spring/Rounds.java");
-                    ("Lettuce and Spring Cache", spring.with(&client_path("../../docs/frameworks.md")))
+                    (
+                        "Lettuce and Spring Cache",
+                        spring.with(&client_path("../../docs/developing/frameworks.md")),
+                    )
                 }
                 "python" => {
                     let python = format!("{folder}/bin/python");

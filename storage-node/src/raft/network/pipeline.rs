@@ -13,7 +13,7 @@
 //! Each append costs a follower a sync and several wake-ups, however few entries it has. A commit
 //! needs only a majority. So a follower whose response came after the commit gets its next entries
 //! a moment later, several in one append. If its response comes first, it gets them at once again.
-//! See `docs/decisions/0048`.
+//! See `docs/internals/decisions/0048`.
 //!
 //! The pipeline ends with an error if the connection fails, if its send queue is full, or if no
 //! response arrives within the configured timeout. openraft then backs off and opens another one.

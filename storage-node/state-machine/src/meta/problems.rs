@@ -50,7 +50,7 @@ struct Rule {
 }
 
 /// All kinds of problems. Among those with the same severity, the first is the most important.
-/// `docs/observability.md` has the same table.
+/// `docs/operating/observability.md` has the same table.
 const RULES: [Rule; 26] = [
     Rule {
         kind: Kind::NoMetadataLeader,

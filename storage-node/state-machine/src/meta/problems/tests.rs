@@ -168,7 +168,7 @@ fn what_is_normal_for_a_short_time_is_no_warning() {
 
 #[test]
 fn the_documentation_has_the_same_rules() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/observability.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating/observability.md");
     let page = std::fs::read_to_string(path).unwrap();
     for rule in &RULES {
         let stages = rule.severities.iter().map(|(from_ms, severity)| {
@@ -181,7 +181,7 @@ fn the_documentation_has_the_same_rules() {
         });
         let stages = stages.collect::<Vec<_>>().join(", ");
         let row = format!("| `{}` | {stages} |", rule.kind.as_str_name().to_lowercase());
-        assert!(page.contains(&row), "docs/observability.md lacks the row {row}");
+        assert!(page.contains(&row), "docs/operating/observability.md lacks the row {row}");
     }
 }
 
