@@ -37,7 +37,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     find . -path ./target -prune -o -type f -exec touch {} + \
     && programs="trilith-node trilith-operator trilith trilith-shop e2e-workload-checker" \
     && if [ "$PROFILE" = dev ]; then \
-        folder=target/debug && cargo build --locked --workspace --exclude fuzz --bins; \
+        folder=target/debug && cargo build --locked --workspace --exclude trilith-fuzz --bins; \
     else \
         folder=target/optimised && scripts/optimised.sh $programs; \
     fi \

@@ -44,7 +44,7 @@ bench-prerequisites:
 .PHONY: run
 run: prerequisites console ## Build, and start a cluster of three nodes on this machine; Ctrl-C stops it
 	@[ -e '$(BINARIES)/trilith-node' ] || echo 'Building trilith and trilith-node. The first build takes about 14 minutes on two cores.'
-	@cargo build --locked --package cli --package server --bins
+	@cargo build --locked --package trilith-cli --package trilith-node --bins
 	@printf '\nIn another terminal, add trilith to the PATH:\n\n    export PATH="%s:$$PATH"\n\n' '$(BINARIES)'
 	@exec '$(BINARIES)/trilith' dev $(ARGS)
 
@@ -57,7 +57,7 @@ shop: binaries ## Open the example shop on the cluster that `make run` started
 # scripts/deny.sh.
 .PHONY: binaries
 binaries: prerequisites console ## Build all programs into target/debug
-	@cargo build --locked --workspace --exclude fuzz --bins
+	@cargo build --locked --workspace --exclude trilith-fuzz --bins
 
 .PHONY: optimised
 optimised: prerequisites console
@@ -158,7 +158,7 @@ lints: prerequisites console
 .PHONY: counts
 counts: console ## Compare the instruction counts of hot paths with the recorded ones; ARGS=record updates them
 	@scripts/prerequisites.sh valgrind
-	@CARGO_INCREMENTAL=0 cargo build --locked --workspace --exclude fuzz --bin counts
+	@CARGO_INCREMENTAL=0 cargo build --locked --workspace --exclude trilith-fuzz --bin counts
 	@'$(BINARIES)/counts' $(ARGS)
 
 .PHONY: fix

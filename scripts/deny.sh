@@ -15,8 +15,8 @@ features() {
 }
 # `make run` builds only some programs, `make test` builds all.
 twice=$({
-    features --edges normal,build --package cli --package server
-    features --edges normal,build --workspace --exclude fuzz
+    features --edges normal,build --package trilith-cli --package trilith-node
+    features --edges normal,build --workspace --exclude trilith-fuzz
 } | sort --unique | comm -23 - <(features --edges normal,build,dev --workspace))
 if [ -n "$twice" ]; then
     printf 'These dependencies would be compiled twice, because tests enable more of their features. Add the features in Cargo.toml
@@ -25,7 +25,7 @@ or storage-node/server/Cargo.toml; `cargo tree --edges features --invert NAME` s
 fi
 
 # All replicas must apply an entry with the same result, so the state machine has no access to I/O.
-impure=$(features --edges normal --package state-machine | grep -E '^(openraft|rocksdb|tokio|tonic) ' || true)
+impure=$(features --edges normal --package trilith-state-machine | grep -E '^(openraft|rocksdb|tokio|tonic) ' || true)
 if [ -n "$impure" ]; then
     printf 'The crate state-machine must not depend on these, not even indirectly:\n%s\n' "$impure" >&2
     exit 1

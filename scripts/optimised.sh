@@ -34,7 +34,7 @@ ln -sfn "$host/dist" "$optimised"
 build() {
     local flags="$baseline, '-Clink-arg=$target/processor.o'${1:+, '@$1'}"
     shift
-    cargo build --locked --workspace --exclude fuzz --profile dist \
+    cargo build --locked --workspace --exclude trilith-fuzz --profile dist \
         --target "$host" --config "build.rustflags=[$flags]" "${@/#/--bin=}"
 }
 

@@ -127,7 +127,7 @@ programs=
 build() {
     [ -z "$programs" ] || return 0
     storage-node/console/build.sh || exit
-    programs=$(cargo build --locked --workspace --exclude fuzz --bins --tests --message-format=json-render-diagnostics |
+    programs=$(cargo build --locked --workspace --exclude trilith-fuzz --bins --tests --message-format=json-render-diagnostics |
         sed -nE 's/.*"manifest_path":"([^"]*)\/Cargo.toml".*"name":"([^"]*)".*"profile":\{[^}]*"test":true.*"executable":"([^"]*)".*/\2\t\1\t\3/p' |
         sort --reverse) || exit
     [ -n "$programs" ] || fail "Cargo did not print the paths of the tests."

@@ -5,7 +5,6 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use client::{Client, Options, PutOptions, Table};
 use proto::v1::{GetRequest, PutRequest, kv_client::KvClient};
 use redis::{AsyncCommands as _, aio::MultiplexedConnection};
 use tokio::{
@@ -13,6 +12,7 @@ use tokio::{
     task::JoinSet,
 };
 use tonic::transport::Channel;
+use trilith_client::{Client, Options, PutOptions, Table};
 
 const CALLS_IN_FLIGHT: usize = 16;
 const KEYS: u32 = 10_000;

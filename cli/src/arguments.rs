@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use client::{Client, Credentials, Options, Table, Tls};
 use tokio::sync::OnceCell;
+use trilith_client::{Client, Credentials, Options, Table, Tls};
 
 use crate::duration::parse_duration;
 use crate::exit::UsageError;
@@ -73,32 +73,32 @@ pub struct Session {
 
 impl Global {
     /// Connects to the selected cluster.
-    pub async fn connect(&self) -> Result<Client, client::Error> {
+    pub async fn connect(&self) -> Result<Client, trilith_client::Error> {
         self.connect_with(self.options(false)).await
     }
 
     /// Connects a client that also watches the partition map, for commands that make many calls.
-    pub async fn connect_with_map_watch(&self) -> Result<Client, client::Error> {
+    pub async fn connect_with_map_watch(&self) -> Result<Client, trilith_client::Error> {
         self.connect_with(self.options(true)).await
     }
 
-    async fn connect_with(&self, options: Options) -> Result<Client, client::Error> {
+    async fn connect_with(&self, options: Options) -> Result<Client, trilith_client::Error> {
         let connected = match self.shared() {
             Some(session) => session.client().await,
             None => Client::connect(self.endpoint.clone(), options).await,
         };
         // The user may not know where these endpoints come from.
         connected.map_err(|error| match error {
-            client::Error::Unreachable { endpoints, why } if !self.access.source.is_empty() => {
+            trilith_client::Error::Unreachable { endpoints, why } if !self.access.source.is_empty() => {
                 let endpoints = format!("{endpoints} ({})", self.access.source);
-                client::Error::Unreachable { endpoints, why }
+                trilith_client::Error::Unreachable { endpoints, why }
             }
             error => error,
         })
     }
 
     /// Creates a client that connects on first use.
-    pub fn connect_lazy(&self) -> Result<Client, client::Error> {
+    pub fn connect_lazy(&self) -> Result<Client, trilith_client::Error> {
         match self.shared().and_then(|session| session.client.get()) {
             Some(client) => Ok(client.clone()),
             None => Client::connect_lazy(self.endpoint.clone(), self.options(false)),
@@ -111,7 +111,7 @@ impl Global {
     }
 
     /// Connects and opens the selected table.
-    pub async fn open_table(&self) -> Result<Table, client::Error> {
+    pub async fn open_table(&self) -> Result<Table, trilith_client::Error> {
         Ok(self.connect().await?.table(&self.table))
     }
 
@@ -161,7 +161,7 @@ impl Session {
     }
 
     /// The client. If no node is reachable, the next call tries again.
-    async fn client(&self) -> Result<Client, client::Error> {
+    async fn client(&self) -> Result<Client, trilith_client::Error> {
         let connect = || Client::connect(self.endpoint.clone(), self.options.clone());
         let client = self.client.get_or_try_init(connect).await?;
         Ok(client.clone())

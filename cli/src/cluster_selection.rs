@@ -14,7 +14,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use client::{Credentials, Options, Tls};
+use trilith_client::{Credentials, Options, Tls};
 
 use crate::arguments::{Access, Global};
 use crate::contexts::{Context, Contexts};

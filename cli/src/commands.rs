@@ -193,7 +193,7 @@ pub async fn run(arguments: Arguments) -> anyhow::Result<Exit> {
     let mut global = arguments.global;
     if arguments.command.uses_cluster() {
         global.select_cluster()?;
-        client::Client::check_no_secret(&global.endpoint)?;
+        trilith_client::Client::check_no_secret(&global.endpoint)?;
     }
     let mut out = Output::new(global.output);
     let exit = match arguments.command {

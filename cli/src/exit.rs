@@ -3,8 +3,8 @@
 use std::io;
 use std::process::ExitCode;
 
-use client::Error;
 use serde_json::json;
+use trilith_client::Error;
 
 use crate::output::{Format, note};
 

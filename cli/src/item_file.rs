@@ -17,8 +17,8 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use clap::ValueEnum;
-use client::{Condition, ContentKind, Item, Operation, PutOptions};
 use serde::{Deserialize, Serialize};
+use trilith_client::{Condition, ContentKind, Item, Operation, PutOptions};
 
 use self::binary::{BlockReader, BlockWriter};
 pub use self::csv::ChosenColumns;

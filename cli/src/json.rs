@@ -8,10 +8,10 @@ use base64::alphabet::URL_SAFE;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
 use bytes::Bytes;
-use client::{ContentKind, Item};
 use proto::json::is_too_deep;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use trilith_client::{ContentKind, Item};
 use uuid::Uuid;
 
 use crate::duration::{milliseconds, parse_duration};

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 const HEAD: &str =
-    "# Generated from the types in crds/src: UPDATE_CRDS=1 cargo test -p crds --test generated\n";
+    "# Generated from the types in crds/src: UPDATE_CRDS=1 cargo test --workspace --test generated\n";
 
 #[test]
 fn the_files_match_the_types() {
@@ -17,7 +17,7 @@ fn the_files_match_the_types() {
         let found = std::fs::read_to_string(&path).unwrap_or_default();
         assert!(
             found == yaml,
-            "crds/{file} does not match the types; run: UPDATE_CRDS=1 cargo test -p crds --test generated"
+            "crds/{file} does not match the types; run: UPDATE_CRDS=1 cargo test --workspace --test generated"
         );
     }
 }

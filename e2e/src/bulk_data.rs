@@ -1,7 +1,7 @@
 //! A table with data that cannot be compressed, for scenarios about files.
 
-use client::{PutOptions, Table};
 use futures::{StreamExt as _, TryStreamExt as _};
+use trilith_client::{PutOptions, Table};
 
 const ITEM_BYTES: usize = 64 << 10;
 const CONCURRENT_WRITES: usize = 8;

@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use client::Condition;
 use guarded::Unpoisoned;
 use tokio::time::Instant;
+use trilith_client::Condition;
 
 mod checker;
 pub(crate) mod guarded;

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use client::{Error, PutOptions, QueryFilter, QueryOptions, Table};
 use parking_lot::Mutex;
 use proto::v1::{IndexSettings, IndexType};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use trilith_client::{Error, PutOptions, QueryFilter, QueryOptions, Table};
 
 use crate::watchers::{self, WriteLog};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::Admin;
 use proto::v1::{DescribeTableRequest, KeyCount, KeyCounting};
+use trilith_client::Admin;
 
 use crate::limit;
 

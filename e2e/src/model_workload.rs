@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::ensure;
-use client::{Admin, Client, Keys, Table};
 use parking_lot::Mutex;
 use proto::v1::{CreateTableRequest, HistorySettings, history_settings::Keep};
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
+use trilith_client::{Admin, Client, Keys, Table};
 
 use crate::index_model::{self, Writer, WriterOptions};
 use crate::watchers::{self, Watcher, WatcherKind, WriteLog};

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use client::{PutOptions, Table};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use trilith_client::{PutOptions, Table};
 
 use crate::history::guarded::Unpoisoned;
 use crate::history::{History, Outcome, Write};

@@ -1,11 +1,11 @@
 //! Changes the placement and the number of partitions.
 
 use anyhow::{Context as _, ensure};
-use client::Admin;
 use placement::{Move, NodeId, PartitionId, ReplicaId};
 use proto::v1::{AlterTableRequest, StartMovesRequest};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
+use trilith_client::Admin;
 
 use crate::{Cluster, until};
 

@@ -14,11 +14,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Compare, Condition, Error, Operation, OperationResult, PutOptions, Table, Txn};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use trilith_client::{Compare, Condition, Error, Operation, OperationResult, PutOptions, Table, Txn};
 
 use crate::history::Outcome;
 use crate::history::guarded::Unpoisoned;

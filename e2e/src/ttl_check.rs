@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use client::{PutOptions, Table};
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngExt as _};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use trilith_client::{PutOptions, Table};
 
 use crate::history::guarded::Unpoisoned;
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-use client::{Changes, Error, Event, EventKind, Interest, Keys, ScanOptions, Table, WatchOptions};
 use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
+use trilith_client::{Changes, Error, Event, EventKind, Interest, Keys, ScanOptions, Table, WatchOptions};
 
 /// The writes that were acknowledged, and those with an unknown outcome.
 #[derive(Debug, Default)]

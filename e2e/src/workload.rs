@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use client::{Client, Condition, Error, GetOptions, PutOptions, Table};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;
+use trilith_client::{Client, Condition, Error, GetOptions, PutOptions, Table};
 
 use crate::history::guarded::Unpoisoned;
 use crate::history::{History, Outcome, Write};

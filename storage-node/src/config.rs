@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use backup::{Retention, Schedule, StoreUrl};
+use backup_store::{Retention, Schedule, StoreUrl};
 use clap::{Args as _, CommandFactory, FromArgMatches, Parser};
 use state_machine::access::SecurityMode;
 

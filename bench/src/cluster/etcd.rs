@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use client::Tls;
+use trilith_client::Tls;
 
 use super::{
     ClusterError, NODES, Process, Servers, SingleLeaderCluster, find_program, free_ports,

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use client::{Client, Credentials, Options, Tls};
 use proto::v1::{
     CreateTableRequest, CurrentUserRequest, DescribeTableRequest, DescribeTableResponse, Grant, Grants,
     ListNodesRequest, PutUserRequest, StatusRequest, admin_client::AdminClient, grant::Right,
@@ -17,6 +16,7 @@ use tokio::{
     time::timeout,
 };
 use tonic::transport::Channel;
+use trilith_client::{Client, Credentials, Options, Tls};
 
 use super::{
     ClusterError, find_program,
@@ -58,7 +58,8 @@ pub struct TrilithCluster {
 impl TrilithCluster {
     /// Finds the program: `given`, the one beside this program, or the one on the `PATH`.
     pub fn program(given: Option<PathBuf>) -> Result<PathBuf, ClusterError> {
-        let advice = "build it with `cargo build -p cli -p server`, or pass its path with --trilith";
+        let advice =
+            "build it with `cargo build -p trilith-cli -p trilith-node`, or pass its path with --trilith";
         find_program("trilith", given, None, advice)
     }
 
@@ -119,8 +120,8 @@ impl TrilithCluster {
     /// Creates a user with all rights in a cluster that requires security, and waits until all nodes
     /// know it. Returns the options of its clients.
     pub async fn create_user(&self) -> Result<Options, ClusterError> {
-        let unexpected = |error: client::Error| ClusterError::Unexpected(error.to_string());
-        let (name, secret) = ("bench".to_owned(), client::secret::generate());
+        let unexpected = |error: trilith_client::Error| ClusterError::Unexpected(error.to_string());
+        let (name, secret) = ("bench".to_owned(), trilith_client::secret::generate());
         let folder = &self.options.folder;
         let tls = Some(Tls::Ca(folder.join("authorities/clients/ca.crt")));
         let options =
@@ -132,7 +133,7 @@ impl TrilithCluster {
         let request = PutUserRequest {
             name,
             grants: Some(Grants { grants }),
-            credential: Some(client::secret::token_credential(&secret)),
+            credential: Some(trilith_client::secret::token_credential(&secret)),
             ..PutUserRequest::default()
         };
         owner.admin().put_user(request).await.map_err(unexpected)?;

@@ -15,13 +15,13 @@ use bench::{
     report::{Goal, Machine, Metric, Unit},
     target::{Routing, Trilith},
 };
-use client::{Admin, Client, Options};
 use proto::v1::{
     ChangeSettingsRequest, CreateTableRequest, DescribeTableRequest, DropTableRequest, HistorySettings,
     ListBackupsRequest, RestoreRequest, SettingUpdate, StartBackupRequest,
 };
 use tempfile::TempDir;
 use tokio::{process::Command, time::sleep};
+use trilith_client::{Admin, Client, Options};
 
 use super::{Launcher, print, print_comparison, progress};
 

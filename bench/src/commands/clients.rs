@@ -21,12 +21,12 @@ use bench::{
     cluster::process::wait_until_idle,
     report::{Goal, Machine, Metric, Unit, metric::Sample, table},
 };
-use client::{Client, Operation, Options, PutOptions};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines},
     process::{Child, ChildStdin, ChildStdout, Command},
     time::timeout,
 };
+use trilith_client::{Client, Operation, Options, PutOptions};
 
 use super::{Launcher, print, progress};
 

@@ -12,10 +12,10 @@ use bench::{
     cluster::{TrilithCluster, process::wait_until_idle},
     report::{Goal, Metric, Unit, metric::Sample},
 };
-use client::{Client, Options, PutOptions, QueryFilter, QueryOptions, ScanOptions, Table};
 use proto::v1::{CreateTableRequest, IndexSettings, IndexType};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use tokio::time::Instant;
+use trilith_client::{Client, Options, PutOptions, QueryFilter, QueryOptions, ScanOptions, Table};
 
 use super::{Launcher, print_comparison, progress};
 
@@ -131,7 +131,7 @@ async fn load(table: &Table, clients: u64, until: LoadEnd) -> anyhow::Result<f64
             loop {
                 let count = next.fetch_add(1, Ordering::Relaxed);
                 let number = match until {
-                    LoadEnd::Keys(keys) if count >= keys => return Ok::<_, client::Error>(()),
+                    LoadEnd::Keys(keys) if count >= keys => return Ok::<_, trilith_client::Error>(()),
                     LoadEnd::Keys(_) => count,
                     LoadEnd::Time(time) if begin.elapsed() >= time => return Ok(()),
                     LoadEnd::Time(_) => random.random_range(0..KEYS),

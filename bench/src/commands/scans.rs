@@ -9,9 +9,9 @@ use bench::{
     report::{median, table},
 };
 use bytes::Bytes;
-use client::{Client, Operation, Options, PutOptions, ScanOptions, Table};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use proto::v1::CreateTableRequest;
+use trilith_client::{Client, Operation, Options, PutOptions, ScanOptions, Table};
 
 use super::{Launcher, print, progress};
 

@@ -16,7 +16,7 @@ use bench::{
         unary::{Caller, Unary},
     },
 };
-use client::{Client, Options, PutOptions, Table};
+use trilith_client::{Client, Options, PutOptions, Table};
 
 use super::{Launcher, print_comparison, progress};
 
@@ -140,7 +140,7 @@ impl Target for ClientTarget {
 
 impl Caller for ClientTarget {
     async fn call(&mut self, operation: Operation) -> Result<Outcome, TargetError> {
-        let failed = |error: client::Error| TargetError::Rejected(error.to_string());
+        let failed = |error: trilith_client::Error| TargetError::Rejected(error.to_string());
         match operation {
             Operation::Put { key, value } => {
                 self.0.put(key, value, PutOptions::default()).await.map_err(failed)?;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use client::Tls;
 use tonic::transport::{Channel, Endpoint};
+use trilith_client::Tls;
 
 use super::TargetError;
 

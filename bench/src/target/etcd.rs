@@ -1,11 +1,11 @@
 //! An etcd client with puts and gets, over the v3 API.
 
-use client::Tls;
 use tonic::{
     Request,
     metadata::{Ascii, MetadataValue},
     transport::Channel,
 };
+use trilith_client::Tls;
 
 use super::{
     ChannelPool, Operation, Outcome, Target, TargetError, channel,
@@ -34,7 +34,7 @@ impl EtcdAccess {
     pub async fn require_user(self, endpoint: &str) -> Result<Self, TargetError> {
         let mut auth = AuthClient::new(channel::connect_with(endpoint, self.tls.as_ref()).await?);
         // Without this user, authentication cannot be enabled. The role of the same name always exists.
-        let (name, password) = ("root".to_owned(), client::secret::generate());
+        let (name, password) = ("root".to_owned(), trilith_client::secret::generate());
         auth.user_add(AuthUserAddRequest { name: name.clone(), password: password.clone() }).await?;
         auth.user_grant_role(AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() }).await?;
         auth.auth_enable(AuthEnableRequest {}).await?;

@@ -1,4 +1,4 @@
-# Generated from the types in crds/src: UPDATE_CRDS=1 cargo test -p crds --test generated
+# Generated from the types in crds/src: UPDATE_CRDS=1 cargo test --workspace --test generated
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

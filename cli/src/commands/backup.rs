@@ -2,11 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use ::backup::{Catalog, DataFileReader, StoreUrl};
 use anyhow::{Context as _, bail};
+use backup_store::{Catalog, DataFileReader, StoreUrl};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use client::{Admin, Error, Item};
 use placement::ClusterId;
 use proto::v1::{
     BackupJob, BackupSource, BackupSummary, ChangeSettingsRequest, CheckBackupStoreRequest,
@@ -14,6 +13,7 @@ use proto::v1::{
     StartBackupRequest, StartBackupResponse, VerifyBackupRequest,
 };
 use serde_json::{Value, json};
+use trilith_client::{Admin, Error, Item};
 
 use super::{bytes, config};
 use crate::arguments::Global;
@@ -247,7 +247,7 @@ impl Now {
 
 impl Read {
     async fn run(self, table: &str, out: &mut Output) -> anyhow::Result<Exit> {
-        let store = ::backup::Store::open(&parse_url(&self.store)?, self.credentials.as_deref())?;
+        let store = backup_store::Store::open(&parse_url(&self.store)?, self.credentials.as_deref())?;
         let catalog = match self.cluster {
             Some(cluster) => Catalog::new(store, ClusterId(cluster)),
             None => Catalog::find(&store, "").await?.context("the backup store has no backup")?,
@@ -260,8 +260,8 @@ impl Read {
             note(format_args!("the backup {backup} has no table {table:?}"));
             return Ok(Exit::NotMet);
         };
-        if found.entry.as_ref().is_some_and(::backup::increments::is_continuous) {
-            let time = ::backup::format_time(manifest.moment_ms);
+        if found.entry.as_ref().is_some_and(backup_store::increments::is_continuous) {
+            let time = backup_store::format_time(manifest.moment_ms);
             note(format_args!(
                 "these are the items as of {time}: `trilith restore` also has the changes since"
             ));
@@ -487,7 +487,7 @@ async fn test(global: &Global, source: BackupSource, out: &mut Output) -> anyhow
 }
 
 fn parse_url(url: &str) -> Result<StoreUrl, UsageError> {
-    url.parse().map_err(|error: ::backup::BadStoreUrl| UsageError(error.to_string()))
+    url.parse().map_err(|error: backup_store::BadStoreUrl| UsageError(error.to_string()))
 }
 
 /// Converts an item to what an export at the moment of the backup would have. `None`: it had expired.
@@ -516,7 +516,7 @@ fn backup_columns(backups: &[BackupSummary]) -> Columns {
 
 /// The latest time for `trilith restore --to`. Empty: there is none.
 fn show_until(until_ms: u64) -> String {
-    if until_ms > 0 { ::backup::format_time(until_ms) } else { String::new() }
+    if until_ms > 0 { backup_store::format_time(until_ms) } else { String::new() }
 }
 
 /// The result of a restore test, and when it ended.

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use client::{Error, Operation, OperationResult, Table};
 use serde::Serialize;
 use tokio::io::AsyncBufReadExt as _;
+use trilith_client::{Error, Operation, OperationResult, Table};
 
 use self::line::parse_line;
 use super::input;
@@ -268,12 +268,12 @@ mod tests {
         assert_eq!(shown(OperationResult::Exists(true)), r#"{"line":7,"key":"k","exists":true}"#);
         assert_eq!(shown(OperationResult::Get(None)), r#"{"line":7,"key":"k","item":null}"#);
         let value = r#"{"a":1.10}"#;
-        let item = client::Item {
+        let item = trilith_client::Item {
             key: "k".into(),
             value: value.into(),
             version: 3,
-            content: client::ContentKind::Json.into(),
-            ..client::Item::default()
+            content: trilith_client::ContentKind::Json.into(),
+            ..trilith_client::Item::default()
         };
         let item = shown(OperationResult::Get(Some(item)));
         assert!(item.ends_with(r#""item":{"key":"k","value":{"a":1.10},"version":3,"ttl":null}}"#), "{item}");

@@ -2,13 +2,13 @@
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use client::{Admin, Error};
 use futures::stream::{FuturesUnordered, Stream, StreamExt as _};
 use proto::v1::{
     InitRequest, JoinRequest, ListNodesRequest, ListPartitionsRequest, StatusRequest, StatusResponse,
     StatusSource,
 };
 use serde_json::{Value, json};
+use trilith_client::{Admin, Error};
 
 use self::events::Events;
 use self::nodes::{name_of, node_columns, node_json, status_json, status_text};

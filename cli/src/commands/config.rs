@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
-use client::{Admin, Error};
 use proto::v1::{
     ChangeSettingsRequest, ListSettingsRequest, ListSettingsResponse, SettingChange, SettingStatus,
     SettingUpdate, SettingsHistoryRequest,
 };
 use serde_json::{Value, json};
+use trilith_client::{Admin, Error};
 
 use self::apply::Apply;
 use crate::arguments::Global;

@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use client::Condition;
 use serde_json::json;
+use trilith_client::Condition;
 
 use super::bytes;
 use crate::arguments::Global;

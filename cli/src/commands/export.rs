@@ -12,9 +12,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use clap::Args;
-use client::{Error, Page, Scan, ScanOptions};
 use serde_json::json;
 use tokio::sync::mpsc;
+use trilith_client::{Error, Page, Scan, ScanOptions};
 
 use self::exporter::Exporter;
 use self::target::{ExportPosition, Target};

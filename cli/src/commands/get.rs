@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
-use client::GetOptions;
 use serde_json::json;
+use trilith_client::GetOptions;
 
 use super::bytes;
 use crate::arguments::Global;

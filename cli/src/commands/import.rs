@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use clap::Args;
-use client::{Client, Condition};
 use proto::v1::DescribeTableRequest;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
+use trilith_client::{Client, Condition};
 
 use self::checkpoint::Checkpoint;
 use self::dispatcher::{Dispatcher, ImportOptions};

@@ -58,7 +58,7 @@ pub struct Logout {}
 impl Login {
     /// Checks the secret, and saves the context.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
-        client::Client::check_no_secret(&self.nodes)?;
+        trilith_client::Client::check_no_secret(&self.nodes)?;
         let path = Contexts::path()?;
         let mut contexts = Contexts::load(&path)?;
         let canonical =

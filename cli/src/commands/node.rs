@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use client::Admin;
 use proto::v1::{
     CompactNodeRequest, ListNodesRequest, ListPartitionsRequest, MapResponse, NodeEntry, NodeRequest,
     NodeResponse, NodeState, NodeStatus, PartitionEntry, TableEntry,
 };
 use serde_json::json;
+use trilith_client::Admin;
 
 use super::cluster::nodes::state_name;
 use crate::arguments::Global;

@@ -5,8 +5,8 @@ use std::io;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use client::Item;
 use serde_json::json;
+use trilith_client::Item;
 
 use crate::exit::UsageError;
 use crate::output::{Output, note};

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
-use client::Patch as Change;
+use trilith_client::Patch as Change;
 
 use super::put::{ConditionFlags, show_result};
 use super::{bytes, input};

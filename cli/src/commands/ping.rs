@@ -57,7 +57,7 @@ impl Ping {
 }
 
 /// Requests the status of a node from that node alone, and measures the latency.
-async fn ping(global: &Global, endpoint: &str) -> Result<(Duration, StatusResponse), client::Error> {
+async fn ping(global: &Global, endpoint: &str) -> Result<(Duration, StatusResponse), trilith_client::Error> {
     let only = Global { endpoint: vec![endpoint.to_owned()], session: None, ..global.clone() };
     let admin =
         only.connect().await?.admin_at(endpoint).with_deadline(global.timeout.unwrap_or(PING_TIMEOUT));

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use client::{Condition, ContentKind, PutOptions};
 use serde_json::json;
+use trilith_client::{Condition, ContentKind, PutOptions};
 
 use super::{bytes, input};
 use crate::arguments::Global;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use client::{QueryFilter, QueryOptions};
 use proto::v1::QueryPlan;
 use serde_json::json;
+use trilith_client::{QueryFilter, QueryOptions};
 
 use super::pages::{decode_cursor, print_cursor, show_line};
 use super::table::indexes::format_index;

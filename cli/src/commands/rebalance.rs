@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use client::Admin;
 use proto::v1::{ListMovesRequest, MoveStage, MoveStatus, PlanRebalanceRequest, StartMovesRequest};
 use serde_json::json;
+use trilith_client::Admin;
 
 use crate::arguments::Global;
 use crate::duration::{show_duration, show_ms};
@@ -92,7 +92,7 @@ fn plan_text(lines: &[String]) -> String {
 
 /// Waits until all moves have ended, and returns the known results. Prints each change of their
 /// stages, and the progress of long replica copies.
-async fn await_moves(admin: &Admin, ids: &[u64]) -> Result<Vec<MoveStage>, client::Error> {
+async fn await_moves(admin: &Admin, ids: &[u64]) -> Result<Vec<MoveStage>, trilith_client::Error> {
     let mut stages: HashMap<u64, MoveStage> = HashMap::new();
     let mut reported: HashMap<u64, Instant> = HashMap::new();
     loop {

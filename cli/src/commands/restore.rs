@@ -4,11 +4,11 @@ use std::ffi::OsString;
 
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
-use client::{Admin, Error};
 use placement::after_prefix;
 use proto::restore::{format_time, table_summary};
 use proto::v1::{DescribeTableRequest, RestoreProgress, RestoreRequest, TableRestore};
 use serde_json::{Value, json};
+use trilith_client::{Admin, Error};
 
 use super::backup::{JobDisplay, Source, connect, note_cluster, wait_for_end, wait_unless_interrupted};
 use super::bytes;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use client::ScanOptions;
+use trilith_client::ScanOptions;
 
 use super::bytes;
 use super::pages::{decode_cursor, hint_at_pattern, print_cursor, show_line};

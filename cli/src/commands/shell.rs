@@ -252,7 +252,7 @@ async fn run_command(words: Vec<OsString>, global: &Global) -> Exit {
 async fn use_table(table: &str, global: &mut Global) -> anyhow::Result<Exit> {
     let tables = global.connect().await?.admin().list_tables(ListTablesRequest {}).await?.tables;
     if !tables.iter().any(|entry| entry.name == table) {
-        return Err(client::Error::UnknownTable(table.to_owned()).into());
+        return Err(trilith_client::Error::UnknownTable(table.to_owned()).into());
     }
     table.clone_into(&mut global.table);
     Ok(Exit::Done)

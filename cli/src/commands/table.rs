@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use client::Error;
 use proto::v1::{
     AlterTableRequest, CreateTableRequest, DescribeTableRequest, DropTableRequest, HistorySettings, KeyCount,
     KeyCounting, ListTablesRequest, TableEntry,
 };
 use serde_json::{Value, json};
+use trilith_client::Error;
 
 use self::dropping::Drop;
 use self::history::HistoryFlags;

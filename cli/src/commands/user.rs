@@ -4,7 +4,6 @@ use anyhow::ensure;
 use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHasher as _};
 use clap::{Args, Subcommand, ValueEnum};
-use client::{Admin, Error, secret};
 use proto::v1::credential::Kind;
 use proto::v1::grant::Right;
 use proto::v1::{
@@ -12,6 +11,7 @@ use proto::v1::{
     PutUserRequest, User,
 };
 use serde_json::{Value, json};
+use trilith_client::{Admin, Error, secret};
 
 use crate::arguments::Global;
 use crate::columns::Columns;

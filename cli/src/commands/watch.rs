@@ -6,9 +6,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use clap::Args;
-use client::{Changes, Error, Event, EventKind, Interest, Keys, WatchOptions};
 use serde::Serialize;
 use serde_json::json;
+use trilith_client::{Changes, Error, Event, EventKind, Interest, Keys, WatchOptions};
 
 use super::bytes;
 use super::pages::hint_at_pattern;

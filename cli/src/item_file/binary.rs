@@ -13,7 +13,7 @@
 use std::io::{self, BufRead, Read, Seek, SeekFrom};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use client::ContentKind;
+use trilith_client::ContentKind;
 
 use super::position::{Location, Position, ReadError};
 use super::{FileItem, ItemReader, ItemWriter, MAX_ITEM_BYTES};

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::io::{self, BufRead, Seek, SeekFrom};
 
-use client::ContentKind;
 use serde::Serializer as _;
+use trilith_client::ContentKind;
 
 use super::csv_record::{CsvRecord, RecordState, write_field};
 use super::lines::{Line, Lines};

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::io::BufRead;
 
-use client::ContentKind;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use trilith_client::ContentKind;
 
 use super::lines::{Line, Lines};
 use super::position::{Location, Position, ReadError};

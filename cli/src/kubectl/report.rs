@@ -91,7 +91,9 @@ impl Report {
 /// Status, partitions, moves and settings from the metadata leader.
 async fn data_plane_status(place: &ClusterSelector, cluster: &str) -> anyhow::Result<String> {
     let tunnel = Tunnel::to(place, cluster).await?;
-    let admin = client::Client::connect_lazy(vec![tunnel.endpoint()], client::Options::default())?.admin();
+    let admin =
+        trilith_client::Client::connect_lazy(vec![tunnel.endpoint()], trilith_client::Options::default())?
+            .admin();
     let status = admin.status(StatusRequest::default()).await?;
     let partitions = admin.list_partitions(ListPartitionsRequest::default()).await?;
     let moves = admin.list_moves(ListMovesRequest {}).await?;

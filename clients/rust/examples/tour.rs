@@ -1,17 +1,17 @@
 //! A tour of the client. It needs a cluster, for example that of `make run`:
 //!
-//!     cargo run --package client --example tour
+//!     cargo run --package trilith-client --example tour
 //!
 //! `docs/developing/clients.md` shows the same tour in all languages.
 
 use std::time::Duration;
 
-use client::{
+use trilith_client::{
     Client, Condition, Error, Interest, Keys, Operation, Options, PutOptions, ScanOptions, WatchOptions,
 };
 
 #[tokio::main]
-async fn main() -> client::Result<()> {
+async fn main() -> trilith_client::Result<()> {
     // [connect]
     let endpoints = std::env::var("TRILITH_ENDPOINT").unwrap_or_else(|_| "127.0.0.1:7400".to_owned());
     let endpoints = endpoints.split(',').map(str::to_owned).collect();

@@ -18,8 +18,8 @@
 //! Results such as "no such key" or "the condition did not hold" are values, not errors.
 //!
 //! ```no_run
-//! # async fn example() -> client::Result<()> {
-//! use client::{Client, Options, PutOptions};
+//! # async fn example() -> trilith_client::Result<()> {
+//! use trilith_client::{Client, Options, PutOptions};
 //!
 //! let client = Client::connect(vec!["127.0.0.1:7400".to_owned()], Options::default()).await?;
 //! let table = client.table("default");

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use client::{Client, Error, Options, PutOptions};
 use proto::Code;
 use proto::v1::error_detail::Detail;
 use proto::v1::{CreateTableRequest, Failure, PartitionEntry, RetryAfter, UnknownTable, WrongEpoch};
 use scripted::{Cluster, Step, eventually, quick};
 use tokio::time::Instant;
+use trilith_client::{Client, Error, Options, PutOptions};
 
 const LONG_DEADLINE: Duration = Duration::from_secs(10);
 const SHORT_DEADLINE: Duration = Duration::from_millis(900);

@@ -3,13 +3,15 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use client::{Client, Compare, Error, Operation, OperationResult, Options, PutOptions, ScanOptions, Txn};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use proto::v1::error_detail::Detail;
 use proto::v1::{Failure, OverLimit};
 use proto::{Code, OperationKind};
 use scripted::{Cluster, Step, quick};
+use trilith_client::{
+    Client, Compare, Error, Operation, OperationResult, Options, PutOptions, ScanOptions, Txn,
+};
 
 const LONG_DEADLINE: Duration = Duration::from_secs(10);
 

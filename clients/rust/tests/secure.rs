@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use client::{Client, Error, Options, PutOptions, Tls};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use scripted::{Cluster, Step, quick};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio_rustls::TlsAcceptor;
+use trilith_client::{Client, Error, Options, PutOptions, Tls};
 
 /// Forwards a connection to a node.
 async fn forward(mut client: impl AsyncRead + AsyncWrite + Unpin, node: String) {

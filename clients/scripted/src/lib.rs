@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{Client, Options};
 use proto::v1::{Addresses, MapResponse, NodeEntry, PartitionEntry, TableEntry};
+use trilith_client::{Client, Options};
 
 pub use node::{Node, Step};
 pub use store::Store;

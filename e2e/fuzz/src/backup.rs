@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use backup::{Catalog, Store};
+use backup_store::{Catalog, Store};
 use bytes::{BufMut as _, Bytes};
 use futures::executor::block_on;
 use object_store::ObjectStoreExt as _;

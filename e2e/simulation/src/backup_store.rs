@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{BackupError, Store, StoreUrl};
+use backup_store::{BackupError, Store, StoreUrl};
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use object_store::memory::InMemory;
 use object_store::path::Path as ObjectPath;

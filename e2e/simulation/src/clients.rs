@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Admin, Client, Options, PutOptions, Table};
 use e2e::history::{History, Outcome, Write};
 use e2e::index_model::WriterOptions;
 use e2e::limit::until;
@@ -19,6 +18,7 @@ use e2e::workload::{ClientBug, Load};
 use proto::v1::{CreateTableRequest, HistorySettings, ListNodesRequest, NodeRequest};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
+use trilith_client::{Admin, Client, Options, PutOptions, Table};
 
 use self::backups::BackupWorkload;
 use crate::bugs::Bug;
@@ -76,7 +76,7 @@ impl Clients {
     }
 
     /// Creates a client that connects to a single node.
-    fn connect_to(node: usize) -> Result<Client, client::Error> {
+    fn connect_to(node: usize) -> Result<Client, trilith_client::Error> {
         let options =
             Options { connect: Some(network::connect_lazily), watch_map: false, ..Options::default() };
         Client::connect_lazy(vec![format!("node-{node}:{GRPC_PORT}")], options)
@@ -223,7 +223,7 @@ impl Clients {
 }
 
 /// Creates a client of all nodes.
-pub fn connect(nodes: usize) -> Result<Client, client::Error> {
+pub fn connect(nodes: usize) -> Result<Client, trilith_client::Error> {
     let options = Options { connect: Some(network::connect_lazily), ..Options::default() };
     let nodes = (1..=nodes).map(|node| format!("node-{node}:{GRPC_PORT}"));
     Client::connect_lazy(nodes.collect(), options)

@@ -8,7 +8,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Admin, Client, PutOptions};
 use e2e::limit::until_every;
 use e2e::reshape;
 use placement::ClusterId;
@@ -19,6 +18,7 @@ use proto::v1::{
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
+use trilith_client::{Admin, Client, PutOptions};
 use uuid::Uuid;
 
 use self::model::{ModelTable, SavedState, Write};

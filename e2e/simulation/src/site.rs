@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use backup::Retention;
+use backup_store::Retention;
 use placement::ClusterId;
 use proto::v1::Addresses;
 use server::grpc;

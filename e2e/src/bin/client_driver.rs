@@ -6,11 +6,6 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use client::{
-    Client, Compare, Condition, ContentKind, Error, Event, GetOptions, Interest, Item, Keys, Operation,
-    OperationResult, Options, Patch, PutOptions, QueryFilter, QueryOptions, Result, ScanOptions, Table, Txn,
-    WatchOptions,
-};
 use e2e::driver::JsonBytes;
 use futures::TryStreamExt as _;
 use placement::Slot;
@@ -18,6 +13,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::task::JoinSet;
+use trilith_client::{
+    Client, Compare, Condition, ContentKind, Error, Event, GetOptions, Interest, Item, Keys, Operation,
+    OperationResult, Options, Patch, PutOptions, QueryFilter, QueryOptions, Result, ScanOptions, Table, Txn,
+    WatchOptions,
+};
 
 /// A line of standard input.
 #[derive(Debug, Deserialize)]

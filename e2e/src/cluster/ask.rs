@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Client, Options};
 use placement::{BucketCount, NodeId, TableName};
 use proto::v1::admin_client::AdminClient;
 use proto::v1::kv_client::KvClient;
@@ -17,6 +16,7 @@ use rustix::process::Pid;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
+use trilith_client::{Client, Options};
 
 use super::Cluster;
 use crate::curl::curl;

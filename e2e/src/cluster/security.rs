@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use client::{Credentials, Options, Tls};
 use proto::v1::admin_client::AdminClient;
 use proto::v1::{CurrentUserRequest, MapRequest};
 use tempfile::TempDir;
 use tonic::Code;
+use trilith_client::{Credentials, Options, Tls};
 
 use super::Cluster;
 use super::ask::channel;

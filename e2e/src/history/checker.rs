@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 
-use client::Condition;
+use trilith_client::Condition;
 
 use super::{Attempt, KeyHistory, Outcome, Write};
 

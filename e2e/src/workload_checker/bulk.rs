@@ -1,9 +1,9 @@
 //! Writes many items, and counts them by index.
 
 use anyhow::{Context as _, ensure};
-use client::{Client, Error, Operation, PutOptions, QueryFilter, QueryOptions, Table};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::{Deserialize, Serialize};
+use trilith_client::{Client, Error, Operation, PutOptions, QueryFilter, QueryOptions, Table};
 
 /// Items per call, and concurrent calls.
 const BATCH_ITEMS: u64 = 500;

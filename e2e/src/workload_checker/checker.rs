@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
-use client::{Client, Options, PutOptions, ScanOptions, Table};
 use futures::StreamExt as _;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
+use trilith_client::{Client, Options, PutOptions, ScanOptions, Table};
 
 use super::Settings;
 use super::report::{CounterValue, Report, Verdict};

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use client::{Admin, PutOptions, ScanOptions, Table};
 use e2e::commands::{CommandResult, trilith};
 use e2e::{Cluster, TIMEOUT, until};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -17,6 +16,7 @@ use proto::v1::{
     DropTableRequest, HistorySettings, ListBackupsRequest, RestoreProgress, RestoreRequest, SettingUpdate,
     StartBackupRequest, StartBackupResponse,
 };
+use trilith_client::{Admin, PutOptions, ScanOptions, Table};
 
 use self::store::BackupStore;
 

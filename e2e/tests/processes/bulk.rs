@@ -8,7 +8,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Client, ContentKind, Item, Operation, OperationResult, PutOptions, ScanOptions};
 use e2e::commands::{CommandResult, trilith};
 use e2e::files::replace_text;
 use e2e::process::Process;
@@ -17,6 +16,7 @@ use e2e::{Cluster, ClusterOptions, Scenario, key_count, programs, until};
 use rand::RngExt as _;
 use rustix::process::Signal;
 use tokio::process::Command;
+use trilith_client::{Client, ContentKind, Item, Operation, OperationResult, PutOptions, ScanOptions};
 
 const FORMATS: [&str; 3] = ["jsonl", "csv", "trilith"];
 const TTL: Duration = Duration::from_secs(600);

@@ -2,9 +2,9 @@
 //! freed.
 
 use anyhow::ensure;
-use client::PutOptions;
 use e2e::commands::trilith;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, key_count, until};
+use trilith_client::PutOptions;
 
 const ITEMS: usize = 400;
 const ITEM_BYTES: usize = 50 << 10;

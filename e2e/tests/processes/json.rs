@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Condition, Error, GetOptions, Operation, Patch, PutOptions, ScanOptions, Table};
 use e2e::commands::trilith;
 use e2e::curl::{HttpResponse, curl};
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
@@ -18,6 +17,7 @@ use proto::v1::{AlterTableRequest, CreateTableRequest, ValueSettings};
 use rand::RngExt as _;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
+use trilith_client::{Condition, Error, GetOptions, Operation, Patch, PutOptions, ScanOptions, Table};
 
 const CLIENTS: u64 = 4;
 const INCREMENTS_PER_CLIENT: u64 = 80;

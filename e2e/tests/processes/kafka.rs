@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use client::{Error, PutOptions, Table, WatchOptions};
 use e2e::commands::trilith;
 use e2e::process::Process;
 use e2e::{Cluster, ClusterOptions, Scenario, network, until};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
+use trilith_client::{Error, PutOptions, Table, WatchOptions};
 
 use crate::clients::languages;
 use crate::redis_clients::scripts::prepare_clients;

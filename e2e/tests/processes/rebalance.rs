@@ -5,7 +5,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::Admin;
 use e2e::until::until_every;
 use e2e::workload::Load;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, limit, replicas, until};
@@ -14,6 +13,7 @@ use proto::v1::{
     PlanRebalanceResponse, StartMovesRequest, StatusRequest,
 };
 use rand::RngExt as _;
+use trilith_client::Admin;
 
 const PARTITIONS: u32 = 8;
 const REPLICAS: usize = 3;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Condition, PutOptions};
 use e2e::commands::{CommandResult, trilith};
 use e2e::until::until_every;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, replicas, until};
 use proto::v1::CreateTableRequest;
 use serde_json::Value;
+use trilith_client::{Condition, PutOptions};
 
 const KEYS: u32 = 200;
 const DOCUMENT: &str = include_str!("../../../docs/operating/recovery.md");

@@ -4,10 +4,10 @@
 use std::cell::Cell;
 
 use anyhow::{Context as _, ensure};
-use client::{Table, WatchOptions};
 use e2e::programs::{find, run_to_end};
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT};
 use tokio::process::Command;
+use trilith_client::{Table, WatchOptions};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-faults"]

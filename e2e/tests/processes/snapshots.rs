@@ -9,13 +9,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use client::{Error, Item, Operation, PutOptions, QueryOptions, ScanOptions, Table};
 use e2e::commands::trilith;
 use e2e::curl::curl;
 use e2e::index_model::index;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, reshape, until};
 use proto::v1::{CreateTableRequest, IndexType, NodeRequest};
 use tokio::task::JoinSet;
+use trilith_client::{Error, Item, Operation, PutOptions, QueryOptions, ScanOptions, Table};
 
 /// It is longer than `TIMEOUT`, so a wait for the release of a snapshot does not end by its expiry.
 const MAX_LIFETIME: Duration = Duration::from_secs(300);

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use client::{PutOptions, Table};
 use e2e::network::Network;
 use e2e::workload::PAUSE;
 use e2e::{Cluster, ClusterOptions, Scenario, limit, until};
@@ -14,6 +13,7 @@ use proto::v1::GetRequest;
 use proto::v1::kv_client::KvClient;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
+use trilith_client::{PutOptions, Table};
 
 const TABLE: &str = "one";
 const KEY: &str = "counter";

@@ -113,7 +113,7 @@ async fn server_sent_events(cluster: &Cluster) -> anyhow::Result<()> {
         Ok(format!("http://{}/api/v1/tables/default/watch{rest}", cluster.http_address(node)?))
     };
     let table = cluster.client()?.table("default");
-    table.put("sse-0", "there before", client::PutOptions::default()).await?;
+    table.put("sse-0", "there before", trilith_client::PutOptions::default()).await?;
 
     let mut with_items = Events::open(&at(0, "?prefix=sse-&items=true")?, None)?;
     with_items.expect_events(&[("item", "sse-0", Some("there before"))]).await?;
@@ -124,9 +124,9 @@ async fn server_sent_events(cluster: &Cluster) -> anyhow::Result<()> {
 
     // Sequential writes arrive in order, also from several partitions.
     let mut ids = Vec::new();
-    table.put("elsewhere", "not asked for", client::PutOptions::default()).await?;
+    table.put("elsewhere", "not asked for", trilith_client::PutOptions::default()).await?;
     for (key, value) in [("sse-1", "one"), ("sse-2", "two"), ("sse-1", "one more")] {
-        table.put(key, value, client::PutOptions::default()).await?;
+        table.put(key, value, trilith_client::PutOptions::default()).await?;
         ids.extend(first.expect_events(&[("put", key, Some(value))]).await?);
         with_items.expect_events(&[("put", key, Some(value))]).await?;
     }
@@ -134,7 +134,7 @@ async fn server_sent_events(cluster: &Cluster) -> anyhow::Result<()> {
     drop(first);
     table.delete("sse-2", None).await?;
     with_items.expect_events(&[("delete", "sse-2", None)]).await?;
-    let brief = client::PutOptions { ttl: Some(Duration::from_millis(50)), ..Default::default() };
+    let brief = trilith_client::PutOptions { ttl: Some(Duration::from_millis(50)), ..Default::default() };
     table.put("sse-3", "brief", brief).await?;
     with_items.expect_events(&[("put", "sse-3", Some("brief")), ("expire", "sse-3", None)]).await?;
 
@@ -149,7 +149,7 @@ async fn server_sent_events(cluster: &Cluster) -> anyhow::Result<()> {
     let expected = ["delete sse-2", "expire sse-3", "put sse-1", "put sse-2", "put sse-3"];
     ensure!(found == expected, "after the first event id there were {found:?}");
 
-    table.put("sse-4", "at last", client::PutOptions::default()).await?;
+    table.put("sse-4", "at last", trilith_client::PutOptions::default()).await?;
     second.expect_events(&[("put", "sse-4", Some("at last"))]).await?;
     one_key.expect_events(&[("delete", "sse-2", None)]).await.map(drop)
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::ensure;
-use client::{ScanOptions, Table};
 use futures::TryStreamExt as _;
 use serde::de::DeserializeOwned;
+use trilith_client::{ScanOptions, Table};
 
 use crate::inventory::{Product, Reservation, parse_key};
 use crate::orders::{Order, Orders};

@@ -17,9 +17,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Compare, QueryFilter, QueryOptions, Table, Txn};
 use futures::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
+use trilith_client::{Compare, QueryFilter, QueryOptions, Table, Txn};
 
 use crate::store::{Stored, parse, put, put_with_ttl, read};
 

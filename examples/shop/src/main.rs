@@ -23,9 +23,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Parser, Subcommand};
-use client::wire::{CreateTableRequest, IndexSettings, IndexType, ListTablesRequest};
-use client::{Admin, Client, Condition, ContentKind, Options, PutOptions};
 use tokio::net::TcpListener;
+use trilith_client::wire::{CreateTableRequest, IndexSettings, IndexType, ListTablesRequest};
+use trilith_client::{Admin, Client, Condition, ContentKind, Options, PutOptions};
 
 use inventory::{Inventory, Product, key_of};
 use orders::Orders;

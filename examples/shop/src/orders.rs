@@ -12,9 +12,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use client::{Condition, ContentKind, PutOptions, QueryFilter, QueryOptions, Table};
 use futures::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
+use trilith_client::{Condition, ContentKind, PutOptions, QueryFilter, QueryOptions, Table};
 
 use crate::inventory::{Inventory, Product, key_of};
 use crate::store::{Stored, json, parse, read};

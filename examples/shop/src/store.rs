@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use client::{ContentKind, Item, Operation, PutOptions, Table};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use trilith_client::{ContentKind, Item, Operation, PutOptions, Table};
 
 /// A value and its version. A write can require that the version is unchanged.
 #[derive(Debug, Clone)]

@@ -9,10 +9,10 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post, put};
 use bytes::Bytes;
-use client::{EventKind, Interest, Keys, WatchOptions};
 use futures::Stream;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use trilith_client::{EventKind, Interest, Keys, WatchOptions};
 
 use crate::inventory::Search;
 use crate::orders::{Cart, Orders, State as Step};

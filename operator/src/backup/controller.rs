@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::Error as ClientError;
 use crds::annotations::FINALIZER;
 use crds::cluster::Retention;
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
@@ -14,6 +13,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
 use proto::v1::BackupSummary;
+use trilith_client::Error as ClientError;
 
 use crate::cluster::context::Context;
 use crate::cluster::controller::{Error, RESYNC_INTERVAL};

@@ -288,7 +288,7 @@ impl Executor<'_> {
             Step::StartMoves { orders, revision, .. } => {
                 match self.connection()?.start_moves(orders, *revision).await {
                     // Rejected because the partition map has changed.
-                    Err(client::Error::Unavailable(why)) => Err(conflict(why)),
+                    Err(trilith_client::Error::Unavailable(why)) => Err(conflict(why)),
                     done => done.map_err(data_plane),
                 }
             }
@@ -486,7 +486,7 @@ impl Executor<'_> {
 
 type StepResult = Result<(), (BlockedBy, String)>;
 
-fn data_plane(error: client::Error) -> (BlockedBy, String) {
+fn data_plane(error: trilith_client::Error) -> (BlockedBy, String) {
     tracing::info!(%error, "the data plane did not execute a step");
     (
         if error.is_unreachable() { BlockedBy::Unreachable } else { BlockedBy::DataPlane },

@@ -242,7 +242,8 @@ pub async fn query_data_plane(
     // Nodes that were started without certificates accept no TLS. A cluster that requires it never
     // gets a plain connection, because anyone could respond.
     let requires_tls = found.observed.recorded.is_secure || found.starts_secure();
-    if found.uses_tls && !requires_tls && response.as_ref().is_err_and(client::Error::is_unreachable) {
+    if found.uses_tls && !requires_tls && response.as_ref().is_err_and(trilith_client::Error::is_unreachable)
+    {
         found.uses_tls = false;
         connected = open(found, None);
         if let Ok(connection) = &connected {

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Admin, Client, Error, Options};
 use futures::stream::{self, StreamExt};
 use placement::{ClusterId, Move, NodeId, NodeState};
 use proto::convert;
 use proto::v1;
 use proto::v1::cluster_event::Kind as EventKind;
+use trilith_client::{Admin, Client, Error, Options};
 
 use super::member::Member;
 use super::peer_tls::PeerTls;

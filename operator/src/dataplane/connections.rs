@@ -7,13 +7,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::Error;
 use futures::StreamExt;
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId};
 use proto::v1::MapResponse;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use trilith_client::Error;
 
 use super::connection::Connection;
 use super::peer_tls::PeerTls;

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use client::{Admin, Client, Error};
 use placement::{ClusterId, NodeId};
 use proto::v1;
+use trilith_client::{Admin, Client, Error};
 
 use super::connection::{IDENTITY_TIMEOUT, cluster_id};
 

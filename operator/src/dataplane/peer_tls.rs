@@ -48,9 +48,9 @@ impl PeerTls {
     }
 
     /// The options of a client.
-    pub fn options(&self) -> client::Tls {
+    pub fn options(&self) -> trilith_client::Tls {
         let name = ServerName::try_from(PEER_NAME).expect("the constant is a DNS name");
-        client::Tls::Config(Arc::clone(&self.config), name)
+        trilith_client::Tls::Config(Arc::clone(&self.config), name)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use client::Error;
 use crds::KVTable;
 use crds::conditions::Reason;
 use kube::{Resource, ResourceExt};
@@ -11,6 +10,7 @@ use proto::v1::{
     PartitionStatus, RestoreRequest, ValueSettings,
 };
 use tokio::sync::Semaphore;
+use trilith_client::Error;
 
 use super::plan::{Plan, Step};
 use crate::cluster::context::Context;

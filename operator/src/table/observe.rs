@@ -133,7 +133,7 @@ pub async fn observe(context: &Context, table: &KVTable, now: Timestamp) -> Opti
     let response = async {
         let member = connection.member().await?;
         let described = member.describe_table(table.table_name(), counting).await?;
-        Ok::<_, client::Error>((member, described))
+        Ok::<_, trilith_client::Error>((member, described))
     };
     let (member, described) = match response.await {
         Ok(response) => response,

@@ -166,7 +166,7 @@ fn obstacle(reason: Reason, message: impl Into<String>) -> Obstacle {
     Obstacle { reason, message: message.into() }
 }
 
-fn data_plane(error: client::Error) -> Obstacle {
+fn data_plane(error: trilith_client::Error) -> Obstacle {
     obstacle(Reason::Rejected, stable_message(&error))
 }
 

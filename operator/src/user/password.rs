@@ -2,7 +2,6 @@
 
 use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHasher as _};
-use client::secret::{generate, is_generated, token_credential};
 use crds::KVUser;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt};
@@ -10,6 +9,7 @@ use proto::v1::Credential;
 use proto::v1::credential::Kind;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
+use trilith_client::secret::{generate, is_generated, token_credential};
 
 use super::secret::password;
 use crate::runtime::objects::api_error_message;

@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::BackupError;
+use backup_store::BackupError;
 use parking_lot::Mutex;
 use placement::{Bucket, NodeId, PartitionId, Replica, Revision, TableId};
 use proto::v1::{RestoreProgress, RestoreReport, TableRestore};

@@ -16,7 +16,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Store, StoreUrl};
+use backup_store::{Store, StoreUrl};
 use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -300,7 +300,7 @@ impl Saver {
         if url.is_empty() {
             return self.stores.url().ok_or_else(|| failure::invalid("the cluster has no backup store"));
         }
-        url.parse().map_err(|error: backup::BadStoreUrl| failure::invalid(error.to_string()))
+        url.parse().map_err(|error: backup_store::BadStoreUrl| failure::invalid(error.to_string()))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use backup::{BackupError, Store, StoreUrl};
+use backup_store::{BackupError, Store, StoreUrl};
 use parking_lot::Mutex;
 
 use crate::config::Backup;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use backup::{Retention, Schedule, StoreUrl};
+use backup_store::{Retention, Schedule, StoreUrl};
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Deserializer, Serialize};
 use state_machine::access::SecurityMode;

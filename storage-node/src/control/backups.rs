@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use backup::{BackupError, Catalog, IncrementLog, Inventory, Store, StoreUrl, id};
+use backup_store::{BackupError, Catalog, IncrementLog, Inventory, Store, StoreUrl, id};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use placement::{ClusterId, TableName};

@@ -17,7 +17,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{BackupError, BadStoreUrl, Catalog, StoreUrl};
+use backup_store::{BackupError, BadStoreUrl, Catalog, StoreUrl};
 use parking_lot::Mutex;
 use placement::ClusterId;
 use proto::v1::meta_command::Command;

@@ -1,8 +1,8 @@
-//! Starts restores. [`backup::Inventory`] plans them; the [`super::job_driver`] and the nodes do the work.
+//! Starts restores. [`backup_store::Inventory`] plans them; the [`super::job_driver`] and the nodes do the work.
 
 use std::time::Duration;
 
-use backup::{BackupError, Catalog, ClusterPlan, Inventory, TablePlan};
+use backup_store::{BackupError, Catalog, ClusterPlan, Inventory, TablePlan};
 use placement::TableName;
 use proto::restore::{LATEST, join};
 use proto::v1::meta_command::Command;

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use client::{Condition, Operation, PutOptions};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
+use trilith_client::{Condition, Operation, PutOptions};
 
 use crate::json::{self, Encoding, Ttl};
 
@@ -96,7 +96,7 @@ impl ConditionJson {
 
 #[cfg(test)]
 mod tests {
-    use client::ContentKind;
+    use trilith_client::ContentKind;
 
     use super::*;
 

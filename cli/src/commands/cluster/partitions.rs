@@ -1,8 +1,8 @@
 //! Formats partitions.
 
-use client::Error;
 use proto::v1::{MapResponse, NodeEntry, NodeStatus, PartitionEntry, PartitionStatus, ReplicaRole};
 use serde_json::{Value, json};
+use trilith_client::Error;
 
 use crate::columns::Columns;
 use crate::json::id;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use client::Admin;
 use proto::v1::{
     NodeStatus, PartitionRecovery, RecoverMetadataRequest, RecoverRequest, RecoverResponse, StatusRequest,
     StatusResponse, StatusSource,
 };
 use serde_json::{Value, json};
+use trilith_client::Admin;
 use uuid::Uuid;
 
 use super::nodes::name_of;

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use client::{Admin, Error};
 use proto::v1::{ChangeSettingsRequest, ListSettingsRequest, ListSettingsResponse, SettingUpdate};
 use serde_json::json;
 use serde_yaml::Value;
+use trilith_client::{Admin, Error};
 
 use super::{Difference, differences_text, has_changed_since, update, user};
 use crate::exit::Exit;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use client::{Admin, Client, Error, Options};
 use proto::v1::{
     ChangeSettingsRequest, CreateTableRequest, InitRequest, JoinRequest, ListTablesRequest, NodeState,
     SetClusterVersionRequest, SettingUpdate, StatusRequest, StatusResponse,
 };
+use trilith_client::{Admin, Client, Error, Options};
 
 use super::layout::{Layout, NodeLayout};
 use crate::commands::cluster::version::supported_by_all;

@@ -12,7 +12,7 @@ pub fn find() -> anyhow::Result<PathBuf> {
     search(folders).ok_or_else(|| {
         anyhow::anyhow!(
             "{NAME} is neither in the folder of this program nor on the PATH: build it with \
-             `cargo build -p server`"
+             `cargo build -p trilith-node`"
         )
     })
 }

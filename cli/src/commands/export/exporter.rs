@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use client::{Error, Page};
 use tokio::sync::mpsc;
+use trilith_client::{Error, Page};
 
 use super::target::{ExportPosition, Target};
 use crate::interrupt::Interrupt;

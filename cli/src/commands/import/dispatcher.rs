@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use client::Condition;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
+use trilith_client::Condition;
 
 use super::tracker::{ImportError, Tracker};
 use super::worker::{CHUNK_BYTES, CHUNK_ITEMS, Chunk, worker_of};
@@ -46,7 +46,7 @@ pub struct ImportOptions {
 struct PartialChunk {
     number: u64,
     places: Vec<Position>,
-    operations: Vec<client::Operation>,
+    operations: Vec<trilith_client::Operation>,
     bytes: usize,
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use client::Error;
+use trilith_client::Error;
 
 use super::source::SourceKind;
 use crate::item_file::{Location, Position, ReadError, show_key};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use client::{Error, Operation, OperationResult, Table};
 use placement::Slot;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use trilith_client::{Error, Operation, OperationResult, Table};
 
 use super::tracker::{Counts, ImportError, Tracker};
 use crate::item_file::Position;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::ScanOptions;
 use proto::v1::ListTablesRequest;
+use trilith_client::ScanOptions;
 
 use super::grammar::{self, BUILT_IN, UNSUPPORTED};
 use crate::arguments::Global;

@@ -5,7 +5,6 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Admin, Client};
 use e2e::history::History;
 use e2e::limit::until_every;
 use e2e::watchers;
@@ -15,6 +14,7 @@ use proto::v1::{
 };
 use rand::RngExt as _;
 use rand::rngs::StdRng;
+use trilith_client::{Admin, Client};
 
 use super::expiry::EXPIRY_TOLERANCE;
 use super::transfers;
@@ -102,7 +102,7 @@ impl<'a> BackupWorkload<'a> {
             has_one_moment: newest.has_one_moment,
         }];
         states.extend(self.time.get().zip(time_ms).map(|(time, time_ms)| RestoredState {
-            request: RestoreRequest { to: backup::format_time(time_ms), ..request("time") },
+            request: RestoreRequest { to: backup_store::format_time(time_ms), ..request("time") },
             began: time.saturating_sub(CLOCK_TOLERANCE),
             ended: time + CLOCK_TOLERANCE,
             has_one_moment: false,

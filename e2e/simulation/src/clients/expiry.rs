@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use client::{PutOptions, Table};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::time::Instant;
+use trilith_client::{PutOptions, Table};
 
 /// The tolerated deviation. Clocks are up to 400 ms off in either direction, and the clock that
 /// decides at expiry can be another one than at the write.

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use bytes::Bytes;
-use client::{Admin, PutOptions, Table};
 use e2e::limit::until;
 use proto::v1::{CreateTableRequest, DescribeTableRequest};
+use trilith_client::{Admin, PutOptions, Table};
 
 use super::{Clients, RECOVERY_TIMEOUT};
 

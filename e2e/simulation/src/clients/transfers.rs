@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use client::{Condition, PutOptions, Table};
+use trilith_client::{Condition, PutOptions, Table};
 
 /// The number of withdrawals, and that of deposits. The tags are in different halves of the buckets.
 pub const KEYS: [&str; 2] = ["withdrawals {bar}", "deposits {foo}"];

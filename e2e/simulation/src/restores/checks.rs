@@ -2,8 +2,7 @@
 //! error. It must not fail if the state is certainly saved.
 
 use anyhow::{Context as _, bail, ensure};
-use backup::increments::is_continuous;
-use client::Error;
+use backup_store::increments::is_continuous;
 use e2e::limit::until_every;
 use e2e::watchers;
 use proto::restore::{LATEST, format_time, job_summary, table_summary};
@@ -12,6 +11,7 @@ use proto::v1::{
 };
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
+use trilith_client::Error;
 
 use super::model::{CLOCK_TOLERANCE_MS, Items, ModelTable, SavedState};
 use super::{Outage, POLL_INTERVAL, Scenario, TIMEOUT, now_ms};

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use client::{Admin, Error, PutOptions, Table};
 use e2e::disk::Disk;
 use e2e::reshape::{await_partition_count, set_partition_count};
 use e2e::{Scenario, TIMEOUT, until};
 use k8s_openapi::jiff::Timestamp;
 use proto::v1::problem::Kind;
 use proto::v1::{AlterTableRequest, HistorySettings, MarkBackupRequest, RestoreRequest, VerifyBackupRequest};
+use trilith_client::{Admin, Error, PutOptions, Table};
 
 use super::{
     BackupStore, admin, await_restorable, await_table, back_up, check_restored, contents,

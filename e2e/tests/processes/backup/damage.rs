@@ -3,11 +3,11 @@
 use std::fs::{self, OpenOptions};
 
 use anyhow::{Context as _, ensure};
-use client::{Admin, Error};
 use e2e::files::flip_in_the_middle;
 use e2e::{Cluster, Scenario, TIMEOUT, until};
 use proto::v1::problem::Kind;
 use proto::v1::{BackupSource, ListBackupsRequest, VerifyBackupRequest};
+use trilith_client::{Admin, Error};
 
 use super::{BackupStore, admin, back_up, backup_ids, create_tables, describe, fill, id_of, run, run_all};
 

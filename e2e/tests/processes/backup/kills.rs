@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use anyhow::ensure;
-use client::{Admin, Client};
 use e2e::{Cluster, Scenario, TIMEOUT, until};
+use trilith_client::{Admin, Client};
 
 use super::{
     BackupStore, admin, await_job, await_table, contents, create_tables, drop_table, limit_rate, progress,

@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Error, PutOptions, Table};
 use e2e::reshape::{await_partition_count, set_partition_count};
 use e2e::workload::PAUSE;
 use e2e::{Scenario, TIMEOUT, until};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
+use trilith_client::{Error, PutOptions, Table};
 
 use super::{
     BackupStore, admin, await_job, back_up, contents, fill, id_of, limit_rate, restore, start_backup,

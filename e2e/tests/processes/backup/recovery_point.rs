@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use client::{PutOptions, Table};
 use e2e::reshape::start_random_move;
 use e2e::workload::PAUSE;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT};
 use k8s_openapi::jiff::Timestamp;
 use proto::v1::{BackupSource, RestoreRequest};
 use rand::RngExt as _;
+use trilith_client::{PutOptions, Table};
 
 use super::{
     BackupStore, admin, await_restorable, await_table, backup_ids, contents, create_continuous_table,

@@ -1,13 +1,13 @@
 //! A restore test proves that a backup can be restored, and names what is damaged.
 
 use anyhow::{Context as _, ensure};
-use client::Admin;
 use e2e::commands::trilith;
 use e2e::curl::curl;
 use e2e::files::flip_in_the_middle;
 use e2e::{Scenario, until};
 use proto::v1::problem::Kind;
 use proto::v1::{BackupSource, ListTablesRequest, RestoreRequest};
+use trilith_client::Admin;
 
 use super::kills::restart_metadata_leader;
 use super::{

@@ -1,11 +1,11 @@
 //! Restores while the cluster changes, and on a disk without room.
 
 use anyhow::ensure;
-use client::PutOptions;
 use e2e::disk::Disk;
 use e2e::reshape::{await_partition_count, set_partition_count};
 use e2e::{Scenario, TIMEOUT, replicas};
 use proto::v1::NodeRequest;
+use trilith_client::PutOptions;
 
 use super::{
     BackupStore, admin, await_restore_problem, back_up, check_restored, contents, fill, limit_rate,

@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use client::PutOptions;
 use e2e::disk::Disk;
 use e2e::{Scenario, TIMEOUT, limit, until};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+use trilith_client::PutOptions;
 
 use super::{BackupStore, admin, await_job, check_restored, contents, progress, start_backup, start_restore};
 

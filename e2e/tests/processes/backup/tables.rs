@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use client::{ContentKind, Error, Item, PutOptions, QueryFilter, QueryOptions, ScanOptions, Table};
 use e2e::index_model::index;
 use e2e::{Scenario, TIMEOUT, key_count};
 use proto::v1::value_settings::Constraint;
 use proto::v1::{
     CreateTableRequest, DescribeTableRequest, DropTableRequest, IndexType, RestoreRequest, ValueSettings,
 };
+use trilith_client::{ContentKind, Error, Item, PutOptions, QueryFilter, QueryOptions, ScanOptions, Table};
 
 use super::{BackupStore, admin, await_table, back_up, restore};
 

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use anyhow::{Context as _, ensure};
-use client::QueryOptions;
 use e2e::driver::{Call, Driver};
 use e2e::{Cluster, Scenario, TIMEOUT, index_model, until};
 use futures::future::try_join_all;
@@ -11,6 +10,7 @@ use proto::v1::CreateTableRequest;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
+use trilith_client::QueryOptions;
 
 use super::languages::Language;
 

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Condition, Error};
 use e2e::driver::Driver;
 use e2e::workload::{Keys, Load, PAUSE, check_history};
 use e2e::{Cluster, Scenario, limit};
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
+use trilith_client::{Condition, Error};
 
 use super::end;
 use super::languages::Language;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Client, Options, PutOptions};
 use e2e::{Cluster, ClusterOptions, Scenario, until};
 use proto::v1::{InitRequest, JoinRequest};
 use tonic::Code;
+use trilith_client::{Client, Options, PutOptions};
 
 use crate::faults::refusal::expect_error;
 

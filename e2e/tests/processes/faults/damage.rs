@@ -3,9 +3,9 @@
 use std::fs;
 
 use anyhow::{Context as _, ensure};
-use client::{Interest, Keys, PutOptions, Table, WatchOptions};
 use e2e::commands::trilith;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, files, replicas, until};
+use trilith_client::{Interest, Keys, PutOptions, Table, WatchOptions};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_folder_without_a_valid_identity_is_rejected() -> anyhow::Result<()> {

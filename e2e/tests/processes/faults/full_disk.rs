@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use client::{Error, Options, PutOptions, Table};
 use e2e::disk::Disk;
 use e2e::workload::Load;
 use e2e::{Cluster, ClusterOptions, Scenario, bulk_data, limit, until};
 use futures::{StreamExt as _, TryStreamExt as _};
 use rand::RngExt as _;
+use trilith_client::{Error, Options, PutOptions, Table};
 
 const DISK_MIB: u64 = 256;
 /// The free space below which the disk is nearly full. It leaves room for the files of the node

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use client::Client;
 use e2e::cluster::DiskFault;
 use e2e::commands::{CommandResult, trilith};
 use e2e::workload::{Load, RunningLoad, check_history};
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, bulk_data, files, limit, replicas};
 use proto::v1::problem::Kind;
 use proto::v1::{NodeState, Problem};
+use trilith_client::Client;
 
 const BULK: &str = "bulk";
 /// The damaged node. Node 0 reports the status.

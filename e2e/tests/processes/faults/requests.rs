@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::PutOptions;
 use e2e::{Cluster, ClusterOptions, Scenario, limit};
 use proto::ResultKind;
 use proto::v1::kv_client::KvClient;
@@ -17,6 +16,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
+use trilith_client::PutOptions;
 
 use crate::faults::refusal::expect_error;
 

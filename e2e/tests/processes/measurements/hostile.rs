@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::{Options, PutOptions, Table};
 use e2e::cluster::security::Certificates;
 use e2e::{Cluster, ClusterOptions, Scenario, limit};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -12,6 +11,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use trilith_client::{Options, PutOptions, Table};
 
 use crate::redis_bad_input::crowds;
 

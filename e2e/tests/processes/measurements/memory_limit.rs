@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use client::PutOptions;
 use e2e::cluster::security::{Certificates, User};
 use e2e::curl::curl;
 use e2e::redis::{Connection, Reply};
@@ -21,6 +20,7 @@ use proto::v1::{
     value_settings::Constraint,
 };
 use tokio::time::{interval, timeout};
+use trilith_client::PutOptions;
 
 use self::attacks::{Attack, LARGE_KEYS};
 use crate::redis_bad_input::crowds;
@@ -168,7 +168,7 @@ impl Target {
     async fn serve_bystander(&self) -> anyhow::Result<()> {
         let user = &self.bystander;
         let options = user.options(&self.certificates.client_ca());
-        let client = client::Client::connect_lazy(vec![self.cluster.endpoint(0)?], options)?;
+        let client = trilith_client::Client::connect_lazy(vec![self.cluster.endpoint(0)?], options)?;
         client.table("default").with_deadline(TIMEOUT).put("small", "1", PutOptions::default()).await?;
         let url = format!("http://{}/api/v1/kv/small", self.cluster.http_address(0)?);
         curl(&["-H", &format!("Authorization: {}", user.authorization()), &url]).await?.with_status(200)?;

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use client::{PutOptions, Table};
 use e2e::commands::trilith;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, bulk_data};
 use futures::future::try_join_all;
 use proto::v1::ScrubStatus;
+use trilith_client::{PutOptions, Table};
 
 const ROUNDS: usize = 5;
 const CLIENTS: usize = 4;

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use client::{Error, PutOptions};
 use e2e::reshape::{await_partition_count, set_partition_count};
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, limit, until};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
+use trilith_client::{Error, PutOptions};
 
 const TABLE: &str = "used";
 

@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, ensure};
-use client::{Admin, Keys};
 use e2e::model_workload::ModelWorkload;
 use e2e::{Cluster, Scenario, reshape, until};
 use proto::v1::StatusRequest;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
+use trilith_client::{Admin, Keys};
 
 use super::scans::ScannedTable;
 use super::{TABLE, indexes, scans};

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
-use client::{Admin, Error, QueryFilter, Table};
 use e2e::commands::trilith;
 use e2e::index_model::{keys, number_index, text_member};
 use e2e::{Cluster, until};
 use proto::v1::index_status::State;
 use proto::v1::{AlterTableRequest, DescribeTableRequest, IndexSettings, IndexStatus};
+use trilith_client::{Admin, Error, QueryFilter, Table};
 
 use super::TABLE;
 

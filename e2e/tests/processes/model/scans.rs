@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::ensure;
-use client::{Error, Operation, PutOptions, ScanOptions, Table};
 use e2e::workload::{Load, PAUSE, RunningLoad};
 use e2e::{Cluster, TIMEOUT};
 use tokio::task::JoinHandle;
+use trilith_client::{Error, Operation, PutOptions, ScanOptions, Table};
 
 pub const TABLE: &str = "scanned";
 /// The number of keys that never change.

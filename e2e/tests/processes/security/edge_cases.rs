@@ -2,12 +2,12 @@
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
-use client::{Client, Error, PutOptions, ScanOptions, Table};
 use e2e::cluster::security::{Certificates, User};
 use e2e::redis::Reply;
 use e2e::{Cluster, Scenario, until};
 use prost::Message as _;
 use proto::v1::{Cursor, DropUserRequest, Grant, Grants, PutUserRequest, grant::Right};
+use trilith_client::{Client, Error, PutOptions, ScanOptions, Table};
 
 use super::matrix::redis;
 

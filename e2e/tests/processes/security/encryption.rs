@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use client::{Client, PutOptions};
 use e2e::index_model::index;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT};
 use proto::v1::{CreateTableRequest, IndexType};
+use trilith_client::{Client, PutOptions};
 
 const TABLE: &str = "marked";
 const ITEMS: usize = 500;

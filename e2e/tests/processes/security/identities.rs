@@ -6,7 +6,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{anyhow, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use client::{Client, Error, Options, PutOptions, Tls};
 use e2e::cluster::security::{Certificates, User};
 use e2e::commands::run;
 use e2e::curl::curl;
@@ -17,6 +16,7 @@ use proto::v1::{Credential, Grant, Grants, Identities, PutTokenIssuerRequest, Pu
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde_json::json;
+use trilith_client::{Client, Error, Options, PutOptions, Tls};
 
 use super::matrix::{redis, text};
 

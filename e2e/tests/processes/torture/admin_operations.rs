@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use client::Admin;
 use e2e::until::until_every;
 use e2e::{Scenario, reshape};
 use proto::v1::{DescribeTableRequest, NodeRequest, StatusRequest};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
+use trilith_client::Admin;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How many partitions the table has in the end.

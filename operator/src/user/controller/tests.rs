@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 
 use argon2::{Argon2, PasswordHash, PasswordVerifier as _};
-use client::secret::token_credential;
 use crds::cluster::Pool;
 use crds::{KVClusterSpec, KVUserSpec};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::runtime::reflector::Store;
 use placement::ClusterId;
+use trilith_client::secret::token_credential;
 use uuid::Uuid;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use backup::{BackupError, BucketReader, Catalog, DataFileReader};
+use backup_store::{BackupError, BucketReader, Catalog, DataFileReader};
 use futures::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use placement::BucketRange;
 use prost::Message as _;

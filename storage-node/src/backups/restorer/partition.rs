@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use backup::{BackupError, BucketDigest, BucketReader, DataFileReader};
+use backup_store::{BackupError, BucketDigest, BucketReader, DataFileReader};
 use bytes::Bytes;
 use placement::{Bucket, BucketRange, TableId};
 use proto::v1::{BackupBucket, Item};

@@ -1,6 +1,6 @@
 //! A table in a backup.
 
-use backup::{BackupError, Catalog, Store, StoreUrl};
+use backup_store::{BackupError, Catalog, Store, StoreUrl};
 use placement::{Bucket, BucketRange, ClusterId};
 use proto::v1::{BackupChange, BackupFile, BackupTable};
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Catalog, DataFileEncoder, increments};
+use backup_store::{Catalog, DataFileEncoder, increments};
 use placement::{Bucket, ClusterId, PartitionId, TableId};
 use prost::Message;
 use proto::failure;

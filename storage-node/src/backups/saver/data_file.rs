@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use backup::{Catalog, DataFileEncoder};
+use backup_store::{Catalog, DataFileEncoder};
 use bytes::Bytes;
 use placement::Bucket;
 use proto::v1::BackupFile;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{BackupError, Catalog, DataFileReader, StoreUrl};
+use backup_store::{BackupError, Catalog, DataFileReader, StoreUrl};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use placement::{BucketRange, ClusterId};

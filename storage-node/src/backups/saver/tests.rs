@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use backup::{BackupError, Catalog, DataFileReader, Store};
+use backup_store::{BackupError, Catalog, DataFileReader, Store};
 use placement::{BucketCount, ClusterId, Revision};
 use proto::v1::meta_command::Command;
 use proto::v1::{

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use backup::{BackupError, Catalog, Inventory, SavedMetadata};
+use backup_store::{BackupError, Catalog, Inventory, SavedMetadata};
 use placement::TableName;
 use proto::restore::join;
 use proto::v1::meta_command::Command;

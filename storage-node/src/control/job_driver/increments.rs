@@ -12,8 +12,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::increments::{self, is_continuous};
-use backup::{BackupError, Catalog, IncrementLog, Store, StoreUrl};
+use backup_store::increments::{self, is_continuous};
+use backup_store::{BackupError, Catalog, IncrementLog, Store, StoreUrl};
 use bytes::Bytes;
 use futures::future::join_all;
 use proto::v1::{

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use backup::increments::{continues, follows};
-use backup::{BackupError, Catalog, IncrementLog, Inventory, StoreUrl, id};
+use backup_store::increments::{continues, follows};
+use backup_store::{BackupError, Catalog, IncrementLog, Inventory, StoreUrl, id};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use proto::v1::meta_command::Command;
@@ -236,7 +236,7 @@ impl StoreCheck {
 
 #[cfg(test)]
 mod tests {
-    use backup::Store;
+    use backup_store::Store;
     use placement::ClusterId;
 
     use super::*;

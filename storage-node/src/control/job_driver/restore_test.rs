@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use backup::Inventory;
+use backup_store::Inventory;
 use placement::{NodeId, NodeState, Table, TableName};
 use proto::v1::meta_command::Command;
 use proto::v1::{

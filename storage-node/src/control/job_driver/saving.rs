@@ -3,8 +3,8 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use backup::increments::is_continuous;
-use backup::{BackupError, Catalog, Inventory, Store};
+use backup_store::increments::is_continuous;
+use backup_store::{BackupError, Catalog, Inventory, Store};
 use bytes::Bytes;
 use futures::future::join_all;
 use placement::{NodeId, TableId};
@@ -333,7 +333,7 @@ pub(super) fn has_full_disk(view: &ClusterView, node: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use backup::StoreUrl;
+    use backup_store::StoreUrl;
     use placement::ClusterId;
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use backup::{Catalog, Inventory, StoreUrl, id};
+use backup_store::{Catalog, Inventory, StoreUrl, id};
 use proto::BACKUP_CLUSTER_VERSION;
 use proto::v1::meta_command::Command;
 use proto::v1::{BackupJob, StartJob};

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use backup::{BackupError, Catalog};
+use backup_store::{BackupError, Catalog};
 use proto::v1::{BackupFile, BackupSource};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;

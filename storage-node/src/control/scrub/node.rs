@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::BucketDigest;
+use backup_store::BucketDigest;
 use bytes::Bytes;
 use encryption::{Cipher, DataFile};
 use placement::PartitionId;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use backup::{Catalog, DataFileEncoder, Store};
+use backup_store::{Catalog, DataFileEncoder, Store};
 use bytes::Bytes;
 use placement::{Bucket, BucketCount, Move, PartitionId};
 use prost::Message;
