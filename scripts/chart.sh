@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Checks the Helm chart: its CRDs match the generated ones, it passes `helm lint`, it rejects
-# unknown values, and it renders the expected manifests for each set of values in charts/tests. It
-# must also accept the values in examples. Then this tests the alert rules.
+# Checks the Helm chart: it passes `helm lint`, it rejects unknown values, and it renders the expected
+# manifests for each set of values in charts/tests. It must also accept the values in examples. Then
+# this tests the alert rules.
 #
 #   scripts/chart.sh            checks, and changes nothing
-#   scripts/chart.sh --update   copies the CRDs, and saves the rendered manifests
+#   scripts/chart.sh --update   saves the rendered manifests
 #   scripts/chart.sh --server   also validates the manifests with a dry run on the API server of
 #                               kubectl. This creates the CRDs and the namespaces, so use it only
 #                               with a test cluster
@@ -21,15 +21,6 @@ report() {
     printf '%s\n' "$*" >&2
     failed=yes
 }
-
-for generated in crds/*.yaml; do
-    copy=$chart/crds/${generated##*/}
-    if [ "$mode" = --update ]; then
-        cp "$generated" "$copy"
-    elif ! cmp -s "$generated" "$copy"; then
-        report "$copy differs from $generated: scripts/chart.sh --update copies it"
-    fi
-done
 
 # Without a cluster Helm assumes an old version of Kubernetes.
 version_options=(--kube-version 1.35.0)

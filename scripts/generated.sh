@@ -14,7 +14,7 @@ cargo test --quiet --locked --manifest-path proto/codegen/Cargo.toml >/dev/null 
 # The CRDs generated from the types in crds/. A test checks them, so that no additional program has
 # to be built.
 cargo test --quiet --locked --workspace --test generated >/dev/null || {
-    echo "crds/*.yaml does not match the types: UPDATE_CRDS=1 cargo test --workspace --test generated writes it, and scripts/chart.sh --update copies it" >&2
+    echo "The CRDs do not match the types: UPDATE_CRDS=1 cargo test --workspace --test generated writes them" >&2
     exit 1
 }
 
