@@ -23,14 +23,12 @@ troubles?=problem, failure
 wild clocks?=clock skew, wrong clock
 keeps the map=has a metadata replica'
 
-# Not checked: other authors, generated files, and the old names of settings and files.
-others=(':!*.lock' ':!*-lock.json' ':!proto/src/generated' ':!CHANGELOG.md' ':!scripts/words.sh')
-moved=$(grep -n '^## Moved files$' docs/internals/architecture.md)
+# Not checked: other authors, and generated files.
+others=(':!*.lock' ':!*-lock.json' ':!proto/src/generated' ':!scripts/words.sh')
 
 { git grep -InowiE "$(sed 's/=.*//' <<<"$WORDS" | paste -sd '|')" -- . "${others[@]}" || [ $? -eq 1 ]; } |
-    awk -F: -v moved="${moved%%:*}" '
+    awk -F: '
         BEGIN { count = split(ENVIRON["WORDS"], words, "\n") }
-        $1 == "docs/internals/architecture.md" && $2 > moved + 0 { next }
         {
             found = 1
             for (i = 1; i <= count; i++) {

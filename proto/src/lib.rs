@@ -28,14 +28,6 @@ pub use operation::{OperationKind, ResultKind, Right, TypedOperation};
 
 /// The DNS name in the certificates with which nodes and the operator connect to nodes.
 pub const PEER_NAME: &str = "peer.trilith";
-/// The first cluster version with users. Nodes with an older one stop at a command for users.
-pub const USERS_CLUSTER_VERSION: u32 = 2;
-/// The first cluster version with backups, restores and the recovery of partitions.
-pub const BACKUP_CLUSTER_VERSION: u32 = 3;
-/// The first cluster version in which the meta group stores events.
-pub const EVENTS_CLUSTER_VERSION: u32 = 4;
-/// The first cluster version with scrubs.
-pub const SCRUB_CLUSTER_VERSION: u32 = 5;
 
 /// The compiled descriptors of all services, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptors.bin");

@@ -50,7 +50,6 @@ mod or_off;
 mod otlp_endpoint;
 pub mod processor_limit;
 mod ratio;
-mod renamed;
 mod settings;
 mod switch;
 mod time_span;
@@ -360,14 +359,6 @@ pub enum ConfigError {
         /// The most similar known name.
         nearest: Option<String>,
     },
-    /// A flag or an environment variable has a former name.
-    #[error("{old} was renamed: use {new}")]
-    Renamed {
-        /// The former name.
-        old: String,
-        /// The new name.
-        new: String,
-    },
     /// No data folder is configured.
     #[error(
         "no data folder is configured: use --data DIR, TRILITH_DATA, or `data:` in the configuration file"
@@ -400,15 +391,11 @@ impl CommandLine {
     /// Parses the command line and the environment variables of this process. Exits the process for
     /// `--help`, `--version` and usage errors.
     pub fn from_process() -> Self {
-        let arguments: Vec<_> = std::env::args_os().filter_map(|word| word.into_string().ok()).collect();
-        if let Err(error) = renamed::check(&arguments, |name| std::env::var_os(name).is_some()) {
-            command().error(clap::error::ErrorKind::UnknownArgument, error).exit();
-        }
         let matches = command().try_get_matches().unwrap_or_else(|error| without_secrets(error).exit());
         let mut line = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
         let socket = line.settings.redis_socket.take();
         line.settings.redis_socket =
-            socket.or_else(|| std::env::var_os(renamed::RESP_SOCKET_VARIABLE).map(PathBuf::from));
+            socket.or_else(|| std::env::var_os("TRILITH_RESP_SOCKET").map(PathBuf::from));
         line
     }
 

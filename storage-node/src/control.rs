@@ -40,4 +40,4 @@ mod users;
 /// Increase it for a feature that nodes of the previous release would reject or misread, such as a
 /// new command or record. Reject that feature while the `cluster_version()` of the `MapCache` or
 /// `MetaState` is lower.
-pub const SUPPORTED_CLUSTER_VERSION: u32 = 5;
+pub const SUPPORTED_CLUSTER_VERSION: u32 = 1;

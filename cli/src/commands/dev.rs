@@ -35,7 +35,7 @@ mod supervisor;
 
 /// The folder of the certificate authorities in the data folder of the cluster.
 const AUTHORITIES: &str = "authorities";
-/// The variables with the path of a node's Redis socket: that of the setting, and its former name.
+/// The variables with the path of a node's Redis socket: that of the setting, and its alias.
 const REDIS_SOCKET_VARIABLES: [&str; 2] = ["TRILITH_REDIS_SOCKET", "TRILITH_RESP_SOCKET"];
 /// How long the cluster may take until it is ready.
 const FORMATION_TIMEOUT: Duration = Duration::from_secs(90);

@@ -100,8 +100,7 @@ async fn data_plane_status(place: &ClusterSelector, cluster: &str) -> anyhow::Re
     let settings = admin.list_settings(ListSettingsRequest {}).await?.settings;
     let changed: Vec<_> = settings.into_iter().filter_map(|setting| setting.set).collect();
     let history = admin.settings_history(SettingsHistoryRequest {}).await?;
-    // Nodes of an older release have no events.
-    let events = admin.list_events(ListEventsRequest::default()).await.unwrap_or_default();
+    let events = admin.list_events(ListEventsRequest::default()).await?;
     Ok(format!("{status:#?}\n{partitions:#?}\n{moves:#?}\n{changed:#?}\n{history:#?}\n{events:#?}\n"))
 }
 

@@ -31,7 +31,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         let status = cluster.status.clone().context("the cluster has no status")?;
         ensure!(status.ready_nodes.as_deref() == Some("3/3"), "{:?} nodes are ready", status.ready_nodes);
         ensure!(status.nodes.len() == 3 && status.meta_leader.is_some(), "{:?}", status.nodes);
-        ensure!(status.cluster_version == Some(5), "cluster version {:?}", status.cluster_version);
+        ensure!(status.cluster_version == Some(1), "cluster version {:?}", status.cluster_version);
         cluster.check_condition("Available", "True")
     };
     stage.await_check("three nodes are in the status", "orders", check).await?;

@@ -169,8 +169,7 @@ impl Connection {
         Ok(Some(ClusterView { events: Self::read_events(admin).await, ..view }))
     }
 
-    /// The newest events about problems. No decision depends on them, and nodes of an older release have none,
-    /// so errors are ignored.
+    /// The newest events about problems. No decision depends on them, so errors are ignored.
     async fn read_events(admin: &Admin) -> Vec<v1::ClusterEvent> {
         let kinds = [EventKind::Node, EventKind::Election, EventKind::Disk, EventKind::Operations];
         let request = v1::ListEventsRequest {

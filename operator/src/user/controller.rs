@@ -11,8 +11,8 @@ use crds::{KVCluster, KVUser, KVUserStatus};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
+use proto::v1;
 use proto::v1::credential::Kind;
-use proto::{USERS_CLUSTER_VERSION, v1};
 
 use super::password::Password;
 use super::secret::secret;
@@ -49,10 +49,7 @@ async fn reconcile_at(user: &KVUser, context: &Context, now: Timestamp) -> Resul
         if !user.finalizers().iter().any(|finalizer| finalizer == FINALIZER) {
             return Ok(Action::await_change());
         }
-        // A cluster below version 2 never had users.
-        let version = cluster.as_ref().and_then(|cluster| cluster.status.as_ref()?.cluster_version);
-        let has_users = version.is_none_or(|version| version >= i64::from(USERS_CLUSTER_VERSION));
-        match has_users && context.cluster_remains(&key).await? {
+        match context.cluster_remains(&key).await? {
             true => drop_user(user, context, &key).await,
             false => Ok(()),
         }

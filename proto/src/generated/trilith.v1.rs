@@ -7854,14 +7854,12 @@ pub mod meta_command {
         AdvanceMerge(super::AdvanceMerge),
         #[prost(message, tag = "27")]
         ChangeSettings(super::ChangeSettings),
-        /// These need cluster version 2.
         #[prost(message, tag = "28")]
         PutUser(super::PutUserRequest),
         #[prost(message, tag = "29")]
         DropUser(super::DropUserRequest),
         #[prost(message, tag = "30")]
         PutTokenIssuer(super::PutTokenIssuerRequest),
-        /// All of these need cluster version 3.
         #[prost(message, tag = "31")]
         StartJob(super::StartJob),
         #[prost(message, tag = "32")]
@@ -7876,10 +7874,9 @@ pub mod meta_command {
         StartRecovery(super::StartRecovery),
         #[prost(message, tag = "36")]
         RecordRecovery(super::RecordRecovery),
-        /// Needs cluster version 4.
         #[prost(message, tag = "37")]
         RecordEvents(super::RecordEvents),
-        /// Replaces the record of the scrub. Needs cluster version 5.
+        /// Replaces the record of the scrub.
         #[prost(message, tag = "38")]
         RecordScrub(super::StoredScrub),
     }
@@ -8796,7 +8793,7 @@ pub mod command {
         #[prost(message, tag = "14")]
         TrimSessions(super::TrimSessions),
         /// Each replica pins its state at the end of the entry, so that a scrub can compare them. The meta
-        /// group accepts it too. Needs cluster version 5.
+        /// group accepts it too.
         #[prost(message, tag = "15")]
         Digest(super::Digest),
         /// Skips the versions that lost replicas may have used.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_yaml::{Mapping, Value};
 
-use super::{ConfigError, Settings, known_names, renamed};
+use super::{ConfigError, Settings, known_names};
 
 /// The minimum similarity, from 0 to 1, for a name to be suggested instead of an unknown one.
 const MIN_SIMILARITY: f64 = 0.7;
@@ -46,12 +46,9 @@ pub fn parse(path: &Path, text: &str) -> Result<Settings, ConfigError> {
     Ok(settings)
 }
 
-/// The new name of a renamed setting, or else the most similar known name.
+/// The most similar known name.
 pub fn nearest(name: &str, known: &[String]) -> Option<String> {
     let name = name.replace('-', "_");
-    if let Some(new) = renamed::new_name(&name) {
-        return Some(new.to_owned());
-    }
     let likeness = |candidate: &String| strsim::jaro_winkler(&name, candidate);
     let best = known.iter().max_by(|a, b| likeness(a).total_cmp(&likeness(b)))?;
     (likeness(best) >= MIN_SIMILARITY).then(|| best.clone())

@@ -15,7 +15,7 @@ use proto::v1::{
     ListBackupsResponse, MarkBackupRequest, MarkBackupResponse, StartBackupRequest, StartBackupResponse,
     StartJob, TableEntry, VerifyBackupRequest, VerifyBackupResponse,
 };
-use proto::{BACKUP_CLUSTER_VERSION, Code, failure};
+use proto::{Code, failure};
 use state_machine::meta::{MetaState, status};
 
 use super::cluster_admin::ClusterAdmin;
@@ -39,7 +39,6 @@ impl ClusterAdmin {
         &self,
         request: StartBackupRequest,
     ) -> Result<StartBackupResponse, Failure> {
-        self.check_cluster_version("backups need", BACKUP_CLUSTER_VERSION).await?;
         let state = self.meta.state().await?;
         if !request.id.is_empty() {
             let replaced = self.backup_monitor.replaced_job();
@@ -73,7 +72,6 @@ impl ClusterAdmin {
         &self,
         request: ListBackupsRequest,
     ) -> Result<ListBackupsResponse, Failure> {
-        self.check_cluster_version("backups need", BACKUP_CLUSTER_VERSION).await?;
         let source = request.source.unwrap_or_default();
         let deadline = clock::now() + SEARCH_TIME;
         let (catalog, store) = self.find_catalog(&source).await?;
@@ -114,7 +112,6 @@ impl ClusterAdmin {
         &self,
         request: VerifyBackupRequest,
     ) -> Result<VerifyBackupResponse, Failure> {
-        self.check_cluster_version("backups need", BACKUP_CLUSTER_VERSION).await?;
         let deadline = clock::now() + VERIFY_TIME;
         let (catalog, source, manifest) = self.find_backup(request.source.unwrap_or_default()).await?;
         let files =
@@ -172,7 +169,6 @@ impl ClusterAdmin {
         &self,
         request: DeleteBackupRequest,
     ) -> Result<DeleteBackupResponse, Failure> {
-        self.check_cluster_version("backups need", BACKUP_CLUSTER_VERSION).await?;
         if request.id.is_empty() {
             return Err(failure::invalid("the request has no id of a backup"));
         }
@@ -198,7 +194,6 @@ impl ClusterAdmin {
         &self,
         request: MarkBackupRequest,
     ) -> Result<MarkBackupResponse, Failure> {
-        self.check_cluster_version("backups need", BACKUP_CLUSTER_VERSION).await?;
         // A mark has the characters of a table's name, so it is never a time.
         let name = TableName::parse(&request.name).ok().filter(|_| !request.name.is_empty());
         let name = name.ok_or_else(|| {
@@ -217,7 +212,6 @@ impl ClusterAdmin {
         &self,
         request: CheckBackupStoreRequest,
     ) -> Result<CheckBackupStoreResponse, Failure> {
-        self.check_cluster_version("backups need", BACKUP_CLUSTER_VERSION).await?;
         let url: StoreUrl = request.store.parse().map_err(invalid)?;
         let is_folder = url.location().scheme() == "file";
         let folder = url.location().to_file_path().ok().filter(|_| is_folder);

@@ -12,6 +12,7 @@ use placement::{
     BucketCount, Leaders, NodeId, NodeState, PartitionMap, TableName, describe, place_table, plan,
 };
 use prost::Message;
+use proto::Code;
 use proto::convert;
 use proto::failure;
 use proto::v1::meta_command::Command;
@@ -28,7 +29,6 @@ use proto::v1::{
     StartMovesRequest, StartMovesResponse, StatusRequest, StatusResponse, TableEntry, ValueSettings,
     index_status,
 };
-use proto::{BACKUP_CLUSTER_VERSION, Code};
 use state_machine::json::schema::Schema;
 use state_machine::meta::status::{self, Responder};
 use state_machine::meta::{MetaState, drain, restores};
@@ -326,7 +326,6 @@ impl ClusterAdmin {
     ) -> Result<CreateTableResponse, Failure> {
         let state = self.meta.state().await?;
         check_values(request.values.as_ref())?;
-        self.check_history(request.history).await?;
         let name = TableName::parse(&request.name).map_err(|error| failure::invalid(error.to_string()))?;
         let table = match state.map().table_named(&name) {
             Some(table) => {
@@ -403,7 +402,6 @@ impl ClusterAdmin {
     async fn alter_table(&self, request: AlterTableRequest) -> Result<AlterTableResponse, Failure> {
         let state = self.meta.state().await?;
         check_values(request.values.as_ref())?;
-        self.check_history(request.history).await?;
         if !request.add_indexes.is_empty() {
             self.reject_while_building(&state, &request)?;
         }
@@ -540,14 +538,6 @@ impl ClusterAdmin {
              `trilith cluster version --raise`"
         );
         Err(Failure::new(Code::FailedPrecondition, message, None))
-    }
-
-    /// Nodes of an older release would not record all changes that continuous backup needs.
-    async fn check_history(&self, history: Option<HistorySettings>) -> Result<(), Failure> {
-        match history.is_some_and(|history| history.backup) {
-            true => self.check_cluster_version("continuous backup needs", BACKUP_CLUSTER_VERSION).await,
-            false => Ok(()),
-        }
     }
 
     pub(super) async fn propose(&self, command: Command) -> Result<MetaResult, Failure> {

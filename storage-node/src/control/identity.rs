@@ -192,8 +192,6 @@ struct IdentityFile {
     known_nodes: Vec<KnownNode>,
     is_creating_cluster: bool,
     granted_lease_ms: u64,
-    /// Absent in files of earlier releases.
-    #[serde(default)]
     lost_nodes: BTreeSet<Uuid>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     default_table: Option<DefaultTable>,
@@ -552,20 +550,6 @@ mod tests {
         open(&[&second]).unwrap();
         fs::remove_file(temp.path().join(DATA_KEY)).unwrap();
         assert!(matches!(open(&[&second]), Err(FolderError::NotEncrypted(_))));
-    }
-
-    #[test]
-    fn an_identity_of_an_earlier_release_has_no_lost_nodes() {
-        let temp = tempfile::tempdir().unwrap();
-        let folder = DataFolder::open(temp.path()).unwrap();
-        folder.write_identity(&Identity { lost_nodes: BTreeSet::new(), ..identity() }).unwrap();
-        let path = temp.path().join(IDENTITY);
-        let text = fs::read_to_string(&path).unwrap();
-        let earlier: String =
-            text.lines().filter(|line| !line.starts_with("lost_nodes")).collect::<Vec<_>>().join("\n");
-        assert_ne!(earlier.trim_end(), text.trim_end());
-        fs::write(path, earlier).unwrap();
-        assert_eq!(folder.identity().unwrap().unwrap().lost_nodes, BTreeSet::new());
     }
 
     #[test]

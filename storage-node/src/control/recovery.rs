@@ -5,10 +5,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use placement::{NodeId, NodeState, Partition, PartitionId, ReplicaId, Revision};
+use proto::convert;
 use proto::failure::{self, rejected};
 use proto::v1::meta_command::Command;
 use proto::v1::{Failure, GroupReport, PartitionRecovery, RecoverRequest, RecoverResponse, StartRecovery};
-use proto::{BACKUP_CLUSTER_VERSION, convert};
 use state_machine::meta::MetaState;
 use state_machine::meta::recovery::{Survivor, plan_recovery};
 
@@ -23,7 +23,6 @@ impl ClusterAdmin {
     /// Plans how partitions that lost their majority continue, or carries out such a plan. A repeated
     /// call returns the recoveries that are still active.
     pub(super) async fn recover(&self, request: RecoverRequest) -> Result<RecoverResponse, Failure> {
-        self.check_cluster_version("recoveries need", BACKUP_CLUSTER_VERSION).await?;
         let view = self.current_reports().await?;
         let state = self.meta.state().await?;
         let lost = lost_nodes(&state, &request.lost)?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use backup_store::{BackupError, Catalog, ClusterPlan, Inventory, TablePlan};
 use placement::TableName;
+use proto::failure;
 use proto::restore::{LATEST, join};
 use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
@@ -11,7 +12,6 @@ use proto::v1::{
     BackupJob, BackupSource, CancelRestore, ClusterSettings, CreateTable, CreateTableRequest, Failure,
     RestoreRequest, RestoreResponse, RestoreTable, TableEntry, TableRestore,
 };
-use proto::{BACKUP_CLUSTER_VERSION, failure};
 use state_machine::access::SecurityMode;
 use state_machine::meta::restores::{is_same_request, restore_progress};
 use state_machine::meta::{MetaState, status};
@@ -29,7 +29,6 @@ const REPLICA_COUNTS: [u32; 4] = [7, 5, 3, 1];
 
 impl ClusterAdmin {
     pub(super) async fn restore(&self, mut request: RestoreRequest) -> Result<RestoreResponse, Failure> {
-        self.check_cluster_version("backups need", BACKUP_CLUSTER_VERSION).await?;
         let source = request.source.take().unwrap_or_default();
         if request.is_test {
             return self.start_test(source).await;

@@ -18,7 +18,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use placement::{NodeId, NodeState, PartitionId};
-use proto::SCRUB_CLUSTER_VERSION;
 use proto::v1::meta_command::Command;
 use proto::v1::{
     Failure, MetaCommand, ScrubRequest, ScrubResponse, StoredScrub, VerifyFileRequest, VerifyFileResponse,
@@ -64,7 +63,6 @@ impl ClusterAdmin {
     pub(super) async fn scrub(&self, request: ScrubRequest) -> Result<ScrubResponse, Failure> {
         let scrubber = &self.scrubber;
         if request.start {
-            self.check_cluster_version("a scrub needs", SCRUB_CLUSTER_VERSION).await?;
             scrubber.start(request.force).await?;
         }
         let state = self.meta.state().await?;
@@ -104,9 +102,7 @@ impl Scrubber {
 
     /// Takes the next step that is due. Returns whether there was one.
     async fn step(&self) -> Result<bool, Failure> {
-        let state =
-            self.meta.applied_state().filter(|state| state.cluster_version() >= SCRUB_CLUSTER_VERSION);
-        let Some(state) = state else { return Ok(false) };
+        let Some(state) = self.meta.applied_state() else { return Ok(false) };
         let now_ms = self.clocks.now_ms();
         let Some(known) = state.scrub() else {
             return self.change(|scrub, _| scrub.scheduled_from_ms = now_ms).await.map(|()| true);

@@ -1,11 +1,11 @@
 //! The users part of the Admin API.
 
+use proto::failure;
 use proto::v1::meta_command::Command;
 use proto::v1::{
     DropUserRequest, DropUserResponse, Failure, ListUsersRequest, ListUsersResponse, PutTokenIssuerRequest,
     PutTokenIssuerResponse, PutUserRequest, PutUserResponse,
 };
-use proto::{USERS_CLUSTER_VERSION, failure};
 
 use super::cluster_admin::ClusterAdmin;
 use crate::access::tokens::Verifier;
@@ -19,13 +19,11 @@ impl ClusterAdmin {
     }
 
     pub(super) async fn put_user(&self, request: PutUserRequest) -> Result<PutUserResponse, Failure> {
-        self.check_cluster_version("users need", USERS_CLUSTER_VERSION).await?;
         self.propose(Command::PutUser(request)).await?;
         Ok(PutUserResponse {})
     }
 
     pub(super) async fn drop_user(&self, request: DropUserRequest) -> Result<DropUserResponse, Failure> {
-        self.check_cluster_version("users need", USERS_CLUSTER_VERSION).await?;
         self.propose(Command::DropUser(request)).await?;
         Ok(DropUserResponse {})
     }
@@ -34,7 +32,6 @@ impl ClusterAdmin {
         &self,
         request: PutTokenIssuerRequest,
     ) -> Result<PutTokenIssuerResponse, Failure> {
-        self.check_cluster_version("users need", USERS_CLUSTER_VERSION).await?;
         if request.token_issuer.as_ref().and_then(Verifier::new).is_none() {
             let message = "the token issuer needs an issuer, an audience, and a JSON Web Key Set with an RSA or \
                            P-256 key";

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::EVENTS_CLUSTER_VERSION;
 use proto::v1::ClusterEvent;
 use state_machine::meta::events::EventLog;
 
@@ -26,11 +25,10 @@ impl Member {
             for event in seen.compare(&problems, now_ms) {
                 seen.record(event);
             }
-            let map = self.router.map();
-            if !has_leader || map.cluster_version() < EVENTS_CLUSTER_VERSION {
+            if !has_leader {
                 continue;
             }
-            let name = map.name_of(self.node);
+            let name = self.router.map().name_of(self.node);
             let seen_here =
                 seen.all().map(|event| ClusterEvent { observed_by: name.clone(), ..event.clone() });
             let events: Vec<ClusterEvent> = as_leader.into_iter().flatten().chain(seen_here).collect();

@@ -90,7 +90,7 @@ pub(crate) async fn open_with(address: &str, tls: PeerTls) -> ConnectResult {
         Ok(stream) => Ok(Box::new(stream)),
         Err(error) if tls.is_required => Err(error),
         Err(error) => {
-            // The other node has no certificates yet, or runs an older release.
+            // The other node has no certificates yet.
             tracing::debug!(address, %error, "no TLS to another node");
             Ok(Box::new(open_tcp(address).await?))
         }

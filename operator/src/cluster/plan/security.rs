@@ -2,7 +2,6 @@
 //! other: between `Open` and `Required` they first use TLS where they can.
 
 use crds::cluster::SecurityMode;
-use proto::USERS_CLUSTER_VERSION;
 
 use crate::cluster::intent::Intent;
 use crate::cluster::observed::Observed;
@@ -26,9 +25,6 @@ pub fn current_mode(view: &ClusterView) -> SecurityMode {
 
 /// Why the nodes cannot use TLS yet.
 pub fn obstacle(view: &ClusterView) -> Option<String> {
-    if view.cluster_version < USERS_CLUSTER_VERSION {
-        return Some(format!("cluster version {} has no users: upgrade the nodes", view.cluster_version));
-    }
     let unprepared = view.nodes.values().find(|node| !node.alive || node.certificate_expires == 0)?;
     let why = if unprepared.alive { "has no certificates yet" } else { "does not respond" };
     Some(format!("{} {why}", unprepared.name))

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use backup_store::{Catalog, Inventory, StoreUrl, id};
-use proto::BACKUP_CLUSTER_VERSION;
 use proto::v1::meta_command::Command;
 use proto::v1::{BackupJob, StartJob};
 use state_machine::meta::MetaState;
@@ -62,7 +61,7 @@ impl JobDriver {
         // A new metadata leader may not have applied the last jobs yet.
         let Ok(current) = self.meta.state().await else { return };
         let is_current = current.job() == state.job() && current.restore_tests() == state.restore_tests();
-        if !is_current || current.cluster_version() < BACKUP_CLUSTER_VERSION {
+        if !is_current {
             return;
         }
         tracing::info!(job = job.id, is_test = job.is_test, "a scheduled job starts");

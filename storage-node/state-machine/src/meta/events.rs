@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use placement::{Move, NodeState, TableId, TableName};
-use proto::EVENTS_CLUSTER_VERSION;
 use proto::v1::cluster_event::Kind;
 use proto::v1::index_status::State;
 use proto::v1::{ClusterEvent, IndexStatus, ListEventsRequest, MoveStage, Problem, RecordEvents, problem};
@@ -269,11 +268,9 @@ impl MetaState {
         self.count_event(Kind::Split, &name, format!("partitions of table {name} were {what}"));
     }
 
-    /// The time of the current command. None: it adds no events, because nodes of an older release would
-    /// reject their records.
+    /// The time of the current command. None: it has no time, and adds no events.
     fn event_time(&self) -> Option<u64> {
-        let has_events = self.cluster_version >= EVENTS_CLUSTER_VERSION && self.command_ms > 0;
-        has_events.then_some(self.command_ms)
+        (self.command_ms > 0).then_some(self.command_ms)
     }
 
     fn mark_events_changed(&mut self, events: Vec<u64>) {

@@ -107,11 +107,6 @@ impl MetaState {
         })
     }
 
-    /// The replicas of an upgraded cluster were written by releases that recorded no version.
-    pub(super) fn record_earlier_versions(&mut self) {
-        self.record_scrub(StoredScrub { versions: vec!["earlier".to_owned()], ..StoredScrub::default() });
-    }
-
     pub(super) fn record_scrub(&mut self, scrub: StoredScrub) -> CommandOutcome {
         let repaired =
             |scrub: &StoredScrub| scrub.status.as_ref().map_or(0, |status| status.repaired_partitions);

@@ -506,9 +506,6 @@ impl MetaState {
                 node.name, set.version
             )));
         }
-        if (self.cluster_version + 1..=set.version).contains(&proto::SCRUB_CLUSTER_VERSION) {
-            self.record_earlier_versions();
-        }
         self.cluster_version = set.version;
         self.count_event(Kind::Cluster, "", format!("cluster version {} is active", set.version));
         // The version is part of the map, so watchers must get it at once.

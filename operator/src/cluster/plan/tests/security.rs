@@ -9,9 +9,8 @@ use crate::dataplane::SettingView;
 /// A cluster whose nodes have certificates.
 fn prepared() -> World {
     let mut world = World::settled(3);
-    world.view_mut().cluster_version = 2;
     for node in world.view_mut().nodes.values_mut() {
-        (node.certificate_expires, node.supports_version) = (2_000_000, 2);
+        node.certificate_expires = 2_000_000;
     }
     world
 }

@@ -17,11 +17,10 @@ const MINUTE: u64 = 60_000;
 /// A cluster of three nodes that stores events.
 fn cluster() -> MetaState {
     let mut state = MetaState::default();
-    let modern = |number| NodeEntry { supports_version: EVENTS_CLUSTER_VERSION, ..entry(number, "zone") };
     let Command::InitCluster(init) = init() else { unreachable!() };
-    run(&mut state, 1, Command::InitCluster(InitCluster { first_node: Some(modern(1)), ..init }));
+    run(&mut state, 1, Command::InitCluster(InitCluster { first_node: Some(entry(1, "zone")), ..init }));
     for number in [2, 3] {
-        run(&mut state, 1, Command::RegisterNode(RegisterNode { node: Some(modern(number)) }));
+        run(&mut state, 1, Command::RegisterNode(RegisterNode { node: Some(entry(number, "zone")) }));
     }
     state
 }
@@ -133,13 +132,6 @@ fn repeated_changes_are_counted_and_the_oldest_events_of_a_kind_are_removed() {
         (MAX_EVENTS_PER_KIND, Some(&event(message, 11 * MINUTE, 11 * MINUTE, 1)))
     );
     assert_eq!(events(&state, Kind::Node), joined, "each kind has its own limit");
-}
-
-#[test]
-fn nodes_of_an_older_release_get_no_records_of_events() {
-    let mut state = crate::meta::testing::cluster(3);
-    run(&mut state, 5, table("orders", &[&[1]]));
-    assert_eq!(state.events().all().count(), 0);
 }
 
 #[test]
