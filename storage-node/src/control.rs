@@ -11,13 +11,8 @@
 //!
 //! The decisions are pure functions in `meta`. This module executes them.
 
-mod backups;
 pub mod clock_check;
-pub mod cluster_admin;
-pub mod compaction;
-mod events;
 pub mod identity;
-pub mod job_driver;
 pub mod join;
 pub mod map_watcher;
 pub mod meta_client;
@@ -25,15 +20,7 @@ pub mod meta_leader;
 pub mod node_calls;
 pub mod node_clock;
 pub mod node_settings;
-mod recovery;
-mod replacement;
-pub mod reporter;
-mod restores;
 pub mod scheduler;
-pub mod scrub;
-mod settings;
-mod table_readiness;
-mod users;
 
 /// The newest cluster version that this release supports.
 ///

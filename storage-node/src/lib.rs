@@ -11,17 +11,16 @@
 //! Start reading at [`router`] for the path of an operation, and at [`control`] for the path of a
 //! cluster decision. Time, randomness and threads are available only through [`seams`].
 
-pub mod access;
-pub mod backups;
+pub mod admin;
+pub mod backup;
 pub mod config;
 pub mod control;
-pub mod damage;
-pub mod disk;
 pub mod node;
 pub mod observability;
 pub mod raft;
+pub mod repair;
 pub mod router;
 pub mod seams;
+pub mod security;
 pub mod storage;
-pub mod tls;
 pub mod watch;

@@ -18,21 +18,21 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::AccessControl;
-use crate::backups::{OpenStore, RealStores, Stores};
+use crate::backup::{OpenStore, RealStores, Stores};
 use crate::config::{NodeConfig, Observability};
 use crate::control::identity::{DataFolder, DefaultTable, FolderError, Identity, KnownNode};
 use crate::control::node_clock::NodeClock;
 use crate::control::node_settings::{SharedSettings, StartupSettings};
 use crate::control::{SUPPORTED_CLUSTER_VERSION, join};
-use crate::damage::Damage;
-use crate::disk::DiskMonitor;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
 use crate::observability::traces::{Traces, TracesError};
 use crate::seams::clock::WallClock;
 use crate::seams::{clock, runtime};
-use crate::tls::Tls;
+use crate::security::access::AccessControl;
+use crate::security::tls::Tls;
+use crate::storage::damage::Damage;
+use crate::storage::disk::DiskMonitor;
 
 mod cluster_metrics;
 mod compaction_metrics;
@@ -43,12 +43,10 @@ mod indexes;
 mod maintenance;
 pub mod member;
 mod memory_metrics;
-mod meta_recovery;
 mod metrics_recorder;
 pub mod peer_service;
-mod quarantine;
-mod repair;
-mod replacement;
+mod rejoin;
+mod reporter;
 mod settings;
 mod status;
 mod table_description;
@@ -98,7 +96,7 @@ pub struct Node {
     /// The certificates for clients and other nodes.
     pub tls: Arc<Tls>,
     /// Opens the databases.
-    storage: Arc<dyn Storage>,
+    pub(crate) storage: Arc<dyn Storage>,
     /// The stores of backups.
     pub stores: Arc<Stores>,
     /// When the process started.

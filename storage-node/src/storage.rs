@@ -4,6 +4,8 @@
 //! belongs to, and memtables are flushed in order. So a crash always leaves a prefix of what was
 //! applied. The log replays the rest: it is purged only up to what was flushed.
 
+pub mod damage;
+pub mod disk;
 mod errors;
 mod files;
 mod options;

@@ -21,8 +21,8 @@ use server::resp::parse::Parser;
 use server::text::command::{Command, Secret};
 use server::text::line::{Event, LineReader, escape};
 use state_machine::access::{AccessPolicy, SecurityMode};
-use storage_node::access::{AccessControl, Caller};
 use storage_node::observability::Protocol;
+use storage_node::security::access::{AccessControl, Caller};
 
 const NAME: &str = "ann";
 const SECRET: &str = "secret";

@@ -15,7 +15,7 @@ use object_store::{
     ObjectStoreExt as _, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use parking_lot::Mutex;
-use storage_node::backups::OpenStore;
+use storage_node::backup::OpenStore;
 use storage_node::seams::runtime::random_between;
 
 use crate::bugs::Bug;

@@ -12,7 +12,7 @@ use backup_store::Retention;
 use placement::ClusterId;
 use proto::v1::Addresses;
 use server::grpc;
-use storage_node::backups::{OpenStore, RealStores};
+use storage_node::backup::{OpenStore, RealStores};
 use storage_node::config::{self, Address, Machine, NodeConfig, Settings};
 use storage_node::control::node_settings::StartupSettings;
 use storage_node::node::PeerService;

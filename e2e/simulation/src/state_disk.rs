@@ -15,7 +15,7 @@ use state_machine::engine::{
 };
 use state_machine::keys::KeyRange;
 use state_machine::memory::MemoryState;
-use storage_node::damage::Damage;
+use storage_node::storage::damage::Damage;
 use storage_node::storage::{StateFile, StateFiles};
 
 /// The states that were set aside, by their folders.

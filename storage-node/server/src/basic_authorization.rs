@@ -6,7 +6,7 @@ use base64::prelude::BASE64_STANDARD;
 use proto::failure;
 use proto::v1::Failure;
 use state_machine::access::SecurityMode;
-use storage_node::access::{AccessControl, Caller};
+use storage_node::security::access::{AccessControl, Caller};
 
 use crate::connections::ClientConnection;
 

@@ -21,11 +21,11 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use futures::FutureExt;
-use storage_node::access::AccessControl;
 use storage_node::config::AllowedHosts;
 use storage_node::node::Node;
 use storage_node::observability::Protocol;
 use storage_node::observability::metrics::{self, Metrics};
+use storage_node::security::access::AccessControl;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 

@@ -9,11 +9,11 @@ use proto::v1::grant::Right;
 use proto::v1::{Addresses, Credential, Grant, User};
 use sha2::{Digest, Sha256};
 use state_machine::access::{AccessPolicy, SecurityMode};
-use storage_node::access::AccessControl;
 use storage_node::config::{self, Settings, ThisMachine};
 use storage_node::node::{Environment, Node};
 use storage_node::seams::clock;
-use storage_node::tls::Tls;
+use storage_node::security::access::AccessControl;
+use storage_node::security::tls::Tls;
 use tempfile::TempDir;
 
 /// The name of the user.

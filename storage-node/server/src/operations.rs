@@ -11,10 +11,10 @@ use futures::future::BoxFuture;
 use prost::Message;
 use proto::v1::{Failure, QueryRequest, QueryResponse, Result as OperationResult, ScanRequest, ScanResponse};
 use proto::{OperationKind, TypedOperation};
-use storage_node::access::Caller;
 use storage_node::node::{Member, Node};
 use storage_node::observability::Protocol;
 use storage_node::router::Context;
+use storage_node::security::access::Caller;
 
 /// The operations of a node, for the requests of one protocol and one caller.
 #[derive(Clone)]

@@ -11,7 +11,7 @@
 //!   *.sock           sockets for clients on this machine
 //!   raft/ state/     the databases
 //!   scratch/         Raft snapshots in transfer; emptied at each start
-//!   damage.yaml      damaged files and recent errors of the disk, see `crate::damage`
+//!   damage.yaml      damaged files and recent errors of the disk, see `crate::storage::damage`
 //!   damaged/         damaged databases, until all their replicas are repaired
 //!   differences/     the keys in which replicas differed from the others
 //!   retired/<uuid>/  the data of a removed node; deleted when the node joins a cluster again

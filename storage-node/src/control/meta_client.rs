@@ -314,7 +314,7 @@ mod tests {
     use proto::v1::ReportRequest;
 
     use super::*;
-    use crate::control::cluster_admin::is_not_leader;
+    use crate::admin::is_not_leader;
     use crate::control::meta_leader::MetaLeader;
     use crate::raft::tests::host::Host;
     use crate::raft::tests::replica_node::members;

@@ -10,13 +10,13 @@ use prost::Message;
 use proto::failure;
 use proto::v1::{Failure, ListSlowOperationsRequest, ListSlowOperationsResponse};
 
-use super::compaction::Compactor;
 use super::meta_client::MetaClient;
-use super::scrub::NodeScrub;
-use crate::backups::Saver;
+use crate::admin::compaction::Compactor;
+use crate::backup::Saver;
 use crate::observability::history::History;
 use crate::observability::slow::SlowOperations;
 use crate::raft::Groups;
+use crate::repair::scrub::NodeScrub;
 
 /// Sends requests to single nodes, and executes those for this node.
 pub struct NodeCalls {
@@ -113,7 +113,7 @@ impl NodeCalls {
 }
 
 /// Decodes a request, and encodes the response.
-pub(super) async fn handle<Q, A, F>(request: Bytes, answer: impl FnOnce(Q) -> F) -> Result<Bytes, Failure>
+pub(crate) async fn handle<Q, A, F>(request: Bytes, answer: impl FnOnce(Q) -> F) -> Result<Bytes, Failure>
 where
     Q: Message + Default,
     A: Message,

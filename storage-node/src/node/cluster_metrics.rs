@@ -13,8 +13,8 @@ use proto::v1::{
 use proto::{Right, failure};
 
 use super::Member;
-use crate::access::Action;
 use crate::router::Context;
+use crate::security::access::Action;
 
 /// The timeout for the response of a node.
 const NODE_TIMEOUT: Duration = Duration::from_millis(800);

@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use state_machine::engine::{PinnedState, StateEngine, StateResult};
 
-use super::quarantine::move_folder;
 use super::{MemberError, Node};
 use crate::config;
-use crate::damage::LogDamage;
-use crate::node::quarantine::Quarantine;
 use crate::node::{compaction_metrics, memory_metrics};
 use crate::raft::groups::mark_all_damaged;
 use crate::raft::log::error::LogError;
 use crate::raft::log::{Log, LogOptions};
+use crate::repair::quarantine::Quarantine;
+use crate::repair::quarantine::move_folder;
 use crate::seams::threads;
+use crate::storage::damage::LogDamage;
 use crate::storage::{ReadCache, RocksState, RocksStateOptions, StateFiles};
 
 /// The block cache and the memtable size for reading a state that was set aside.
@@ -60,7 +60,7 @@ impl Databases {
 }
 
 /// Runs work on a node's data that blocks the thread.
-pub(super) fn blocking<T: Send + 'static, W: FnOnce(&Node) -> T + Send + 'static>(
+pub(crate) fn blocking<T: Send + 'static, W: FnOnce(&Node) -> T + Send + 'static>(
     node: &Arc<Node>,
     work: W,
 ) -> impl Future<Output = T> + use<T, W> {

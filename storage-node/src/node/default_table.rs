@@ -22,10 +22,10 @@ use proto::v1::{
 };
 
 use super::{Member, Node};
-use crate::access::Caller;
 use crate::control::identity::{DefaultTable, FolderError};
 use crate::observability::Protocol;
 use crate::router::Context;
+use crate::security::access::Caller;
 
 const TABLE: &str = "default";
 /// The number of replicas that survives the loss of a node.

@@ -8,15 +8,15 @@ use parking_lot::Mutex;
 use placement::PartitionId;
 use state_machine::engine::StateEngine;
 
-use crate::backups::Stores;
+use crate::backup::Stores;
 use crate::config::MemoryBudget;
-use crate::disk::DiskMonitor;
 use crate::raft::Group;
 use crate::raft::groups::Groups;
 use crate::raft::log::Log;
 use crate::raft::raft_state_machine::is_damage;
 use crate::router::Router;
 use crate::seams::{clock, fatal, threads};
+use crate::storage::disk::DiskMonitor;
 
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval for applying changed table settings and removing old history.

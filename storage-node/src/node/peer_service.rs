@@ -21,8 +21,8 @@ use tokio::net::TcpStream;
 use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::access::Caller;
-use crate::control::{cluster_admin, join, map_watcher, scheduler};
+use crate::admin;
+use crate::control::{join, map_watcher, scheduler};
 use crate::node::{Member, Node};
 use crate::raft::network::acceptor::{PeekedConnection, accept};
 use crate::raft::network::snapshot_fetch::SnapshotStream;
@@ -31,7 +31,8 @@ use crate::raft::signal::Signal;
 use crate::router::Context;
 use crate::seams::clock;
 use crate::seams::network::ByteStream;
-use crate::tls::ServerStream;
+use crate::security::access::Caller;
+use crate::security::tls::ServerStream;
 use crate::watch::partition_watch::PartitionWatch;
 use crate::watch::remote;
 
@@ -260,7 +261,7 @@ impl Peer for PeerService {
         let deadline = clock::now() + context.remaining();
         let response = match member.service.execute(&request.method, request.request, deadline).await {
             Ok(response) => MetaCallResponse { response, ..MetaCallResponse::default() },
-            Err(failure) if cluster_admin::is_not_leader(&failure) => MetaCallResponse {
+            Err(failure) if admin::is_not_leader(&failure) => MetaCallResponse {
                 not_leader: true,
                 meta_leader_address: member.meta_client.leader_address(),
                 ..MetaCallResponse::default()

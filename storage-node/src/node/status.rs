@@ -12,8 +12,8 @@ use state_machine::meta::map_cache::apply_changes;
 use state_machine::meta::status::Responder;
 
 use super::Member;
-use crate::access::Action;
 use crate::router::Context;
+use crate::security::access::Action;
 
 /// The timeout for the metadata leader before this node creates the status itself. It is longer
 /// than an election.

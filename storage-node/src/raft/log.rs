@@ -49,9 +49,9 @@ use tokio::sync::oneshot;
 use watched::WatchedEngine;
 use writer::{LogMetrics, Pause, WriteQueue};
 
-use crate::damage::Damage;
 use crate::observability::metrics::Registry;
 use crate::seams::threads;
+use crate::storage::damage::Damage;
 
 /// The memory limits and the encryption of the log.
 #[derive(Debug, Clone)]

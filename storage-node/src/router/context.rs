@@ -6,10 +6,10 @@ use proto::v1::Failure;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
-use crate::access::{AccessControl, Action, Caller};
 use crate::observability::Protocol;
 use crate::observability::traces::Trace;
 use crate::seams::clock;
+use crate::security::access::{AccessControl, Action, Caller};
 
 /// Timeout of a request without a deadline.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -29,8 +29,6 @@ use super::redaction::Redaction;
 use super::request_metrics::{self, Attempts, RequestMetrics};
 use super::retry;
 use super::touch::{self, Touches};
-use crate::access::AccessControl;
-use crate::disk::DiskMonitor;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
 use crate::observability::traces::Traces;
@@ -38,6 +36,8 @@ use crate::raft::network::forward::ForwardError;
 use crate::raft::network::peers::Peers;
 use crate::raft::{Group, Groups};
 use crate::seams::{clock, runtime};
+use crate::security::access::AccessControl;
+use crate::storage::disk::DiskMonitor;
 
 /// A forwarded read is retried if there is no response within this time.
 const FORWARDED_READ_TIMEOUT: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use proto::v1::{BatchResponse, TxnResponse};
 use proto::{OperationKind, ResultKind, failure};
 use state_machine::access::AccessPolicy;
 
-use crate::access::{AccessControl, Caller};
+use crate::security::access::{AccessControl, Caller};
 
 /// The rights of a caller who writes to a table, and may not read all of it.
 pub(super) struct Redaction {

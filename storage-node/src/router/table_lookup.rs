@@ -10,8 +10,8 @@ use proto::v1::{Failure, WrongEpoch, error_detail::Detail};
 
 use super::context::Context;
 use super::operations::{Prepared, Router};
-use crate::access::Action;
 use crate::raft::Group;
+use crate::security::access::Action;
 
 impl Router {
     /// Looks up a table for a caller who wants to use keys that begin with `prefix`.

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use state_machine::engine::{StateError, StateResult};
 use state_machine::keys::KeyRange;
 
-use crate::damage::{Damage, is_disk_error};
+use super::damage::{Damage, is_disk_error};
 
 /// The errors of one database. Its snapshots and iterators share this.
 #[derive(Debug)]

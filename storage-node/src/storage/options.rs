@@ -8,8 +8,8 @@ use rocksdb::{
     WriteBufferManager,
 };
 
+use super::damage::Damage;
 use crate::config::{Compression, MEMTABLE_COUNT};
-use crate::damage::Damage;
 
 /// The interval in which the rate limiter refills. A shorter one would wake writers too often.
 const RATE_PERIOD_MICROS: i64 = 100_000;

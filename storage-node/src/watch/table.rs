@@ -23,12 +23,12 @@ use super::partition_watch::{
     EventBatch, NextRead, PartitionWatch, WatchEnd, WatchedInterest, WatchedPartition,
 };
 use super::remote::RemoteWatch;
-use crate::access::{Action, Caller};
 use crate::observability::Protocol;
 use crate::observability::metrics::Metrics;
 use crate::raft::signal::Signal;
 use crate::router::{Context, Router};
 use crate::seams::clock;
+use crate::security::access::{Action, Caller};
 
 mod partitions;
 

@@ -28,9 +28,9 @@ use proto::v1::{
     StatusRequest, StatusResponse, TransferLeadersResponse, User, VerifyBackupRequest, VerifyBackupResponse,
 };
 use proto::{Code, failure};
-use storage_node::access::{Action, Caller, audited};
 use storage_node::node::Node;
 use storage_node::router::Context;
+use storage_node::security::access::{Action, Caller, audited};
 use tonic::{Request, Response, Status};
 
 use super::status;

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use storage_node::observability::Protocol;
-use storage_node::tls::{ServerStream, Tls};
+use storage_node::security::tls::{ServerStream, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;

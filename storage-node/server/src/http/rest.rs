@@ -29,11 +29,11 @@ use proto::TypedOperation;
 use proto::failure;
 use proto::v1::{QueryRequest, QueryResponse, ScanRequest, ScanResponse};
 use serde::Serialize;
-use storage_node::access::Caller;
 use storage_node::config::Limits;
 use storage_node::node::Member;
 use storage_node::observability::traces::Trace;
 use storage_node::router::Context;
+use storage_node::security::access::Caller;
 
 use super::authentication;
 use crate::Operations;

@@ -19,9 +19,9 @@ use proto::v1::{Credential, Failure, User};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use sha2::{Digest, Sha256};
 use state_machine::access::{Login, SecurityMode};
-use storage_node::access::{AccessControl, Caller};
 use storage_node::seams::clock::{self, WallClock};
 use storage_node::seams::runtime;
+use storage_node::security::access::{AccessControl, Caller};
 
 use super::rest::url::BASE64_URL;
 use crate::connections::ClientConnection;

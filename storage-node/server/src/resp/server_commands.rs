@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use proto::v1::Failure;
-use storage_node::access::Action;
+use storage_node::security::access::Action;
 
 use super::clients::Client;
 use super::command_batch::OPERATION_TIMEOUT;

@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use placement::Slot;
 use proto::OperationKind;
 use state_machine::access::AccessPolicy;
-use storage_node::access::Caller;
 use storage_node::seams::clock;
+use storage_node::security::access::Caller;
 use tokio::sync::watch;
 
 use self::authentication::is_allowed_without_access;

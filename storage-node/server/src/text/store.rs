@@ -11,7 +11,7 @@ use proto::v1::{
     Failure, Result as OperationResult, ScanRequest, ScanResponse, StatusRequest, StatusResponse,
 };
 use proto::{OperationKind, failure};
-use storage_node::access::Caller;
+use storage_node::security::access::Caller;
 
 use super::command::Secret;
 use crate::Operations;

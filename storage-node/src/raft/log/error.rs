@@ -7,9 +7,9 @@ use encryption::NoRandomness;
 use placement::{PartitionId, ReplicaId};
 
 use super::keys::FORMAT;
-use crate::damage::{Damage, LogDamage, is_disk_error};
 use crate::observability::causes::with_causes;
 use crate::raft::entry::BadEntry;
+use crate::storage::damage::{Damage, LogDamage, is_disk_error};
 
 /// Why the log could not be opened, read or written.
 #[derive(Debug, thiserror::Error)]

@@ -8,8 +8,8 @@ use placement::ReplicaId;
 
 use super::engine::{LogEngine, Positions, Record, ReplicaRecord};
 use super::error::LogError;
-use crate::damage::{Damage, LogDamage};
 use crate::raft::type_config::Entry;
+use crate::storage::damage::{Damage, LogDamage};
 
 /// An engine whose errors are recorded.
 pub(super) struct WatchedEngine {

@@ -38,8 +38,8 @@ use super::snapshot_admission::SnapshotAdmission;
 use super::snapshot_receiver::{FileReceiver, SnapshotReceiver};
 use super::transport::FramedTransport;
 use super::wire;
-use crate::disk::DiskMonitor;
 use crate::raft::type_config::{TypeConfig, Vote};
+use crate::storage::disk::DiskMonitor;
 
 /// The maximum number of concurrent operations of one stream, and the same for votes and
 /// heartbeats. Over it, an operation fails with a retry delay and other requests are rejected.

@@ -20,7 +20,7 @@ use super::rpc;
 use super::scratch::Scratch;
 use super::snapshot_transfers::SnapshotTransfers;
 use super::throttle::SnapshotThrottle;
-use crate::disk::DiskMonitor;
+use crate::storage::disk::DiskMonitor;
 
 /// The addresses of nodes. They are looked up for each new connection, because they can change.
 pub trait AddressBook: Send + Sync + 'static {

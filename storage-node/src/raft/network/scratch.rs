@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use encryption::Cipher;
 
-use crate::disk::DiskMonitor;
 use crate::seams::runtime;
+use crate::storage::disk::DiskMonitor;
 
 /// A folder whose contents are not needed after a restart.
 #[derive(Debug)]

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::connection::Route;
-use crate::disk::DiskMonitor;
 use crate::seams::clock;
+use crate::storage::disk::DiskMonitor;
 
 /// Why a snapshot is not admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

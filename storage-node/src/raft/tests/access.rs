@@ -21,10 +21,10 @@ use tokio::sync::watch;
 use super::DEADLINE;
 use super::splitting::{PARENT, TestCluster};
 use super::stale::router_of;
-use crate::access::{AccessControl, Caller};
 use crate::observability::Protocol;
 use crate::router::cursor::{self, CursorPosition};
 use crate::router::{Context, Router};
+use crate::security::access::{AccessControl, Caller};
 use crate::watch::Watch;
 
 fn credential() -> Credential {

@@ -10,13 +10,13 @@ use state_machine::memory::MemoryState;
 
 use super::eventually;
 use super::replica_node::{GROUP, ReplicaNode, all_equal, descriptor, dump, members, voters, write};
-use crate::disk::DiskMonitor;
 use crate::raft::GroupError;
 use crate::raft::network::scratch::Scratch;
 use crate::raft::network::snapshot_files::{ReceivedFiles, SnapshotFiles};
 use crate::raft::network::tests::node::{TestAddressBook, node_id};
 use crate::raft::network::wire;
 use crate::raft::type_config::{LogId, SnapshotMeta, Vote};
+use crate::storage::disk::DiskMonitor;
 use crate::storage::{RocksState, RocksStateOptions};
 
 #[tokio::test]

@@ -23,12 +23,12 @@ use super::eventually;
 use super::host::Host;
 use super::replica_node::dump;
 use super::splitting::TestCluster;
-use crate::backups::{RealStores, Restorer, Stores};
+use crate::backup::{RealStores, Restorer, Stores};
 use crate::config::Backup;
-use crate::disk::DiskMonitor;
 use crate::raft::network::scratch::Scratch;
 use crate::raft::network::tests::node::{cluster, node_id};
 use crate::raft::network::throttle::SnapshotThrottle;
+use crate::storage::disk::DiskMonitor;
 
 const BACKUP: &str = "20261223T030000Z-1f0c";
 /// The id of the table in the backup, its greatest version, and the clock of its partitions.

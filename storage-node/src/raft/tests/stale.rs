@@ -11,8 +11,6 @@ use tokio::sync::watch;
 use super::host::Host;
 use super::splitting::{PARENT, TestCluster};
 use super::{DEADLINE, eventually};
-use crate::access::{AccessControl, Caller};
-use crate::disk::DiskMonitor;
 use crate::observability::Protocol;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
@@ -21,6 +19,8 @@ use crate::raft::network::tests::node::cluster;
 use crate::router::operations::Parts;
 use crate::router::{Context, Limits, Router};
 use crate::seams::clock::WallClock;
+use crate::security::access::{AccessControl, Caller};
+use crate::storage::disk::DiskMonitor;
 
 /// The router of a node with this map.
 pub(super) fn router_of(

@@ -20,13 +20,13 @@ use state_machine::memory::MemoryState;
 use tempfile::TempDir;
 
 use super::replica_node::{GROUP, descriptor, record};
-use crate::disk::DiskMonitor;
 use crate::raft::log::{Log, LogOptions};
 use crate::raft::log_store::LogStore;
 use crate::raft::network::scratch::Scratch;
 use crate::raft::network::snapshot_files::{ReceivedFiles, SnapshotFiles};
 use crate::raft::raft_state_machine::{self, StateMachine};
 use crate::raft::type_config::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::storage::disk::DiskMonitor;
 use crate::storage::{RocksState, RocksStateOptions};
 
 struct SuiteMachine {

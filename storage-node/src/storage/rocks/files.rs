@@ -11,7 +11,7 @@ use state_machine::engine::StateResult;
 use state_machine::keys::KeyRange;
 
 use super::RocksState;
-use crate::damage::is_disk_error;
+use crate::storage::damage::is_disk_error;
 use crate::storage::errors::is_missing_file;
 use crate::storage::{StateFile, StateFiles};
 

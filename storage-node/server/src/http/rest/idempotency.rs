@@ -13,8 +13,8 @@ use axum::http::{HeaderName, header};
 use parking_lot::Mutex;
 use proto::v1::Retry;
 use sha2::{Digest as _, Sha256};
-use storage_node::access::Caller;
 use storage_node::seams::clock;
+use storage_node::security::access::Caller;
 use tokio::time::Instant;
 
 use super::problem::{Kind, Problem};

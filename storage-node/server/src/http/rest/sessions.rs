@@ -8,7 +8,7 @@ use axum::response::IntoResponse as _;
 use proto::failure;
 use proto::v1::Grant;
 use serde::Serialize;
-use storage_node::access::Caller;
+use storage_node::security::access::Caller;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proto::{Code, failure};
-use storage_node::access::{Action, Caller};
+use storage_node::security::access::{Action, Caller};
 
 use super::Session;
 use crate::resp::commands::{self, ConnectionCommand, Handler, Spec, is};

@@ -18,7 +18,6 @@ use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
 use super::simulated;
-use crate::disk::DiskMonitor;
 use crate::raft::network::acceptor::accept;
 use crate::raft::network::counters::Counters;
 use crate::raft::network::endpoint::{Endpoint, Replicas};
@@ -30,6 +29,7 @@ use crate::raft::network::scratch::Scratch;
 use crate::raft::network::throttle::SnapshotThrottle;
 use crate::seams::network::ByteStream;
 use crate::seams::simulation;
+use crate::storage::disk::DiskMonitor;
 
 pub fn cluster() -> ClusterId {
     ClusterId(Uuid::from_u128(42))

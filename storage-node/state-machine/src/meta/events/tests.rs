@@ -3,8 +3,7 @@ use proto::v1::meta_result::Outcome;
 use proto::v1::problem::Severity;
 use proto::v1::{
     AdvanceMove, AlterTable, ChangeSettings, DropTable, GroupReport, IndexReport, IndexSettings, InitCluster,
-    MetaCommand, NodeEntry, NodeLoad, NodeState, RegisterNode, ReportRequest, SetNodeState, SettingUpdate,
-    StartMoves,
+    MetaCommand, NodeLoad, NodeState, RegisterNode, ReportRequest, SetNodeState, SettingUpdate, StartMoves,
 };
 
 use super::*;

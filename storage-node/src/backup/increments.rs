@@ -1,0 +1,303 @@
+//! Continuous backup: the metadata leader adds an increment every ten seconds.
+//!
+//! ```text
+//!   the last increment: how far the changes of each bucket are saved
+//!     ─▶ SaveChanges to all nodes: each saves the changes of the partitions that it leads
+//!     ─▶ the next increment
+//! ```
+//!
+//! The only record is the last increment in the store. So a new metadata leader continues from it, and new
+//! leaders of partitions need to know nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup_store::increments::{self, is_continuous};
+use backup_store::{BackupError, Catalog, IncrementLog, Store, StoreUrl};
+use bytes::Bytes;
+use futures::future::join_all;
+use proto::v1::{
+    BackupIncrement, BackupManifest, BackupMark, BackupTable, BucketRun, Failure, SaveChangesRequest,
+    SaveChangesResponse, TableEntry,
+};
+use proto::{Code, failure};
+use state_machine::meta::MetaState;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::Stores;
+use super::job_driver::Problem;
+use super::job_driver::saving::tables_of;
+use super::moment;
+use super::plan::buckets::{all_buckets, without};
+use super::plan::saved_history::NewIncrement;
+use crate::control::meta_leader::MetaLeader;
+use crate::control::node_calls::NodeCalls;
+use crate::seams::{clock, runtime};
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// How often a node checks whether it is the metadata leader, and has to add one.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The most increments in a row that are added before they are due, because a new table waits for one.
+const MAX_EARLY_INCREMENTS: u32 = 3;
+/// A node reads changes for about five seconds. The store may need more time.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a backup or the drop of a table waits for an increment.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(400);
+/// How often a common moment is tried for a mark.
+const MARK_ATTEMPTS: u32 = 3;
+const MARK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Adds increments while this node is the metadata leader.
+pub struct Increments {
+    meta: Arc<MetaLeader>,
+    node_calls: Arc<NodeCalls>,
+    stores: Arc<Stores>,
+    /// Locked while an increment is added.
+    known: Mutex<Known>,
+    /// The last increment that this node has added.
+    last: parking_lot::Mutex<Option<(StoreUrl, Arc<BackupIncrement>)>>,
+}
+
+/// What is known from the last attempts.
+#[derive(Default)]
+struct Known {
+    /// When the last increment was started, or tried.
+    started_at: Option<Instant>,
+    /// Whether it was added. After an error, the last increment is read again.
+    has_succeeded: bool,
+    /// The number of increments in a row that were added before they were due.
+    early: u32,
+}
+
+/// An increment that was added.
+struct Added {
+    catalog: Catalog,
+    increment: Arc<BackupIncrement>,
+    /// Whether all partitions have responded.
+    is_complete: bool,
+}
+
+impl Increments {
+    /// Creates the task of a node.
+    pub fn new(meta: Arc<MetaLeader>, node_calls: Arc<NodeCalls>, stores: Arc<Stores>) -> Arc<Self> {
+        Arc::new(Self {
+            meta,
+            node_calls,
+            stores,
+            known: Mutex::default(),
+            last: parking_lot::Mutex::default(),
+        })
+    }
+
+    /// The last increment that this node has added to a store.
+    pub fn last_in(&self, store: &StoreUrl) -> Option<Arc<BackupIncrement>> {
+        self.last.lock().as_ref().filter(|(url, _)| url == store).map(|(_, last)| Arc::clone(last))
+    }
+
+    /// Adds increments until the token is cancelled.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        while stop.run_until_cancelled(self.run_once()).await.is_some() {
+            stop.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await;
+        }
+    }
+
+    async fn run_once(&self) {
+        let mut known = self.known.lock().await;
+        let Some((state, store)) = self.meta.applied_state().zip(self.stores.url()) else {
+            (*known, *self.last.lock()) = (Known::default(), None);
+            return;
+        };
+        let (tables, last) = (tables(&state), self.last_in(&store).unwrap_or_default());
+        let has_new_table = !tables.iter().all(|table| has_begun(&last, table));
+        known.early *= u32::from(has_new_table);
+        let is_due = known.started_at.is_none_or(|started| started.elapsed() >= INTERVAL);
+        let is_early = has_new_table && known.early < MAX_EARLY_INCREMENTS;
+        // One more increment records the end of the last table.
+        let is_unused = tables.is_empty() && last.saved.is_empty();
+        // A new metadata leader must first know the other nodes.
+        if is_unused || !is_due && !is_early || self.meta.common_ms(&state).is_none() {
+            return;
+        }
+        known.early += u32::from(!is_due);
+        known.started_at = Some(clock::now());
+        if let Err(Problem(problem)) = Box::pin(self.add(&mut known, Bytes::new())).await {
+            tracing::warn!(problem, "the newest changes are not in the backup store yet");
+        }
+    }
+
+    /// Saves the changes of a table before it is dropped, or its continuous backup ends. A store that does not
+    /// respond must not prevent that. A restore then reports the earlier time.
+    pub async fn save_last_changes(&self, table: &str) {
+        let has_table = |state: Arc<MetaState>| tables(&state).iter().any(|entry| entry.name == table);
+        if self.stores.url().is_none() || !self.meta.applied_state().is_some_and(has_table) {
+            return;
+        }
+        if !self.add_until(|added| added.is_complete).await {
+            tracing::warn!(table, "the last changes of a table may be missing in the backup store");
+        }
+    }
+
+    /// Waits until the changes of all tables with continuous backup are being saved. Increments cannot
+    /// continue a backup from before that. After a timeout, the monitor finds the gap. Returns the ids of
+    /// these tables.
+    pub(crate) async fn begin_new_tables(&self) -> Result<Vec<u32>, Problem> {
+        let tables = tables(&*self.meta.state().await?);
+        let has_all = |last: &BackupIncrement| tables.iter().all(|table| has_begun(last, table));
+        if self.stores.url().is_some_and(|store| !has_all(&self.last_in(&store).unwrap_or_default())) {
+            self.add_until(|added| has_all(&added.increment)).await;
+        }
+        Ok(tables.iter().map(|table| table.table).collect())
+    }
+
+    /// Adds increments until one is enough. Returns false after a timeout.
+    async fn add_until(&self, is_enough: impl Fn(&Added) -> bool) -> bool {
+        let add = async {
+            let mut known = self.known.lock().await;
+            while !Box::pin(self.add(&mut known, Bytes::new())).await.is_ok_and(|added| is_enough(&added)) {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(WAIT_TIMEOUT, add).await.is_ok()
+    }
+
+    /// Adds an increment with all changes since the last one, up to now or up to a moment.
+    async fn add(&self, known: &mut Known, moment: Bytes) -> Result<Added, Problem> {
+        let url = self.stores.url().ok_or_else(|| Problem("the cluster has no backup store".to_owned()))?;
+        let cluster = self.meta.applied_state().and_then(|state| state.cluster());
+        let cluster = cluster.ok_or_else(|| Problem("this node is not the metadata leader".to_owned()))?;
+        Store::create_folder(&url, Some(cluster))?;
+        let catalog = Catalog::new(self.stores.open(&url)?, cluster);
+        catalog.check_encryption().await?;
+        let has_succeeded = std::mem::take(&mut known.has_succeeded);
+        let last = match self.last_in(&url).filter(|_| has_succeeded) {
+            Some(last) => last,
+            None => Arc::new(last_increment(&catalog).await?),
+        };
+        let state = self.meta.state().await?;
+        let started_ms = self.meta.common_ms(&state);
+        let started_ms = started_ms.ok_or_else(|| Problem("too few nodes have reported".to_owned()))?;
+        let mut next = NewIncrement::new(&last, started_ms, &buckets_of(&tables(&state)));
+        let number = next.get().number;
+        let request = SaveChangesRequest {
+            destination: Some(catalog.source(url.to_string(), "")),
+            path: String::new(),
+            saved: next.get().saved.clone(),
+            moment,
+            key_id: Some(catalog.store().key_id()),
+        };
+        let requests = self.meta.view().alive().into_iter().map(|node| {
+            let path = increments::changes_path(number, runtime::random_u64());
+            (node, SaveChangesRequest { path, ..request.clone() })
+        });
+        let requests: Vec<_> = requests.collect();
+        let mut calls = Vec::with_capacity(requests.len());
+        for (node, request) in &requests {
+            calls.push(self.node_calls.call::<SaveChangesResponse>(
+                *node,
+                "SaveChanges",
+                request,
+                SAVE_TIMEOUT,
+            ));
+        }
+        for ((node, _), response) in requests.iter().zip(join_all(calls).await) {
+            match response {
+                Ok(response) => next.add(response),
+                Err(failure) => {
+                    let node = state.name_of(*node);
+                    tracing::warn!(node, why = failure.message, "the changes of a node are not saved yet");
+                }
+            }
+        }
+        // Fails if this node is no longer the metadata leader.
+        self.meta.state().await?;
+        let definition = |entry: TableEntry| match is_continuous(&entry) {
+            true => TableEntry { restored: None, ..entry },
+            false => TableEntry { table: entry.table, name: entry.name, ..TableEntry::default() },
+        };
+        let increment = Arc::new(BackupIncrement {
+            tables: tables_of(&state).into_iter().map(definition).collect(),
+            settings: Some(state.settings().clone()),
+            users: state.users_message(),
+            meta_revision: state.map().revision.0,
+            ..next.get().clone()
+        });
+        catalog.add_increment(&increment).await?;
+        (known.has_succeeded, *self.last.lock()) = (true, Some((url, Arc::clone(&increment))));
+        Ok(Added { catalog, is_complete: next.is_complete(), increment })
+    }
+
+    /// Gives the present moment of all tables with continuous backup a name.
+    pub async fn mark(&self, name: &str) -> Result<(), Failure> {
+        let failed = |Problem(why)| failure::rejected(format!("the mark was not created: {why}"));
+        let mut known = self.known.lock().await;
+        let state = self.meta.state().await?;
+        if tables(&state).is_empty() {
+            let why = "no table has continuous backup: `trilith table alter TABLE --history-backup`";
+            return Err(failed(Problem(why.to_owned())));
+        }
+        // Then few changes are left, and the state is pinned for a short time.
+        let Added { catalog, .. } = self.add(&mut known, Bytes::new()).await.map_err(failed)?;
+        let backup = match catalog.manifest("").await {
+            Err(error) if !error.is_permanent() => return Err(failed(error.into())),
+            backup => backup.unwrap_or_default(),
+        };
+        if let Some(table) = tables(&state).iter().find(|table| saved_in(&backup, table).is_none()) {
+            let why = format!("a mark needs a backup of table {}, which is not complete yet", table.name);
+            return Err(failure::retry_after(why, 500));
+        }
+        for _ in 0..MARK_ATTEMPTS {
+            let state = self.meta.state().await?;
+            let buckets = buckets_of(&tables(&state));
+            let moment = Bytes::copy_from_slice(runtime::random_uuid().as_bytes());
+            let is_enough = |held: &[BucketRun]| without(&buckets, held).is_empty();
+            let pinned = moment::take(&self.meta, &self.node_calls, &moment, is_enough).await;
+            if pinned.is_some_and(|pinned| is_enough(&pinned)) {
+                let added = self.add(&mut known, moment).await.map_err(failed)?;
+                if added.is_complete {
+                    let BackupIncrement { number: increment, started_ms, .. } = *added.increment;
+                    let mark = BackupMark { name: name.to_owned(), increment, started_ms };
+                    return added.catalog.add_mark(&mark).await.map_err(|error| match error {
+                        BackupError::Exists(_) => {
+                            Failure::new(Code::AlreadyExists, format!("the mark {name} already exists"), None)
+                        }
+                        error => failed(error.into()),
+                    });
+                }
+            }
+            tokio::time::sleep(MARK_INTERVAL).await;
+        }
+        Err(failed(Problem("a partition has no leader, or is slow: try again".to_owned())))
+    }
+}
+
+/// The state from which the next increment continues. If the newest ones cannot be read, it saves their
+/// changes again, as far as the nodes still have them.
+async fn last_increment(catalog: &Catalog) -> Result<BackupIncrement, BackupError> {
+    let mut log = IncrementLog::read(catalog).await?;
+    let readable = log.newest().await?.unwrap_or_default();
+    Ok(BackupIncrement { number: log.newest_number(), ..Arc::unwrap_or_clone(readable) })
+}
+
+/// Whether the changes of all partitions of a table are saved from this increment on.
+pub(crate) fn has_begun(increment: &BackupIncrement, table: &TableEntry) -> bool {
+    let mut runs = increment.saved.iter().filter(|run| run.table == table.table).peekable();
+    runs.peek().is_some() && runs.all(|run| run.clock_ms > 0 && run.complete_after <= run.revision)
+}
+
+/// A table in a backup, if it had continuous backup then.
+pub(crate) fn saved_in<'a>(backup: &'a BackupManifest, table: &TableEntry) -> Option<&'a BackupTable> {
+    let is_same = |entry: &TableEntry| entry.table == table.table && is_continuous(entry);
+    backup.tables.iter().find(|saved| saved.entry.as_ref().is_some_and(is_same))
+}
+
+/// The tables with continuous backup that clients can see.
+pub(crate) fn tables(state: &MetaState) -> Vec<TableEntry> {
+    tables_of(state).into_iter().filter(is_continuous).collect()
+}
+
+fn buckets_of(tables: &[TableEntry]) -> Vec<BucketRun> {
+    tables.iter().map(all_buckets).collect()
+}

@@ -1,0 +1,140 @@
+//! Starts scheduled backups, watches the age of the newest one, and deletes old ones.
+
+use std::time::Duration;
+
+use backup_store::{Catalog, Inventory, StoreUrl, id};
+use proto::v1::meta_command::Command;
+use proto::v1::{BackupJob, StartJob};
+use state_machine::meta::MetaState;
+use state_machine::meta::reports::BackupAge;
+use tokio::time::Instant;
+
+use super::{JobDriver, Problem, SLOW_STEP};
+use crate::backup::calls::{is_tested, new_backup, restored_from};
+use crate::seams::clock;
+
+/// How often the store is read again, in addition to the end of each job: backups can be deleted.
+const LIST_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The newest complete backup, as the store had it at the last look.
+#[derive(Debug, Default)]
+pub struct NewestBackup {
+    started_ms: Option<u64>,
+    /// Empty: there is none, or it is not known.
+    pub(super) id: String,
+    store: Option<StoreUrl>,
+    /// The last job that had ended.
+    job: String,
+    listed_at: Option<Instant>,
+}
+
+impl JobDriver {
+    /// Starts a backup if one is due, and records the age of the newest one.
+    pub(super) async fn follow_schedule(&mut self, state: &MetaState) {
+        let config = self.stores.config();
+        let is_used = config.store.is_some() || config.schedule.is_some();
+        let Some(now_ms) = is_used.then(|| self.common_ms(state)).flatten() else {
+            self.meta.record_backups(BackupAge::default());
+            return;
+        };
+        self.find_newest(config.store.as_ref(), state, now_ms).await;
+        let newest_ms = self.newest.started_ms;
+        // Before the first backup, the time since the schedule was set counts.
+        let set_ms = set_ms(state, "backup_schedule");
+        let overdue_ms = config.schedule.as_ref().zip(newest_ms.max(set_ms));
+        let overdue_ms = overdue_ms.and_then(|(schedule, since_ms)| schedule.overdue_ms(since_ms, now_ms));
+        self.meta.record_backups(BackupAge { newest_ms, overdue_ms });
+
+        let (Some(schedule), Some(store)) = (config.schedule, config.store) else { return };
+        let last_job = state.job().filter(|job| !job.is_restore).map(|job| job.started_ms);
+        let known = [newest_ms, set_ms, last_job].into_iter().flatten();
+        if state.running_job().is_none()
+            && schedule.is_due(known, now_ms)
+            && let Some(cluster) = state.cluster()
+        {
+            self.start_scheduled(state, new_backup(cluster, &store, now_ms)).await;
+        }
+    }
+
+    /// Starts a scheduled backup or restore test.
+    pub(super) async fn start_scheduled(&self, state: &MetaState, job: BackupJob) {
+        // A new metadata leader may not have applied the last jobs yet.
+        let Ok(current) = self.meta.state().await else { return };
+        let is_current = current.job() == state.job() && current.restore_tests() == state.restore_tests();
+        if !is_current {
+            return;
+        }
+        tracing::info!(job = job.id, is_test = job.is_test, "a scheduled job starts");
+        if let Err(error) = self.propose(Command::StartJob(StartJob { job: Some(job) })).await {
+            // The next pass tries again.
+            tracing::debug!(why = error.message, "a scheduled job cannot start yet");
+        }
+    }
+
+    /// Reads which backup is the newest, if that can have changed.
+    async fn find_newest(&mut self, store: Option<&StoreUrl>, state: &MetaState, now_ms: u64) {
+        if self.newest.store.as_ref() != store {
+            self.newest = NewestBackup { store: store.cloned(), ..NewestBackup::default() };
+        }
+        let Some(store) = store else { return };
+        let ended = state.job().filter(|job| job.ended_ms != 0);
+        let job = ended.map(|job| job.id.clone()).unwrap_or_default();
+        let is_recent = self.newest.listed_at.is_some_and(|at| at.elapsed() < LIST_INTERVAL);
+        if is_recent && self.newest.job == job {
+            return;
+        }
+        match self.list(store, state).await {
+            Ok(ids) => {
+                let started = ids.iter().filter_map(|id| id::started_ms(id));
+                self.newest.started_ms = started.filter(|started_ms| *started_ms <= now_ms).max();
+                self.newest.id = ids.into_iter().next().unwrap_or_default();
+            }
+            Err(Problem(problem)) => {
+                tracing::warn!(problem, "the backups in the store cannot be listed");
+                let complete = ended.filter(|job| !job.is_restore && job.failure.is_empty());
+                self.newest.started_ms = self.newest.started_ms.max(complete.map(|job| job.started_ms));
+            }
+        }
+        (self.newest.job, self.newest.listed_at) = (job, Some(clock::now()));
+    }
+
+    async fn list(&self, store: &StoreUrl, state: &MetaState) -> Result<Vec<String>, Problem> {
+        let cluster = state.cluster().ok_or_else(|| Problem("there is no cluster yet".to_owned()))?;
+        let catalog = Catalog::new(self.stores.open(store)?, cluster);
+        let ids = tokio::time::timeout(SLOW_STEP, catalog.ids()).await;
+        Ok(ids.map_err(|_| Problem("the backup store does not respond, or is slow".to_owned()))??)
+    }
+
+    /// Deletes the backups that the setting `backup_keep` does not select, and the files of failed ones. This is
+    /// a part of a successful backup, so no other one can run meanwhile. After an error, the next backup tries
+    /// again.
+    pub(super) async fn delete_expired(&self, job: &BackupJob, catalog: &Catalog) {
+        let deletion = async {
+            let inventory = Inventory::read(catalog).await?;
+            let mut expired = match self.stores.config().keep {
+                Some(keep) => inventory.expired(keep, job.started_ms).await?,
+                None => Vec::new(),
+            };
+            if expired.is_empty() && !catalog.has_drafts().await? {
+                return Ok(());
+            }
+            let fence = async {
+                self.check_is_current(job).await?;
+                let state = self.meta.state().await?;
+                expired.retain(|id| restored_from(&state, id).is_none() && !is_tested(&state, id));
+                tracing::info!(?expired, "old and failed backups are deleted");
+                Ok::<_, Problem>(expired)
+            };
+            catalog.delete_fenced(fence).await?
+        };
+        if let Err(Problem(problem)) = Box::pin(deletion).await {
+            tracing::warn!(problem, "old backups cannot be deleted");
+        }
+    }
+}
+
+/// When a setting was changed last. None: the default applies.
+pub(super) fn set_ms(state: &MetaState, name: &str) -> Option<u64> {
+    let setting = state.settings().settings.iter().find(|setting| setting.name == name);
+    setting.map(|setting| setting.at_ms)
+}

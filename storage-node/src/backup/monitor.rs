@@ -1,0 +1,264 @@
+//! Watches whether the newest state can be restored, on the node of the metadata leader. If not, it reports a
+//! problem, and starts a backup.
+//!
+//! ```text
+//!   each minute, and after each job:   are all files of the newest backup there, and the changes since?
+//!   each second:                       does the last increment continue each table of this backup?
+//! ```
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use backup_store::increments::{continues, follows};
+use backup_store::{BackupError, Catalog, IncrementLog, Inventory, StoreUrl, id};
+use futures::future::try_join_all;
+use parking_lot::Mutex;
+use proto::v1::meta_command::Command;
+use proto::v1::problem::Kind;
+use proto::v1::{BackupJob, BackupManifest, MetaCommand, StartJob, TableEntry};
+use state_machine::meta::MetaState;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::Stores;
+use super::calls::new_automatic_backup;
+use super::increments::{Increments, has_begun, saved_in, tables};
+use super::job_driver::Problem;
+use crate::control::meta_leader::MetaLeader;
+use crate::seams::clock;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How often the store is checked, and how soon after an error.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// After this many failed checks, the store counts as lost.
+const MAX_FAILED_CHECKS: u32 = 6;
+/// Each check looks at the newest increments, and at some older ones in turn. Those of a day take three hours.
+const CHECKED_NEW_INCREMENTS: usize = 12;
+const CHECKED_OLD_INCREMENTS: usize = 48;
+/// The minimum time between two automatic backups, unless a table has none yet.
+const MIN_BACKUP_INTERVAL_MS: u64 = 60_000;
+/// The same after a failed backup, which can leave many files in the store.
+const FAILED_BACKUP_INTERVAL_MS: u64 = 600_000;
+/// The newest changes are late if the last saved ones are older.
+const MAX_AGE_MS: u64 = 20_000;
+
+/// Starts a backup if the newest one is damaged, lacks a table with continuous backup, or has a gap after it.
+pub struct BackupMonitor {
+    meta: Arc<MetaLeader>,
+    stores: Arc<Stores>,
+    increments: Arc<Increments>,
+    is_check_requested: AtomicBool,
+    replaced_job: Mutex<Option<BackupJob>>,
+}
+
+/// What the monitor knows while this node is the metadata leader.
+#[derive(Default)]
+struct MonitorState {
+    /// The store, and the last job and restore test that had ended at the last check.
+    checked_after: Option<(StoreUrl, [Option<String>; 2])>,
+    next_check: Option<Instant>,
+    /// None: the last check has failed.
+    check: Option<StoreCheck>,
+    /// The number of checks in a row that have not succeeded.
+    failed_checks: u32,
+    /// The next one of the older increments to check.
+    cursor: u64,
+    /// When all changes could be restored the last time.
+    complete_at: Option<Instant>,
+}
+
+/// The result of a check.
+#[derive(Default)]
+struct StoreCheck {
+    /// The newest backup. Empty: there is none, or it cannot be read.
+    backup: Arc<BackupManifest>,
+    damage: Option<(Kind, String)>,
+}
+
+impl BackupMonitor {
+    /// Creates the task of a node.
+    pub fn new(meta: Arc<MetaLeader>, stores: Arc<Stores>, increments: Arc<Increments>) -> Arc<Self> {
+        Arc::new(Self {
+            meta,
+            stores,
+            increments,
+            is_check_requested: AtomicBool::new(false),
+            replaced_job: Mutex::default(),
+        })
+    }
+
+    /// Requests a check, because the store has changed or damage was found.
+    pub fn check_soon(&self) {
+        self.is_check_requested.store(true, Ordering::Relaxed);
+    }
+
+    /// The job before the last automatic backup. Its caller may still ask for the result.
+    pub fn replaced_job(&self) -> Option<BackupJob> {
+        self.replaced_job.lock().clone()
+    }
+
+    /// Runs until the token is cancelled.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut known = MonitorState::default();
+        while stop.run_until_cancelled(Box::pin(self.run_once(&mut known))).await.is_some() {
+            stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await;
+        }
+    }
+
+    async fn run_once(&self, known: &mut MonitorState) {
+        let state = self.meta.applied_state();
+        let tables = state.as_deref().map(tables).unwrap_or_default();
+        let is_complete = match state.zip(self.stores.url()) {
+            Some((state, store)) => {
+                self.protect(known, &state, &store, &tables).await.unwrap_or_else(|Problem(problem)| {
+                    tracing::warn!(problem, "the backups cannot be checked");
+                    // Tables with continuous backup have a problem of their own.
+                    if known.failed_checks > MAX_FAILED_CHECKS && state.job().is_some() && tables.is_empty() {
+                        let why = "the backup store cannot be read".to_owned();
+                        self.meta.record_backup_damage(Some((Kind::BackupDamaged, why)));
+                    }
+                    false
+                })
+            }
+            None => {
+                (known.checked_after, known.check) = (None, None);
+                self.meta.record_backup_damage(None);
+                false
+            }
+        };
+        let is_late = !is_complete && !tables.is_empty();
+        let complete_at =
+            known.complete_at.insert(known.complete_at.filter(|_| is_late).unwrap_or_else(clock::now));
+        self.meta.record_late_changes(is_late.then(|| complete_at.elapsed().as_millis() as u64));
+    }
+
+    /// Returns whether the tables with continuous backup can be restored up to now.
+    async fn protect(
+        &self,
+        known: &mut MonitorState,
+        state: &MetaState,
+        store: &StoreUrl,
+        tables: &[TableEntry],
+    ) -> Result<bool, Problem> {
+        // A new metadata leader must first know the other nodes.
+        let Some((cluster, now_ms)) = state.cluster().zip(self.meta.common_ms(state)) else {
+            return Ok(false);
+        };
+        let ended = state.job().filter(|job| job.ended_ms != 0);
+        let tested = state.restore_tests().iter().find(|test| test.ended_ms != 0);
+        let inputs = Some((store.clone(), [ended, tested].map(|job| job.map(|job| job.id.clone()))));
+        let is_due = known.next_check.is_none_or(|at| at <= clock::now()) || known.checked_after != inputs;
+        if self.is_check_requested.swap(false, Ordering::Relaxed) || is_due {
+            (known.checked_after, known.check, known.next_check) =
+                (inputs, None, Some(clock::now() + RETRY_INTERVAL));
+            known.failed_checks += 1;
+            let catalog = Catalog::new(self.stores.open(store)?, cluster);
+            let latest_ms = ended.map_or(now_ms, |job| job.ended_ms.max(now_ms));
+            let check = Box::pin(StoreCheck::run(&catalog, latest_ms, &mut known.cursor)).await?;
+            self.meta.record_backup_damage(check.damage.clone());
+            known.failed_checks = 0;
+            (known.check, known.next_check) = (Some(check), Some(clock::now() + CHECK_INTERVAL));
+        }
+        let Some(check) = &known.check else { return Ok(false) };
+        let last = self.increments.last_in(store).unwrap_or_default();
+        // Another backup does not help if the last changes are only late.
+        let mut begun =
+            tables.iter().filter(|table| has_begun(&last, table)).map(|table| saved_in(&check.backup, table));
+        let lacks_table = begun.clone().any(|saved| saved.is_none());
+        let has_gap = begun.any(|saved| saved.is_some_and(|saved| !continues(&last, saved)));
+        let is_damaged = matches!(check.damage, Some((Kind::BackupDamaged, _)));
+
+        let interval_ms = match ended {
+            Some(job) if job.source.as_ref().is_some_and(|source| source.store != store.to_string()) => 0,
+            _ if state.failed_backup().is_some() => FAILED_BACKUP_INTERVAL_MS,
+            Some(job) if id::is_automatic(&job.id) && (!lacks_table || !check.is_of(job)) => {
+                MIN_BACKUP_INTERVAL_MS
+            }
+            _ => 0,
+        };
+        // A job from the future had a wrong clock.
+        let may_start = state.running_job().is_none()
+            && ended.is_none_or(|job| now_ms.abs_diff(job.ended_ms) >= interval_ms);
+        if (lacks_table || has_gap || is_damaged)
+            && may_start
+            && self.meta.state().await?.job() == state.job()
+        {
+            let job = new_automatic_backup(cluster, store, self.meta.common_ms(state).unwrap_or(now_ms));
+            tracing::info!(job = job.id, lacks_table, has_gap, is_damaged, "an automatic backup starts");
+            *self.replaced_job.lock() = ended.cloned();
+            self.meta
+                .propose(MetaCommand { command: Some(Command::StartJob(StartJob { job: Some(job) })) })
+                .await?;
+        }
+        let is_recent = last.saved.iter().all(|run| run.clock_ms + MAX_AGE_MS > now_ms);
+        Ok(is_recent
+            && tables
+                .iter()
+                .all(|table| saved_in(&check.backup, table).is_some_and(|saved| follows(&last, saved))))
+    }
+}
+
+impl StoreCheck {
+    /// Checks the newest backup up to a time. Later backups had a wrong clock, and would hide all newer ones.
+    async fn run(catalog: &Catalog, latest_ms: u64, cursor: &mut u64) -> Result<Self, BackupError> {
+        let mut inventory = Inventory::read(catalog).await?;
+        let is_past = |id: &&String| id::started_ms(id).is_some_and(|started_ms| started_ms <= latest_ms);
+        let Some(newest) = inventory.ids().iter().find(is_past).cloned() else { return Ok(Self::default()) };
+        let backup = match inventory.manifest(&newest).await? {
+            Ok(backup) => backup,
+            Err(why) => return Ok(Self { damage: Some((Kind::BackupDamaged, why)), ..Self::default() }),
+        };
+        let mut numbers = IncrementLog::read(catalog).await?.since(&backup).await?;
+        let mut checked: Vec<u64> = numbers.by_ref().rev().take(CHECKED_NEW_INCREMENTS).collect();
+        let first = if numbers.contains(cursor) { *cursor } else { *numbers.start() };
+        checked.extend(numbers.skip_while(|number| *number < first).take(CHECKED_OLD_INCREMENTS));
+        if !checked.is_empty() {
+            try_join_all(checked.into_iter().map(|number| catalog.check_increment(number))).await?;
+            (*cursor, inventory) = (first + CHECKED_OLD_INCREMENTS as u64, Inventory::read(catalog).await?);
+        }
+        let mut damage = inventory.known_damage().await?.map(|why| (Kind::OldBackupDamaged, why));
+        for table in &backup.tables {
+            if let (_, Some(why)) = inventory.restorable_until(&backup, table).await? {
+                tracing::warn!(why, "the newest backup or the changes since cannot be restored");
+                damage = Some((Kind::BackupDamaged, why));
+                break;
+            }
+        }
+        Ok(Self { backup, damage })
+    }
+
+    fn is_of(&self, job: &BackupJob) -> bool {
+        self.backup.source.as_ref().is_some_and(|source| source.backup == job.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use backup_store::Store;
+    use placement::ClusterId;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_backup_from_the_future_or_with_a_lost_key_does_not_count() {
+        let folder = tempfile::tempdir().unwrap();
+        let store =
+            Store::open(&format!("file://{}", folder.path().display()).parse().unwrap(), None).unwrap();
+        let with_key = |key: u8| {
+            Catalog::new(store.with_keys(&[key; 32]).unwrap(), ClusterId::from_bytes(&[5; 16]).unwrap())
+        };
+        for moment_ms in [1_000, 2_000, 9_000] {
+            let source = Some(with_key(1).source(String::new(), &id::create(moment_ms, 0)));
+            with_key(1)
+                .finish(&BackupManifest { source, moment_ms, ..BackupManifest::default() })
+                .await
+                .unwrap();
+        }
+        let check = StoreCheck::run(&with_key(1), 2_500, &mut 0).await.unwrap();
+        assert_eq!((check.backup.moment_ms, check.damage), (2_000, None));
+        let check = StoreCheck::run(&with_key(2), 2_500, &mut 0).await.unwrap();
+        assert!(matches!(check.damage, Some((Kind::BackupDamaged, _))));
+    }
+}

@@ -1,0 +1,348 @@
+//! Starts restores. [`backup_store::Inventory`] plans them; the [`super::job_driver`] and the nodes do the work.
+
+use std::time::Duration;
+
+use backup_store::{BackupError, Catalog, ClusterPlan, Inventory, TablePlan};
+use placement::TableName;
+use proto::failure;
+use proto::restore::{LATEST, join};
+use proto::v1::meta_command::Command;
+use proto::v1::meta_result::Outcome;
+use proto::v1::{
+    BackupJob, BackupSource, CancelRestore, ClusterSettings, CreateTable, CreateTableRequest, Failure,
+    RestoreRequest, RestoreResponse, RestoreTable, TableEntry, TableRestore,
+};
+use state_machine::access::SecurityMode;
+use state_machine::meta::restores::{is_same_request, restore_progress};
+use state_machine::meta::{MetaState, status};
+
+use super::calls::{find_cluster, invalid, new_job, new_test, no_backup, to_failure};
+use crate::admin::{ClusterAdmin, new_table};
+use crate::control::meta_leader::MetaLeader;
+use crate::seams::clock;
+use crate::seams::simulation::{self, Rule};
+
+/// How long the start of a restore waits until a new metadata leader knows all nodes.
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The supported numbers of replicas, in descending order.
+const REPLICA_COUNTS: [u32; 4] = [7, 5, 3, 1];
+
+impl ClusterAdmin {
+    pub(crate) async fn restore(&self, mut request: RestoreRequest) -> Result<RestoreResponse, Failure> {
+        let source = request.source.take().unwrap_or_default();
+        if request.is_test {
+            return self.start_test(source).await;
+        }
+        self.meta.wait_for_reports(&*self.meta.state().await?, clock::now() + REPORTS_TIMEOUT).await;
+        match request.name.is_empty() {
+            true => Box::pin(self.restore_cluster(source, request)).await,
+            false => Box::pin(self.restore_table(source, request)).await,
+        }
+    }
+
+    async fn start_test(&self, source: BackupSource) -> Result<RestoreResponse, Failure> {
+        let (_, source, manifest) = self.find_backup(source).await?;
+        self.check_cluster_version("the backup needs", manifest.cluster_version).await?;
+        let state = self.meta.state().await?;
+        let job = match state.running_test().filter(|test| test.source.as_ref() == Some(&source)) {
+            Some(test) => Some(test.clone()),
+            None => self.start_job(new_test(source.clone(), self.clocks.now_ms())).await?.job,
+        };
+        Ok(RestoreResponse { source: Some(source), job, table: None })
+    }
+
+    async fn restore_table(
+        &self,
+        source: BackupSource,
+        request: RestoreRequest,
+    ) -> Result<RestoreResponse, Failure> {
+        let RestoreRequest { name, table, start, end, to, .. } = request;
+        let table = if table.is_empty() { &name } else { &table };
+        let name = TableName::parse(&name).map_err(invalid)?;
+        let (catalog, store) = self.find_catalog(&source).await?;
+        let mut inventory = Inventory::read(&catalog).await.map_err(to_failure)?;
+        if self.meta.state().await?.cluster() == Some(catalog.cluster())
+            && let Some(last) = store.parse().ok().and_then(|store| self.increments.last_in(&store))
+        {
+            inventory.expect_increment(last.number);
+        }
+        let (backup, to) = with_disabled_rules(&inventory, source.backup, to);
+        let plan = inventory.plan_table(table, &backup, &to).await.map_err(|error| match error {
+            BackupError::NotFound(what) if source.cluster.is_empty() => BackupError::NotFound(format!(
+                "{what}; for the backups of another cluster, use `--cluster UUID`"
+            )),
+            error => error,
+        });
+        let TablePlan { entry, restore, cluster_version, .. } = plan.map_err(to_failure)?;
+        self.check_cluster_version("the backup needs", cluster_version).await?;
+        let mut restore =
+            TableRestore { start, end, started_ms: self.clocks.now_ms(), ..in_store(restore, &store) };
+        if !restore.start.is_empty() || !restore.end.is_empty() {
+            let parts = ["keys outside the requested range were left out".to_owned(), restore.left_out];
+            restore.left_out = join(parts.into_iter().filter(|part| !part.is_empty()));
+        }
+        self.drop_failed_restore(name.as_str()).await?;
+        let command =
+            restore_command(&self.meta, &*self.meta.state().await?, &name, &entry, restore.clone())?;
+        if let Some(Outcome::Table(TableEntry { restore: Some(active), .. })) =
+            self.propose(command).await?.outcome
+        {
+            restore = active;
+        }
+        Ok(RestoreResponse { source: restore.source.clone(), job: None, table: Some(restore) })
+    }
+
+    async fn restore_cluster(
+        &self,
+        source: BackupSource,
+        request: RestoreRequest,
+    ) -> Result<RestoreResponse, Failure> {
+        let (store, url) = self.open_store(&source).await?;
+        let catalog = find_cluster(&store, &source).await?.ok_or_else(no_backup)?;
+        let mut inventory = Inventory::read(&catalog).await.map_err(to_failure)?;
+        let plan = inventory.plan_cluster(&source.backup, &request.to).await.map_err(to_failure)?;
+        let ClusterPlan { backup, metadata, tables, failures, mut left_out } = plan;
+        self.check_cluster_version("the backup needs", backup.cluster_version).await?;
+        if !backup.cluster_name.is_empty() {
+            let successors =
+                Catalog::unsaved_successors(&store, &backup.cluster_name, metadata.time_ms).await;
+            left_out.extend(successors.map_err(to_failure)?.iter().map(|cluster| {
+                format!("the changes of the later cluster {cluster} were left out, because it has no complete backup")
+            }));
+        }
+        let to =
+            if request.to.is_empty() && source.backup.is_empty() { LATEST.to_owned() } else { request.to };
+        let source = catalog.source(url.clone(), &backup.source.clone().unwrap_or_default().backup);
+        let state = self.meta.state().await?;
+        let is_same =
+            |job: &&BackupJob| job.is_restore && job.source.as_ref() == Some(&source) && job.to == to;
+        if let Some(running) = state.running_job().filter(is_same) {
+            return Ok(RestoreResponse {
+                source: Some(source),
+                job: self.job_progress.of(running.clone()).job,
+                table: None,
+            });
+        }
+        let newest = Box::pin(inventory.newest_settings()).await.map_err(to_failure)?;
+        left_out.extend(self.check_security(&state, &metadata.settings, &newest)?);
+        if state.running_job().is_none() && state.has_restores() {
+            for name in
+                tables.iter().map(|table| &table.entry.name).chain(failures.iter().map(|(name, _)| name))
+            {
+                self.drop_failed_restore(name).await?;
+            }
+        }
+        let job = BackupJob {
+            is_restore: true,
+            source: Some(source.clone()),
+            to,
+            time_ms: metadata.time_ms,
+            increment: metadata.increment,
+            tables: tables.into_iter().map(|table| in_store(table.restore, &url)).collect(),
+            left_out,
+            ..new_job(self.clocks.now_ms())
+        };
+        let has_tables = !job.tables.is_empty();
+        let job = with_existing_tables(job, failures, &*self.meta.state().await?);
+        // It would only add users and settings to a cluster that is in use.
+        if has_tables && job.tables.is_empty() {
+            return Err(failure::rejected(format!("nothing was restored: {}", job.failure)));
+        }
+        Ok(RestoreResponse { source: Some(source), job: self.start_job(job).await?.job, table: None })
+    }
+
+    /// Data that needed a user becomes open only by an explicit setting. Returns a remark in that case.
+    fn check_security(
+        &self,
+        state: &MetaState,
+        saved: &ClusterSettings,
+        newest: &ClusterSettings,
+    ) -> Result<Option<String>, Failure> {
+        let mode = |settings: &ClusterSettings| {
+            settings
+                .settings
+                .iter()
+                .find(|setting| setting.name == "security")?
+                .value
+                .parse::<SecurityMode>()
+                .ok()
+        };
+        let nodes = status::nodes(state, &self.meta.view().observed());
+        let has_certificates = nodes.iter().filter(|node| node.alive).all(|node| {
+            node.security
+                .as_ref()
+                .is_some_and(|security| security.certificate_expires_ms > self.clocks.now_ms())
+        });
+        let [was_required, was_required_last] =
+            [saved, newest].map(|settings| mode(settings) == Some(SecurityMode::Required));
+        match mode(state.settings()) {
+            _ if !was_required && !was_required_last => Ok(None),
+            None if !was_required => Err(failure::rejected(
+                "the saved cluster required security after this time: choose the mode of this cluster first, with \
+                 `trilith config set security MODE`",
+            )),
+            None if !has_certificates => Err(failure::rejected(
+                "the saved cluster required security, but these nodes have no certificates: restart them with \
+                 certificates, or allow anonymous access with `trilith config set security open`",
+            )),
+            Some(SecurityMode::Open | SecurityMode::Offered) => Ok(Some(
+                "the saved cluster required security, but this one allows anonymous access".to_owned(),
+            )),
+            _ => Ok(None),
+        }
+    }
+
+    /// Drops a table whose restore cannot succeed, so that another one can take its place. No client has seen it.
+    async fn drop_failed_restore(&self, name: &str) -> Result<(), Failure> {
+        let (state, table) = (self.meta.state().await?, TableName::parse(name).map_err(invalid)?);
+        let progress = restore_progress(&state, &self.meta.view().observed(), &table);
+        if let Some(table) =
+            state.map().table_named(&table).filter(|_| progress.is_some_and(|progress| progress.is_permanent))
+        {
+            self.propose(Command::CancelRestore(CancelRestore { table: table.id.0 })).await?;
+            self.backup_monitor.check_soon();
+        }
+        Ok(())
+    }
+}
+
+/// The command that restores a table of a backup. A smaller cluster gives it fewer replicas.
+pub(crate) fn restore_command(
+    meta: &MetaLeader,
+    state: &MetaState,
+    name: &TableName,
+    saved: &TableEntry,
+    restore: TableRestore,
+) -> Result<Command, Failure> {
+    let settings = saved.settings.clone().unwrap_or_default();
+    let most = saved.replicas.min(state.serving_nodes().count() as u32);
+    let replicas = REPLICA_COUNTS.into_iter().find(|count| *count <= most);
+    let request = CreateTableRequest {
+        name: name.to_string(),
+        partitions: if saved.wanted_partitions > 0 { saved.wanted_partitions } else { saved.partitions },
+        replicas: replicas.unwrap_or(1),
+        buckets: saved.buckets,
+        default_ttl_ms: saved.default_ttl_ms,
+        // A copy beside the table has no owner.
+        owner: if saved.name == name.as_str() { saved.owner.clone() } else { String::new() },
+        wait: false,
+        history: settings.history,
+        values: settings.values,
+        touch_on_read_ms: settings.touch_on_read_ms,
+        indexes: settings.indexes,
+        max_partitions: saved.max_partitions,
+    };
+    let create =
+        CreateTable { min_partitions: saved.min_partitions, ..new_table(meta, state, name, &request)? };
+    Ok(Command::RestoreTable(RestoreTable { create: Some(create), restore: Some(restore) }))
+}
+
+/// The table with a name, also while it is being restored.
+pub(crate) fn table_named(state: &MetaState, name: &str) -> Option<TableEntry> {
+    state.table_entry(state.map().table_named(&TableName::parse(name).ok()?)?.id)
+}
+
+/// Completes the plan of a table with the URL of its store.
+pub(crate) fn in_store(restore: TableRestore, store: &str) -> TableRestore {
+    let source = restore.source.map(|source| BackupSource { store: store.to_owned(), ..source });
+    let until_ms =
+        if simulation::is_enabled(Rule::RestoresEndAtTheirTime) { restore.until_ms } else { u64::MAX };
+    TableRestore { source, until_ms, ..restore }
+}
+
+/// The backup and the time of a request. They differ only if a simulation has injected a bug.
+fn with_disabled_rules(inventory: &Inventory, backup: String, to: String) -> (String, String) {
+    match inventory.ids().first().filter(|_| backup.is_empty() && to.is_empty()) {
+        Some(newest) if !simulation::is_enabled(Rule::RestoresIncludeChanges) => (newest.clone(), to),
+        Some(newest) if !simulation::is_enabled(Rule::AmbiguousRestoresFail) => {
+            (newest.clone(), LATEST.to_owned())
+        }
+        _ => (backup, to),
+    }
+}
+
+/// Continues an earlier restore of the cluster. The job fails at its end if a saved table cannot be restored,
+/// or if another table has its name.
+fn with_existing_tables(
+    mut job: BackupJob,
+    unrestorable: Vec<(String, String)>,
+    state: &MetaState,
+) -> BackupJob {
+    let existing = |name: &str| table_named(state, name).map(|table| table.restore.or(table.restored));
+    let mut failures = Vec::new();
+    for planned in std::mem::take(&mut job.tables) {
+        match existing(&planned.name) {
+            None => job.tables.push(planned),
+            Some(Some(earlier)) if is_same_request(&earlier, &planned) => job.tables.push(earlier),
+            Some(_) => failures.push(format!("table {} exists already, and was not replaced", planned.name)),
+        }
+    }
+    for (name, why) in unrestorable {
+        // The user has chosen an earlier state of this table.
+        match existing(&name).flatten().filter(|chosen| chosen.name == name) {
+            Some(chosen) => {
+                job.tables.push(chosen);
+                job.left_out.push(why);
+            }
+            None => failures.push(why),
+        }
+    }
+    BackupJob { failure: join(failures), ..job }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::v1::{InitCluster, MetaCommand, NodeList, ShowTable};
+
+    use super::*;
+    use crate::raft::tests::host::entry;
+
+    #[test]
+    fn a_repeated_restore_of_a_cluster_continues_with_the_other_tables() {
+        let planned = |name: &str, to: &str| TableRestore {
+            source: Some(BackupSource::default()),
+            name: name.to_owned(),
+            to: to.to_owned(),
+            ..TableRestore::default()
+        };
+        let create = |name: &str| CreateTable {
+            name: name.to_owned(),
+            buckets: 64,
+            replicas: 1,
+            partitions: vec![NodeList { nodes: vec![entry(1).node] }],
+            ..CreateTable::default()
+        };
+        let init = InitCluster {
+            cluster: vec![5_u8; 16].into(),
+            first_node: Some(entry(1)),
+            first_meta_replica: 1,
+            settings: None,
+        };
+        let mut state = MetaState::default();
+        for command in [
+            Command::InitCluster(init),
+            Command::RestoreTable(RestoreTable {
+                create: Some(create("orders")),
+                restore: Some(planned("orders", "monday")),
+            }),
+            Command::ShowTable(ShowTable { table: 1, items: Some(7) }),
+            Command::CreateTable(create("default")),
+            // It arrives too late.
+            Command::CancelRestore(CancelRestore { table: 1 }),
+        ] {
+            state.apply(MetaCommand { command: Some(command) }).unwrap();
+        }
+        let restore = |to: &str| {
+            let tables = ["customers", "default", "orders"].map(|name| planned(name, to)).to_vec();
+            with_existing_tables(BackupJob { tables, ..BackupJob::default() }, Vec::new(), &state)
+        };
+        let again = restore("monday");
+        assert!(again.tables.iter().map(|table| table.items).eq([None, Some(7)]));
+        assert_eq!(again.failure, "table default exists already, and was not replaced");
+        assert!(restore("tuesday").failure.contains("table orders exists already"));
+
+        let damaged = ["orders", "customers"].map(|name| (name.to_owned(), format!("{name} is damaged")));
+        let job = with_existing_tables(BackupJob::default(), damaged.to_vec(), &state);
+        assert_eq!((job.left_out.concat(), job.failure), (damaged[0].1.clone(), damaged[1].1.clone()));
+    }
+}

@@ -1,0 +1,304 @@
+//! The restore of one partition, step by step.
+
+use std::sync::Arc;
+
+use backup_store::{BackupError, BucketDigest, BucketReader, DataFileReader};
+use bytes::Bytes;
+use placement::{Bucket, BucketRange, TableId};
+use proto::v1::{BackupBucket, Item};
+use state_machine::engine::{Changes, StateEngine, StateResult, StateView};
+use state_machine::incremental::{ITEM_OVERHEAD_BYTES, RestoredChanges};
+use state_machine::keys::{self, GroupRecord};
+use state_machine::partition::restore::{RestoreMarker, restored_group, restored_item};
+
+use super::changes::ChangeReader;
+use super::table::{TableBackup, share};
+use super::{RestoreError, Restorer, Target};
+use crate::backup::item::stored_item;
+use crate::raft::network::scratch::Scratch;
+use crate::raft::network::throttle::SnapshotThrottle;
+use crate::seams::threads;
+
+/// The approximate size of a step in memory.
+const STEP_BYTES: usize = 8 << 20;
+
+/// Takes the items of a partition from a backup.
+pub(super) struct PartitionRestore {
+    engine: Arc<dyn StateEngine>,
+    scratch: Arc<Scratch>,
+    throttle: Arc<SnapshotThrottle>,
+    target: Target,
+    table: Arc<TableBackup>,
+    /// The position after everything that was read.
+    position: RestoreMarker,
+    /// The position after everything that was written.
+    written: RestoreMarker,
+    file: Option<OpenFile>,
+    bucket: Option<OpenBucket>,
+    /// The changes since the backup, which are restored after all items. None: there are no more.
+    changes: Option<ChangeReader>,
+    step_bytes: usize,
+}
+
+struct OpenFile {
+    path: String,
+    reader: DataFileReader,
+}
+
+struct OpenBucket {
+    reader: BucketReader,
+    /// Its entry in the footer of the file.
+    saved: BackupBucket,
+    /// The restored time, by the clock of the partition.
+    clock_ms: u64,
+    /// The number of items that were read.
+    items: u64,
+}
+
+/// The records of the next items, or the next changes, in memory.
+#[derive(Default)]
+pub(super) struct Step {
+    /// The item records, and the entries of the expiry index.
+    records: Vec<(Bytes, Bytes)>,
+    bytes: usize,
+    /// In a restore test: the buckets that are complete after this step.
+    complete: Vec<(Bucket, BackupBucket)>,
+    changes: RestoredChanges,
+}
+
+impl Step {
+    fn memory_bytes(&self) -> usize {
+        self.bytes + self.records.len() * ITEM_OVERHEAD_BYTES
+    }
+}
+
+impl PartitionRestore {
+    /// Continues at the position of a marker.
+    pub fn new(restorer: &Restorer, target: Target, table: Arc<TableBackup>, marker: RestoreMarker) -> Self {
+        let has_changes = target.restore.last_increment > 0;
+        let changes = || ChangeReader::new(table.catalog(), &target.restore, target.owned.buckets);
+        Self {
+            changes: has_changes.then(changes),
+            engine: Arc::clone(restorer.groups.engine()),
+            scratch: Arc::clone(&restorer.scratch),
+            throttle: Arc::clone(&restorer.throttle),
+            target,
+            table,
+            position: marker.clone(),
+            written: marker,
+            file: None,
+            bucket: None,
+            step_bytes: STEP_BYTES,
+        }
+    }
+
+    /// Reads the items of the next step, or its changes after all items. After a crash, all changes are
+    /// restored again, with the same result.
+    pub async fn read(&mut self) -> Result<Step, RestoreError> {
+        let mut step = Step::default();
+        while step.memory_bytes() < self.step_bytes && !self.position.is_complete() {
+            let mut bucket = match self.bucket.take() {
+                Some(bucket) => bucket,
+                None => self.open_bucket().await?,
+            };
+            match bucket.reader.next().await? {
+                Some(items) => {
+                    bucket.items += items.len() as u64;
+                    let before = step.bytes;
+                    self.add(items, bucket.clock_ms, &mut step);
+                    self.bucket = Some(bucket);
+                    self.throttle.take(step.bytes - before).await;
+                }
+                None => {
+                    if self.target.is_test() {
+                        step.complete.push((self.position.bucket, bucket.saved));
+                    }
+                    self.position.bucket = Bucket(self.position.bucket.0 + 1);
+                    self.position.after = None;
+                }
+            }
+        }
+        if self.position.is_complete() && step.records.is_empty() {
+            self.read_changes(&mut step.changes).await?;
+        }
+        Ok(step)
+    }
+
+    async fn read_changes(&mut self, step: &mut RestoredChanges) -> Result<(), RestoreError> {
+        while step.memory_bytes() < self.step_bytes
+            && let Some(changes) = &mut self.changes
+        {
+            let Some(next) = changes.next().await? else {
+                self.changes = None;
+                return Ok(());
+            };
+            let before = step.bytes();
+            let Target { owned, restore, .. } = &self.target;
+            let new = next.into_iter().filter(|change| self.table.lacks(change));
+            new.for_each(|change| step.add(change, owned, restore));
+            self.throttle.take(step.bytes() - before).await;
+        }
+        Ok(())
+    }
+
+    /// Writes a step with the position after it. The last step completes the partition. Returns whether
+    /// it is complete. A restore test fails if a bucket differs from the backup.
+    pub async fn write(&mut self, step: Step) -> Result<bool, RestoreError> {
+        let (mut records, restored, mut changes) = (step.records, step.changes, Changes::default());
+        let (table, complete) = (self.target.owned.table, step.complete);
+        let marker = keys::group_record(self.target.group, GroupRecord::Restore);
+        let is_complete = self.position.is_complete() && self.changes.is_none();
+        if is_complete {
+            let Target { group, owned, replicas, restore } = &self.target;
+            for (key, value) in restored_group(*group, owned, replicas, self.table.revision(), restore) {
+                changes.put(key, value);
+            }
+            changes.delete(marker);
+        } else {
+            changes.put(marker, self.position.encode());
+        }
+        let (engine, folder) = (Arc::clone(&self.engine), self.scratch.folder("restore")?);
+        threads::blocking(move || -> Result<(), RestoreError> {
+            // The expiry entries of a bucket follow its items. They are imported too: in the memtable, they
+            // would overlap the next file, and RocksDB would have to flush it first.
+            records.sort_unstable();
+            // Imported records are on disk at once, and the position later. After a crash in between, the
+            // step is repeated with the same result.
+            engine.import(&records, folder.path())?;
+            for (bucket, saved) in complete {
+                if let Some(difference) = difference(&*engine, table, bucket, &saved)? {
+                    return Err(RestoreError::Different { bucket, difference });
+                }
+            }
+            let mut written = restored.into_changes(&*engine, table)?;
+            written.append(changes);
+            engine.write(written)?;
+            if is_complete {
+                engine.flush()?;
+            }
+            Ok(())
+        })
+        .await?;
+        self.written = self.position.clone();
+        Ok(is_complete)
+    }
+
+    /// Erases the current bucket, so that the next attempt reads it from its start. Only that checks all
+    /// its items.
+    pub async fn restart_bucket(&mut self) -> Result<(), RestoreError> {
+        if self.written.after.take().is_none() {
+            return Ok(());
+        }
+        let (bucket, mut changes) = (self.written.bucket, Changes::default());
+        changes.delete_range(keys::data_of(
+            self.target.owned.table,
+            BucketRange { first: bucket, last: bucket },
+        ));
+        let marker = keys::group_record(self.target.group, GroupRecord::Restore);
+        changes.put(marker, self.written.encode());
+        let engine = Arc::clone(&self.engine);
+        Ok(threads::blocking(move || engine.write(changes)).await?)
+    }
+
+    /// The approximate size of everything that was restored.
+    pub fn bytes(&self) -> u64 {
+        let (first, next) = (self.target.owned.buckets.first, self.position.bucket);
+        let complete = match next > first {
+            true => self.table.bytes_of(BucketRange { first, last: Bucket(next.0 - 1) }),
+            false => 0,
+        };
+        let current = self.bucket.as_ref().map_or(0, |bucket| {
+            let bytes = self.table.bytes_of(BucketRange { first: next, last: next });
+            share(bytes, bucket.items, bucket.saved.items)
+        });
+        complete + current
+    }
+
+    async fn open_bucket(&mut self) -> Result<OpenBucket, RestoreError> {
+        let number = self.position.bucket;
+        let missing =
+            || BackupError::NotFound(format!("bucket {} of table {}", number.0, self.target.restore.table));
+        let file = self.table.file(number).ok_or_else(missing)?;
+        let reader = match self.file.take().filter(|open| open.path == file.path) {
+            Some(open) => open.reader,
+            None => DataFileReader::open(self.table.store(), file).await?,
+        };
+        let bucket = reader.buckets().iter().find(|bucket| bucket.bucket == u32::from(number.0));
+        let bucket = bucket.ok_or_else(missing)?;
+        let opened = OpenBucket {
+            reader: reader.read(bucket, self.position.after.clone()),
+            saved: bucket.clone(),
+            // The restored time may be later than that of the backup.
+            clock_ms: file.clock_ms.max(self.target.restore.until_ms),
+            items: 0,
+        };
+        self.file = Some(OpenFile { path: file.path.clone(), reader });
+        Ok(opened)
+    }
+
+    fn add(&mut self, items: Vec<Item>, clock_ms: u64, step: &mut Step) {
+        if let Some(last) = items.last() {
+            // A copy, because the key shares the memory of its block.
+            self.position.after = Some(Bytes::copy_from_slice(&last.key));
+        }
+        let Target { owned, restore, .. } = &self.target;
+        for item in items {
+            step.bytes += item.key.len() + item.value.len();
+            let Some(restored) = restored_item(item, owned, self.position.bucket, clock_ms, restore) else {
+                continue;
+            };
+            step.records.push((restored.key, restored.value));
+            step.records.extend(restored.expiry.map(|entry| (entry, Bytes::new())));
+        }
+    }
+}
+
+/// The number of items in some buckets.
+pub(super) fn count_items(view: &dyn StateView, table: TableId, buckets: BucketRange) -> StateResult<u64> {
+    let mut count = 0;
+    for bucket in buckets.iter() {
+        let mut items = view.iterate(&keys::items_of(table, bucket), false)?;
+        while items.current().is_some() {
+            count += 1;
+            items.advance()?;
+        }
+    }
+    Ok(count)
+}
+
+/// Compares a restored bucket with its entry in the backup. None: it has the same items.
+fn difference(
+    view: &dyn StateView,
+    table: TableId,
+    bucket: Bucket,
+    saved: &BackupBucket,
+) -> StateResult<Option<String>> {
+    let mut digest = BucketDigest::default();
+    let mut items = view.iterate(&keys::items_of(table, bucket), false)?;
+    while let Some((key, value)) = items.current() {
+        digest.add(&stored_item(table, bucket, key, value)?);
+        items.advance()?;
+    }
+    Ok(digest.difference(saved))
+}
+
+#[cfg(test)]
+impl PartitionRestore {
+    /// Makes each step as small as possible.
+    pub fn with_small_steps(self) -> Self {
+        self.with_steps_of(1)
+    }
+
+    /// Changes the size of a step.
+    pub fn with_steps_of(self, step_bytes: usize) -> Self {
+        Self { step_bytes, ..self }
+    }
+}
+
+#[cfg(test)]
+impl Step {
+    /// The number of records of items.
+    pub fn records(&self) -> usize {
+        self.records.len()
+    }
+}

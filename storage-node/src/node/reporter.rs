@@ -1,0 +1,241 @@
+//! Sends this node's reports to the metadata leader, and receives the leaders of partitions, the
+//! common time and the list of problems.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use placement::{ClusterId, NodeId, PartitionId, ReplicaId};
+use proto::v1::{
+    DamageReport, DamagedReplica, GroupReport, NodeLoad, ReportRequest, ReportResponse, SecurityReport,
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::backup::Restorer;
+use crate::control::SUPPORTED_CLUSTER_VERSION;
+use crate::control::meta_client::MetaClient;
+use crate::control::meta_leader::MetaLeader;
+use crate::control::node_clock::NodeClock;
+use crate::control::node_settings::SharedSettings;
+use crate::observability::metrics::Metrics;
+use crate::observability::metrics::process::{self, ProcessorMeter};
+use crate::observability::recent::RecentOperations;
+use crate::raft::Groups;
+use crate::raft::log::Log;
+use crate::raft::network::rpc;
+use crate::router::Router;
+use crate::seams::clock;
+use crate::security::access::AccessControl;
+use crate::security::tls::Tls;
+use crate::storage::damage::Damage;
+use crate::storage::disk::DiskMonitor;
+
+/// The interval between reports. A report is sent earlier if this node has become or ceased to be a
+/// leader.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause after a report, as a multiple of the time to create it. During many elections, the leaders
+/// change all the time, and the reports of a thousand replicas would slow the elections down.
+const REPORT_PAUSE_FACTOR: u32 = 10;
+
+/// Sends the reports of a node.
+pub struct Reporter {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// This node.
+    pub node: NodeId,
+    /// Connections to the metadata leader.
+    pub meta_client: Arc<MetaClient>,
+    /// This node's state as metadata leader.
+    pub meta: Arc<MetaLeader>,
+    /// This node's replicas.
+    pub groups: Arc<Groups>,
+    /// Receives the leaders of partitions.
+    pub router: Arc<Router>,
+    /// The disk usage.
+    pub disk: Arc<DiskMonitor>,
+    /// The damaged files.
+    pub damage: Arc<Damage>,
+    /// The log of all groups.
+    pub log: Arc<Log>,
+    /// The clock that timestamps log entries.
+    pub clocks: NodeClock,
+    /// The metrics of this node.
+    pub metrics: Arc<Metrics>,
+    /// The cluster settings.
+    pub settings: Arc<SharedSettings>,
+    /// The certificates.
+    pub tls: Arc<Tls>,
+    /// Knows the insecure clients.
+    pub access: Arc<AccessControl>,
+    /// Restores partitions on this node.
+    pub restorer: Arc<Restorer>,
+    /// Cancelled when the cluster has removed this node.
+    pub removed: CancellationToken,
+}
+
+impl Reporter {
+    /// Runs until the token is cancelled.
+    pub async fn run(self, stop: CancellationToken) {
+        let began = clock::now();
+        let mut last = None::<tokio::time::Instant>;
+        // The partitions that this node leads: in the last report, and at the last check.
+        let mut reported = BTreeSet::new();
+        let mut previous = BTreeSet::new();
+        let mut known = 0;
+        let mut recent = RecentOperations::default();
+        let mut processor = ProcessorMeter::default();
+        loop {
+            let due = last.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);
+            // The role of a hibernating replica does not change.
+            let leads = self.groups.matching(|group| match !due && group.hibernation().is_hibernating() {
+                true => previous.contains(&group.group),
+                false => group.is_leader(),
+            });
+            let leads: BTreeSet<PartitionId> = leads.iter().map(|group| group.group).collect();
+            self.metrics.leaderships_won.inc_by(leads.difference(&previous).count() as u64);
+            previous.clone_from(&leads);
+            let mut pause = POLL_INTERVAL;
+            if due || leads != reported {
+                let leaders = leads.iter().filter(|group| **group != PartitionId::META).count();
+                let started = clock::now();
+                let report = self.report(began.elapsed(), leaders, known, &mut recent, &mut processor);
+                self.meta.record_own_report(&report);
+                let sent = clock::now();
+                let cost = sent.duration_since(started);
+                pause = (cost * REPORT_PAUSE_FACTOR).clamp(POLL_INTERVAL, REPORT_INTERVAL);
+                if let Some(mut response) = self.send(report).await {
+                    self.meta.record_problems(std::mem::take(&mut response.problems));
+                    known = self.apply_response(&response, sent.elapsed()).await;
+                    reported = leads;
+                }
+                last = Some(clock::now());
+            }
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                () = stop.cancelled() => return,
+            }
+        }
+    }
+
+    fn report(
+        &self,
+        uptime: Duration,
+        leaders: usize,
+        leaders_known: u64,
+        recent: &mut RecentOperations,
+        processor: &mut ProcessorMeter,
+    ) -> ReportRequest {
+        let groups = self.groups.all();
+        let mut expired_keys = 0;
+        let reports = groups.iter().map(|group| {
+            let mut report = group.report();
+            report.expired_keys = group.expired_keys().unwrap_or_default();
+            expired_keys += report.expired_keys;
+            for follower in &mut report.followers {
+                follower.snapshot_transfer =
+                    self.groups.snapshot_progress(group.group, ReplicaId(follower.replica));
+            }
+            report.approximate_bytes = self.groups.engine().approximate_bytes(&group.applied().ranges());
+            report
+        });
+        let reports: Vec<GroupReport> = reports.collect();
+        self.metrics.expired_keys.set(expired_keys);
+        let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let (operations, write_queue_full) = recent.update(&self.metrics, clock::now());
+        let led = reports.iter().filter(|group| group.is_leader && group.partition != PartitionId::META.0);
+        let executed = led.map(|group| group.versions + group.reads).fold(0, u64::saturating_add);
+        let (processor_used_ms, processor_free_ms) = processor.measure(executed);
+        let load = NodeLoad {
+            replicas: groups.iter().filter(|group| group.group != PartitionId::META).count() as u64,
+            leaders: leaders as u64,
+            disk_free_bytes: self.disk.free_bytes(),
+            disk_total_bytes: self.disk.total_bytes(),
+            disk_reserved_bytes: self.disk.min_free_bytes(),
+            disk_used_bytes: self.disk.used_bytes(),
+            memory_bytes: process::resident_bytes().unwrap_or(0),
+            disk_nearly_full: self.disk.is_nearly_full(),
+            uptime_ms: milliseconds(uptime),
+            log_stalled_ms: milliseconds(self.log.metrics().waiting_for_disk()),
+            write_queue_full,
+            processor_used_ms,
+            processor_free_ms,
+        };
+        let (insecure_connections, insecure_clients) = self.access.insecure_clients();
+        let mode = self.access.policy().mode.to_string();
+        let security = SecurityReport { mode, insecure_connections, insecure_clients, ..self.tls.report() };
+        ReportRequest {
+            cluster: self.cluster.to_bytes().to_vec().into(),
+            node: self.node.to_bytes().to_vec().into(),
+            load: Some(load),
+            damage: self.damage_report(&reports),
+            groups: reports,
+            clock_ms: self.clocks.wall_ms(),
+            supports_version: SUPPORTED_CLUSTER_VERSION,
+            leaders_known,
+            agreed_clock_ms: self.clocks.agreed_ms().unwrap_or(0),
+            settings: Some(self.settings.report()),
+            security: Some(security),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            restores: self.restorer.reports(),
+            operations,
+        }
+    }
+
+    fn damage_report(&self, running: &[GroupReport]) -> Option<DamageReport> {
+        let running =
+            running.iter().filter(|group| group.is_damaged).map(|group| (group.partition, group.replica));
+        let stopped = self.groups.damaged().into_iter().map(|damaged| (damaged.group.0, damaged.replica.0));
+        let replicas =
+            running.chain(stopped).collect::<BTreeSet<_>>().into_iter().map(|(partition, replica)| {
+                DamagedReplica { partition, replica, lacks_source: self.damage.lacks_source(partition) }
+            });
+        let report = DamageReport { replicas: replicas.collect(), ..self.damage.report() };
+        self.metrics.replicas_damaged.set(report.replicas.len() as u64);
+        Some(report).filter(|report| *report != DamageReport::default())
+    }
+
+    async fn send(&self, report: ReportRequest) -> Option<ReportResponse> {
+        if self.meta_client.is_leader() {
+            let response = self.meta.record_report(self.node, report);
+            return (!response.not_leader).then_some(response);
+        }
+        let candidates = self.meta_client.candidates();
+        let address = candidates.first()?.clone();
+        let channel = self.meta_client.channel(&address).await.ok()?;
+        let mut request = tonic::Request::new(report);
+        request.set_timeout(REPORT_TIMEOUT);
+        match rpc::client(channel).report(request).await {
+            Ok(response) => {
+                let response = response.into_inner();
+                if response.not_leader {
+                    self.meta_client.forget_leader(&address);
+                    self.meta_client.note_leader(&response.meta_leader_address);
+                    return None;
+                }
+                Some(response)
+            }
+            Err(_) => {
+                self.meta_client.forget_leader(&address);
+                None
+            }
+        }
+    }
+
+    async fn apply_response(&self, response: &ReportResponse, took: Duration) -> u64 {
+        if response.removed {
+            self.removed.cancel();
+        }
+        for hint in &response.leaders {
+            if let Some(node) = NodeId::from_bytes(&hint.node) {
+                self.router.note_leader(PartitionId(hint.partition), node);
+            }
+        }
+        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        if self.clocks.check_skew(response.common_clock_ms, took_ms) {
+            self.groups.hand_over_all(&std::collections::HashSet::new(), Duration::from_millis(500)).await;
+        }
+        response.leaders_known
+    }
+}

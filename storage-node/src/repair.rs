@@ -1,0 +1,14 @@
+//! Finds and repairs damaged data, and continues after the loss of a majority.
+//!
+//! ```text
+//!   scrub ─▶ a damaged file, or a replica that differs ─▶ replicas: a new copy ─▶ quarantine: the old data
+//!   a damaged log ─▶ replacement: the node continues with a new id
+//!   a lost majority ─▶ partition_recovery, meta_recovery: one replica continues
+//! ```
+
+pub mod meta_recovery;
+pub mod partition_recovery;
+pub mod quarantine;
+pub mod replacement;
+pub mod replicas;
+pub mod scrub;

@@ -1,0 +1,35 @@
+//! The metadata leader's permission for a node with a damaged log to continue with a new id.
+
+use placement::NodeId;
+use proto::v1::meta_command::Command;
+use proto::v1::{DamageReport, Failure, NodeState, SetNodeState};
+use proto::{convert, failure};
+use state_machine::meta::drain;
+
+use crate::admin::ClusterAdmin;
+
+impl ClusterAdmin {
+    /// Records the report of a node that cannot use its data. If `node` is to replace an old id, this drains
+    /// the old one, or fails with the reason why it must wait.
+    pub(crate) async fn handle_damaged_node(
+        &self,
+        node: NodeId,
+        replaces: Option<NodeId>,
+        damage: DamageReport,
+    ) -> Result<(), Failure> {
+        self.meta.record_damage(replaces.unwrap_or(node), damage);
+        let Some(old) = replaces else { return Ok(()) };
+        let _turn = self.replacement_turn.lock().await;
+        let state = self.meta.state().await?;
+        // The response to an earlier request may have been lost.
+        if state.map().nodes.contains_key(&node) {
+            return Ok(());
+        }
+        drain::can_replace(&state, &self.meta.view().observed(), old).map_err(failure::rejected)?;
+        if state.is_serving(old) {
+            let (node, state) = (convert::node_bytes(old), NodeState::Draining.into());
+            self.propose(Command::SetNodeState(SetNodeState { node, state, presumed_dead: false })).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,340 @@
+//! The repair of damaged state, while the rest of the node serves.
+//!
+//! ```text
+//!   a damaged file ─▶ the replicas with keys in it are suspect ─▶ they transfer leadership
+//!                  ─▶ is there a healthy replica? ─▶ stop ─▶ checkpoint ─▶ delete their state and the file
+//!                  ─▶ fetch: a copy for each ─▶ they continue from their log
+//! ```
+//!
+//! A file that cannot be removed from an open database takes a restart, which sets the whole state aside.
+//! Without any healthy replica, nothing is deleted: the replicas serve what they can read, and compactions
+//! stay off. `docs/internals/decisions/0049-repair-damaged-state-from-other-replicas.md` has the reasons.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, StreamExt};
+use placement::{NodeId, PartitionId};
+use proto::v1::ChangeReplicasRequest;
+use proto::v1::change_replicas_request::Step;
+use state_machine::engine::StateResult;
+use state_machine::keys::KeyRange;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::quarantine::{Quarantine, create_parent};
+use crate::node::{Member, Node};
+use crate::raft::Group;
+use crate::raft::groups::GroupsError;
+use crate::raft::health::Health;
+use crate::seams::{clock, threads};
+use crate::storage::{StateFile, StateFiles};
+
+mod fetch;
+
+/// How often the replicas are checked: without known damage, and with it.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+const BUSY_INTERVAL: Duration = Duration::from_millis(250);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A partition that needs this replica for its majority is unavailable during the repair. So the repair
+/// waits this long for its other replicas, whose node may be restarting.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a file that stays is verified again. An error of the disk may have ended.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_CONCURRENT_REQUESTS: usize = 16;
+
+/// Repairs the damaged state of a node.
+pub(crate) struct Repair {
+    node: Arc<Node>,
+    member: Arc<Member>,
+    /// Notified when replicas need a copy.
+    erased: Notify,
+}
+
+/// What is known about the present damage.
+#[derive(Default)]
+struct Incident {
+    began: Option<Instant>,
+    /// The files that were verified last, and when.
+    verified: Option<(BTreeSet<u64>, Instant)>,
+    /// A suspect partition that has a damaged block.
+    unreadable: Option<PartitionId>,
+}
+
+/// The other replicas of a suspect one.
+struct Sources {
+    group: Arc<Group>,
+    /// The nodes of those that are healthy, and have applied at least as much.
+    healthy: Vec<NodeId>,
+    has_majority: bool,
+}
+
+impl Repair {
+    /// Runs until it is dropped.
+    pub async fn run(node: Arc<Node>, member: Arc<Member>) {
+        let repair = Self { node, member, erased: Notify::new() };
+        let mut incident = Incident::default();
+        // After a crash, a damaged file may still be there although its replicas are erased.
+        repair.step(&mut incident).await;
+        let remove = async {
+            loop {
+                let interval = if incident.began.is_some() { BUSY_INTERVAL } else { IDLE_INTERVAL };
+                let _ = tokio::time::timeout(interval, repair.node.damage.found.notified()).await;
+                repair.step(&mut incident).await;
+            }
+        };
+        tokio::join!(remove, repair.fetch_copies());
+    }
+
+    async fn step(&self, incident: &mut Incident) {
+        let damage = &self.node.damage;
+        damage.forget_if_deleted();
+        if damage.is_state_unusable() {
+            damage.restart.cancel();
+        }
+        if damage.restart.is_cancelled() {
+            return;
+        }
+        match self.remove_damage(incident).await {
+            Ok(()) => {}
+            Err(error) if error.is_damage() && !damage.restart.is_cancelled() => {
+                damage.record_unusable_state(&error.to_string());
+            }
+            Err(error) => {
+                tracing::warn!(%error, "damaged state cannot be removed yet");
+                tokio::time::sleep(IDLE_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn remove_damage(&self, incident: &mut Incident) -> Result<(), GroupsError> {
+        let groups = &self.member.groups;
+        let files = self.damaged_files().await?;
+        let mut suspects = self.mark_suspects(&files);
+        let has_stopped = groups.damaged().iter().any(|damaged| !damaged.is_erased);
+        if files.is_empty() && suspects.is_empty() && !has_stopped {
+            if std::mem::take(incident).began.is_some() {
+                self.on_files(|files| files.set_compactions(true)).await?;
+            }
+            return Ok(());
+        }
+        let began = *incident.began.get_or_insert_with(clock::now);
+        // A follower that hibernates would not notice that its leader stops.
+        suspects.iter().filter(|group| group.is_leader()).for_each(|group| group.hibernation().touch());
+        let is_suspect = |group: &Group| health_of(group) != Health::Healthy;
+        let (enabled, excluded) = (files.is_empty(), HashSet::new());
+        let (_, stopped) = tokio::join!(
+            groups.hand_over(is_suspect, &excluded, LEADER_TRANSFER_TIMEOUT),
+            self.on_files(move |files| files.set_compactions(enabled)),
+        );
+        stopped?;
+        if !self.confirm(&files, incident).await {
+            return Ok(());
+        }
+        let needs_restart = files.iter().any(|file| !file.is_removable);
+        if needs_restart {
+            suspects = groups.all();
+            suspects.sort_unstable_by_key(|group| group.group);
+        }
+        let has_failed = has_stopped || suspects.iter().any(|group| health_of(group) == Health::Failed);
+        let sources = stream::iter(suspects.clone()).map(|group| self.find_sources(group));
+        let sources: Vec<Sources> = sources.buffered(MAX_CONCURRENT_REQUESTS).collect().await;
+        let has_waited = began.elapsed() >= MAJORITY_TIMEOUT;
+        let is_ready = |found: &Sources| !found.healthy.is_empty() && (found.has_majority || has_waited);
+        let divergent =
+            sources.iter().filter(|found| health_of(&found.group) == Health::Divergent && is_ready(found));
+        let divergent: BTreeSet<PartitionId> = divergent.map(|found| found.group.group).collect();
+        if !divergent.is_empty() && !has_stopped {
+            // Without a checkpoint: wrong data must never be copied back.
+            self.flush_sources(&sources).await;
+            return self.remove(&divergent, &[], false).await;
+        }
+        let replicated = || sources.iter().filter(|found| found.group.nodes().len() > 1);
+        let has_sources = replicated().any(is_ready) && (has_waited || replicated().all(is_ready));
+        // Without a source, only what is readable can be copied back from the checkpoint.
+        let is_alone = has_waited || replicated().next().is_none();
+        if !(has_failed
+            || !files.is_empty()
+                && (has_sources || is_alone && self.can_copy_locally(&suspects, incident).await))
+        {
+            for found in sources.iter().filter(|found| is_suspect(&found.group)) {
+                let group = found.group.group;
+                let is_lost =
+                    incident.unreadable == Some(group) || health_of(&found.group) == Health::Divergent;
+                self.node.damage.set_has_source(group.0, !is_lost || !found.healthy.is_empty());
+            }
+            return Ok(());
+        }
+        self.flush_sources(&sources).await;
+        if needs_restart {
+            self.node.damage.record_unusable_state("a damaged file is in level 0");
+            return Ok(());
+        }
+        let failed = suspects.iter().filter(|group| health_of(group) == Health::Failed);
+        self.remove(&failed.map(|group| group.group).collect(), &files, true).await?;
+        *incident = Incident { began: Some(clock::now()), ..Incident::default() };
+        Ok(())
+    }
+
+    /// The damaged files that are still in use.
+    async fn damaged_files(&self) -> StateResult<Vec<StateFile>> {
+        let mut numbers = self.node.damage.state_files();
+        if numbers.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut files = self.on_files(|files| files.list()).await?;
+        files.retain(|file| numbers.remove(&file.number));
+        if !numbers.is_empty() {
+            numbers.into_iter().for_each(|number| self.node.damage.resolve_state_file(number));
+            // They are off from the start, if a damaged file was known then.
+            let enabled = files.is_empty();
+            self.on_files(move |files| files.set_compactions(enabled)).await?;
+        }
+        Ok(files)
+    }
+
+    /// Marks the replicas with keys in these files. Returns all that are not healthy.
+    fn mark_suspects(&self, files: &[StateFile]) -> Vec<Arc<Group>> {
+        let mut groups = self.member.groups.all();
+        for group in &groups {
+            let health = group.applied().health();
+            health.release_abandoned_pin();
+            let has_keys =
+                |file: &StateFile| group.applied().ranges().iter().any(|own| own.overlaps(&file.keys));
+            if files.iter().any(has_keys) { health.set(Health::Suspect) } else { health.clear_suspicion() }
+        }
+        groups.retain(|group| health_of(group) != Health::Healthy);
+        groups.sort_unstable_by_key(|group| group.group);
+        groups
+    }
+
+    /// Verifies the files again. False if one of them is intact.
+    async fn confirm(&self, files: &[StateFile], incident: &mut Incident) -> bool {
+        let numbers: BTreeSet<u64> = files.iter().map(|file| file.number).collect();
+        if incident
+            .verified
+            .as_ref()
+            .is_some_and(|(last, at)| *last == numbers && at.elapsed() < VERIFY_INTERVAL)
+        {
+            return true;
+        }
+        for file in files.iter().cloned() {
+            let number = file.number;
+            if self.on_files(move |files| files.verify(&file)).await.is_ok() {
+                tracing::warn!(number, "a file of the state that could not be read is intact now");
+                self.node.damage.resolve_state_file(number);
+                return false;
+            }
+        }
+        incident.verified = Some((numbers, clock::now()));
+        true
+    }
+
+    async fn find_sources(&self, group: Arc<Group>) -> Sources {
+        let (applied, nodes) = (group.report().applied_index, group.nodes());
+        let (mut healthy, mut running) = (Vec::new(), 0);
+        for node in nodes.iter().filter(|node| self.is_other_responsive_node(**node)) {
+            let report = self.member.meta_client.report_of(*node, group.group).await;
+            let Some(report) = report.filter(|report| !report.is_damaged) else { continue };
+            running += 1;
+            if report.applied_index >= applied {
+                healthy.push(*node);
+            }
+        }
+        Sources { group, healthy, has_majority: running * 2 > nodes.len() }
+    }
+
+    fn is_other_responsive_node(&self, node: NodeId) -> bool {
+        let peers = self.member.router.peers();
+        // Nodes are pinged once they were contacted.
+        node != self.member.node && peers.is_responsive(peers.peer(node).node())
+    }
+
+    /// A source without a majority would not apply its entries again after a crash, and fall behind.
+    async fn flush_sources(&self, sources: &[Sources]) {
+        for found in sources.iter().filter(|found| !found.has_majority) {
+            let step = Some(Step::Flush(true));
+            let request = ChangeReplicasRequest { group: found.group.group.0, step, configuration: None };
+            for node in &found.healthy {
+                self.member.meta_client.change_replicas(*node, request.clone()).await;
+            }
+        }
+    }
+
+    /// Whether these replicas can be copied on this disk. The damaged block then has none of their keys.
+    async fn can_copy_locally(&self, suspects: &[Arc<Group>], incident: &mut Incident) -> bool {
+        let bytes =
+            suspects.iter().map(|group| group.pin().approximate_bytes(&group.applied().ranges())).sum();
+        let is_unreadable = suspects.iter().any(|group| Some(group.group) == incident.unreadable);
+        if is_unreadable || !self.node.disk.has_room_for_replica(bytes) {
+            return false;
+        }
+        for group in suspects {
+            let (state, ranges) = (group.pin(), group.applied().ranges());
+            let read = threads::background(move || {
+                ranges.iter().try_for_each(|range| -> StateResult<()> {
+                    let mut iterator = state.iterate_uncached(range)?;
+                    while iterator.current().is_some() {
+                        iterator.advance()?;
+                    }
+                    Ok(())
+                })
+            });
+            if let Err(error) = read.await {
+                tracing::error!(partition = %group.group, %error, "a replica is damaged, and no other one can repair it: it serves what it can read");
+                incident.unreadable = Some(group.group);
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Stops these replicas and those with keys in the files. Then deletes their state, and the files.
+    async fn remove(
+        &self,
+        damaged: &BTreeSet<PartitionId>,
+        files: &[StateFile],
+        with_checkpoint: bool,
+    ) -> Result<(), GroupsError> {
+        let (groups, damage) = (&self.member.groups, &self.node.damage);
+        let ranges: Vec<KeyRange> = files.iter().map(|file| file.keys.clone()).collect();
+        let Some(_ownership) = groups.stop_damaged(damaged, &ranges).await? else {
+            damage.record_unusable_state("a damaged file has keys of a partition without a replica");
+            return Ok(());
+        };
+        if with_checkpoint {
+            let folder = Quarantine::next_state(&self.node.folder).path(&self.node.folder);
+            // The checkpoint fails with the same error.
+            let _ = create_parent(&folder);
+            self.on_files(move |files| files.checkpoint(&folder)).await?;
+        }
+        groups.erase_stopped(&files.iter().map(StateFile::all_keys).collect::<Vec<_>>()).await?;
+        for file in files.iter().cloned() {
+            let number = file.number;
+            if !self.on_files(move |files| files.remove(&file)).await? {
+                damage.record_unusable_state("RocksDB does not remove a damaged file");
+                return Ok(());
+            }
+            tracing::warn!(number, "a damaged file was removed from the state");
+            damage.resolve_state_file(number);
+        }
+        if !files.is_empty() {
+            self.member.node_calls.saver.release_all();
+        }
+        self.erased.notify_one();
+        Ok(())
+    }
+
+    async fn on_files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn StateFiles) -> T + Send + 'static,
+    ) -> T {
+        let files = Arc::clone(&self.member.node_calls.scrub.files);
+        threads::blocking(move || work(&*files)).await
+    }
+}
+
+fn health_of(group: &Group) -> Health {
+    group.applied().health().get()
+}

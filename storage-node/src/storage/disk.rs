@@ -1,0 +1,219 @@
+//! Disk usage. On a nearly full disk, the node rejects writes that need space while there is still
+//! space for its own log.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+
+use super::compaction_headroom;
+
+/// The space for writes between two checks. On a small disk, it is a fraction of the disk instead.
+const MAX_BYTES_BETWEEN_CHECKS: u64 = 128 << 20;
+const BYTES_BETWEEN_CHECKS_DIVISOR: u64 = 8;
+
+/// At most this fraction of a disk is reserved for the node itself. A disk of size 0 is never
+/// nearly full: some file systems do not report their size.
+const MAX_RESERVED_DIVISOR: u64 = 4;
+/// On a smaller disk, the Raft log and compactions alone can use all the space.
+const MIN_DISK_BYTES: u64 = 512 << 20;
+/// A restore leaves this much space for other writes, and this fraction of the disk in addition.
+const MIN_RESTORE_MARGIN_BYTES: u64 = 32 << 20;
+const RESTORE_MARGIN_DIVISOR: u64 = 100;
+/// A buffer of the Raft log has at most this fraction of the disk. The segments of the log take almost
+/// three times the size of a buffer, also when they are empty.
+const LOG_BUFFER_DIVISOR: u64 = 64;
+
+/// The space that the node reserves for itself. The process exits if its log or a compaction runs
+/// out of space.
+fn reserved_bytes(total: u64) -> u64 {
+    let needs =
+        compaction_headroom(total) + MAX_BYTES_BETWEEN_CHECKS.min(total / BYTES_BETWEEN_CHECKS_DIVISOR);
+    needs.min(total / MAX_RESERVED_DIVISOR)
+}
+
+/// Monitors the file system of the data folder.
+#[derive(Debug)]
+pub struct DiskMonitor {
+    path: PathBuf,
+    percent: AtomicU8,
+    nearly_full: AtomicBool,
+    free_bytes: AtomicU64,
+    total_bytes: AtomicU64,
+    used_bytes: AtomicU64,
+}
+
+impl DiskMonitor {
+    /// Creates a monitor. The disk is nearly full if less than `percent` of it is free, or less
+    /// than the node reserves for itself. 0: never.
+    pub fn new(path: &Path, percent: u8) -> io::Result<Self> {
+        let watch = Self {
+            path: path.to_owned(),
+            percent: AtomicU8::new(percent),
+            nearly_full: AtomicBool::new(false),
+            free_bytes: AtomicU64::new(0),
+            total_bytes: AtomicU64::new(0),
+            used_bytes: AtomicU64::new(0),
+        };
+        watch.refresh()?;
+        let total = watch.total_bytes();
+        if (1..MIN_DISK_BYTES).contains(&total) {
+            tracing::warn!(
+                total,
+                needed = MIN_DISK_BYTES,
+                "the disk is too small: writes may soon be rejected permanently"
+            );
+        }
+        Ok(watch)
+    }
+
+    /// The disk is nearly full if less than this is free.
+    pub fn min_free_bytes(&self) -> u64 {
+        let total = self.total_bytes();
+        match u64::from(self.percent()) {
+            0 => 0,
+            percent => (total / 100 * percent).max(reserved_bytes(total)),
+        }
+    }
+
+    /// Reads the disk usage again, and returns whether the disk is nearly full.
+    pub fn refresh(&self) -> io::Result<bool> {
+        let disk = rustix::fs::statvfs(&self.path)?;
+        let (free, total) = (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize);
+        self.free_bytes.store(free, Ordering::Relaxed);
+        self.total_bytes.store(total, Ordering::Relaxed);
+        let before = self.nearly_full.load(Ordering::Relaxed);
+        let needed = self.min_free_bytes();
+        // Hysteresis: one more percent must be free before writes are accepted again.
+        let full = needed > 0 && free < needed + if before { total / 100 } else { 0 };
+        if full != before {
+            self.nearly_full.store(full, Ordering::Relaxed);
+            if full {
+                tracing::error!(
+                    free,
+                    total,
+                    "the disk is nearly full: writes are rejected, reads and deletes continue"
+                );
+            } else {
+                tracing::info!(free, total, "the disk has free space again: writes are accepted");
+            }
+        }
+        Ok(full)
+    }
+
+    /// Measures the size of the data folder.
+    pub fn measure_usage(&self) {
+        self.used_bytes.store(folder_size(&self.path), Ordering::Relaxed);
+    }
+
+    /// Whether writes must be rejected.
+    pub fn is_nearly_full(&self) -> bool {
+        self.nearly_full.load(Ordering::Relaxed)
+    }
+
+    /// The limit in percent.
+    pub fn percent(&self) -> u8 {
+        self.percent.load(Ordering::Relaxed)
+    }
+
+    /// Changes the limit. It takes effect at the next [`DiskMonitor::refresh`].
+    pub fn set_percent(&self, percent: u8) {
+        self.percent.store(percent, Ordering::Relaxed);
+    }
+
+    /// The number of bytes that can be written before the disk is nearly full.
+    pub fn spare_bytes(&self) -> u64 {
+        match self.total_bytes() {
+            0 => u64::MAX,
+            _ => self.free_bytes().saturating_sub(self.min_free_bytes()),
+        }
+    }
+
+    /// Whether a new replica of this size leaves enough space for the node's own log.
+    pub fn has_room_for_replica(&self, bytes: u64) -> bool {
+        self.free_bytes().saturating_sub(bytes) >= reserved_bytes(self.total_bytes()) / 2
+    }
+
+    /// Whether a restore may write more. It stops before the disk is nearly full, so that other tables
+    /// still accept writes. It writes faster than the periodic check notices, so this reads the usage again.
+    pub fn has_room_for_restore(&self) -> bool {
+        let margin = MIN_RESTORE_MARGIN_BYTES + self.total_bytes() / RESTORE_MARGIN_DIVISOR;
+        // The periodic check reports errors.
+        !self.refresh().unwrap_or_default() && self.spare_bytes() >= margin
+    }
+
+    /// Whether there is space for a new file, such as a flushed memtable or a Raft snapshot to
+    /// send.
+    pub fn has_room_for_file(&self) -> bool {
+        self.free_bytes() >= reserved_bytes(self.total_bytes()) / 8
+    }
+
+    /// The size of a buffer of the Raft log: the configured one, or less on a small disk.
+    pub fn log_buffer_bytes(&self, configured: usize) -> usize {
+        match self.total_bytes() {
+            0 => configured,
+            total => configured.min((total.max(MIN_DISK_BYTES) / LOG_BUFFER_DIVISOR) as usize),
+        }
+    }
+
+    /// The free space.
+    pub fn free_bytes(&self) -> u64 {
+        self.free_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The size of the file system.
+    pub fn total_bytes(&self) -> u64 {
+        self.total_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The size of the data folder at the last measurement.
+    pub fn used_bytes(&self) -> u64 {
+        self.used_bytes.load(Ordering::Relaxed)
+    }
+}
+
+/// The size of all files in a folder.
+pub fn folder_size(folder: &Path) -> u64 {
+    let Ok(entries) = std::fs::read_dir(folder) else { return 0 };
+    entries
+        .flatten()
+        .filter_map(|entry| {
+            let kind = entry.metadata().ok()?;
+            Some(if kind.is_dir() { folder_size(&entry.path()) } else { kind.len() })
+        })
+        .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_reserves_a_larger_part_of_a_small_disk() {
+        for (mebibytes, percent) in [(100, 25), (1 << 10, 20), (10 << 10, 9), (100 << 10, 2), (1000 << 10, 0)]
+        {
+            assert_eq!(
+                reserved_bytes(mebibytes << 20) * 100 / (mebibytes << 20),
+                percent,
+                "of {mebibytes} MiB"
+            );
+        }
+        assert_eq!(reserved_bytes(0), 0, "the size is unknown");
+    }
+
+    #[test]
+    fn the_disk_is_nearly_full_below_the_limit() {
+        let folder = tempfile::tempdir().unwrap();
+        let never = DiskMonitor::new(folder.path(), 0).unwrap();
+        assert!(!never.is_nearly_full());
+        assert_eq!(never.spare_bytes(), never.free_bytes());
+        let full = DiskMonitor::new(folder.path(), 100).unwrap();
+        assert!(full.is_nearly_full());
+        assert_eq!(full.spare_bytes(), 0);
+        assert!(full.free_bytes() > 0 && full.total_bytes() >= full.free_bytes());
+        std::fs::write(folder.path().join("x"), [0; 1000]).unwrap();
+        full.measure_usage();
+        assert_eq!(full.used_bytes(), 1000);
+        assert!(full.has_room_for_replica(1000));
+        assert!(!full.has_room_for_replica(full.free_bytes()));
+    }
+}
