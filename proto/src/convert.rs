@@ -254,6 +254,12 @@ impl From<v1::QueryResponse> for v1::ScanResponse {
     }
 }
 
+impl From<v1::meta_command::Command> for v1::MetaCommand {
+    fn from(command: v1::meta_command::Command) -> Self {
+        Self { command: Some(command) }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

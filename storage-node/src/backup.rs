@@ -1,19 +1,36 @@
-//! The part of a node in backups and restores.
+//! Backups and restores.
 //!
 //! ```text
-//!   metadata leader ─▶ Saver:     hold writes ─▶ pin the state ─▶ write items to the store
-//!   partition map   ─▶ Restorer:  read items from the store ─▶ state database ─▶ the groups start
+//!   the metadata leader   calls, restore_calls   requests of users    ─┐
+//!                         job_driver::schedule   scheduled backups     ├─▶ a job ─▶ job_driver
+//!                         monitor                automatic backups    ─┘
+//!                         increments             continuous backup
+//!   each node             Saver:     hold writes ─▶ pin the state ─▶ write items to the store
+//!                         Restorer:  read items from the store ─▶ state database ─▶ the groups start
 //! ```
 //!
-//! The crate `backup` defines the files. Both directions share the rate limit of Raft snapshots, and
-//! use at most [`MAX_MEMORY_BYTES`].
+//! [`plan`] has the decisions, and the crate `backup_store` the files. Saver and restorer share the rate limit
+//! of Raft snapshots, and use at most [`MAX_MEMORY_BYTES`].
+
+use std::sync::Arc;
+
+use self::increments::Increments;
+use self::job_driver::JobDriver;
+use self::jobs::JobProgress;
+use self::monitor::BackupMonitor;
+use self::verification::Verification;
+use crate::control::meta_leader::MetaLeader;
+use crate::control::node_calls::NodeCalls;
+use crate::control::node_clock::NodeClock;
+use crate::seams::tasks::Tasks;
 
 mod calls;
-pub mod increments;
+mod increments;
 mod item;
-pub mod job_driver;
+mod job_driver;
+mod jobs;
 mod moment;
-pub mod monitor;
+mod monitor;
 mod plan;
 mod restore_calls;
 mod restorer;
@@ -21,9 +38,41 @@ mod saver;
 mod stores;
 mod verification;
 
-pub use self::restorer::Restorer;
-pub use self::saver::Saver;
-pub use self::stores::{OpenStore, RealStores, Stores};
+pub use restorer::Restorer;
+pub use saver::Saver;
+pub use stores::{OpenStore, RealStores, Stores};
 
 /// The maximum memory of a node for backups and restores together.
 pub const MAX_MEMORY_BYTES: usize = 96 << 20;
+
+/// The part of the metadata leader in backups. It is idle on other nodes.
+pub struct Backups {
+    meta: Arc<MetaLeader>,
+    node_calls: Arc<NodeCalls>,
+    stores: Arc<Stores>,
+    clocks: NodeClock,
+    pub progress: Arc<JobProgress>,
+    pub increments: Arc<Increments>,
+    monitor: Arc<BackupMonitor>,
+    verification: Verification,
+}
+
+impl Backups {
+    pub fn new(
+        meta: Arc<MetaLeader>,
+        node_calls: Arc<NodeCalls>,
+        stores: Arc<Stores>,
+        clocks: NodeClock,
+    ) -> Arc<Self> {
+        let increments = Increments::new(Arc::clone(&meta), Arc::clone(&node_calls), Arc::clone(&stores));
+        let monitor = BackupMonitor::new(Arc::clone(&meta), Arc::clone(&stores), Arc::clone(&increments));
+        let (progress, verification) = Default::default();
+        Arc::new(Self { meta, node_calls, stores, clocks, progress, increments, monitor, verification })
+    }
+
+    pub fn start(&self, tasks: &Tasks) {
+        tasks.spawn("backup jobs", JobDriver::new(self).run());
+        tasks.spawn("continuous backup", Arc::clone(&self.increments).run());
+        tasks.spawn("backup monitor", Arc::clone(&self.monitor).run());
+    }
+}

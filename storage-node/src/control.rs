@@ -1,12 +1,10 @@
-//! The control plane on a node: its identity, joining a cluster, the map cache, and the tasks of
-//! the metadata leader.
+//! How a node takes part in its cluster: its identity, the map, and the metadata leader.
 //!
 //! ```text
-//!   identity ─▶ join ─▶ map_watcher ◀── map ── the metadata leader ◀── reports ── reporter
-//!                          │                    │
-//!                          │                    ├─ cluster_admin  the Admin API
-//!                          ▼                    ├─ scrub          finds damaged files and replicas that differ
-//!                  Groups::apply_map            └─ scheduler      moves, splits, merges, drains, meta voters
+//!   identity ─▶ join ─▶ map_watcher ◀── map ── meta_leader ◀── meta_client ── other nodes
+//!                          │                    ├─ scheduler    moves, splits, merges, drains, meta voters
+//!                          ▼                    └─ node_calls   requests to single nodes
+//!                  Groups::apply_map
 //! ```
 //!
 //! The decisions are pure functions in `meta`. This module executes them.
@@ -17,6 +15,7 @@ pub mod join;
 pub mod map_watcher;
 pub mod meta_client;
 pub mod meta_leader;
+pub mod new_table;
 pub mod node_calls;
 pub mod node_clock;
 pub mod node_settings;
@@ -25,6 +24,5 @@ pub mod scheduler;
 /// The newest cluster version that this release supports.
 ///
 /// Increase it for a feature that nodes of the previous release would reject or misread, such as a
-/// new command or record. Reject that feature while the `cluster_version()` of the `MapCache` or
-/// `MetaState` is lower.
+/// new command or record. Guard that feature with [`meta_leader::MetaLeader::check_cluster_version`].
 pub const SUPPORTED_CLUSTER_VERSION: u32 = 1;

@@ -11,10 +11,7 @@ use placement::{ClusterId, NodeId, NodeState, PartitionId, ReplicaId, Revision, 
 use proto::Code;
 use proto::failure;
 use proto::v1::meta_command::Command;
-use proto::v1::{
-    Addresses, Failure, InitCluster, InitResponse, JoinResponse, MapResponse, MetaCommand, NodeEntry,
-};
-use tokio::task::JoinHandle;
+use proto::v1::{Addresses, Failure, InitCluster, InitResponse, JoinResponse, MapResponse, NodeEntry};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -28,12 +25,16 @@ use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
 use crate::observability::traces::{Traces, TracesError};
 use crate::seams::clock::WallClock;
+use crate::seams::tasks::Tasks;
 use crate::seams::{clock, runtime};
 use crate::security::access::AccessControl;
 use crate::security::tls::Tls;
 use crate::storage::damage::Damage;
 use crate::storage::disk::DiskMonitor;
 
+mod admin;
+mod calls;
+mod catch_up;
 mod cluster_metrics;
 mod compaction_metrics;
 pub mod databases;
@@ -51,6 +52,7 @@ mod settings;
 mod status;
 mod table_description;
 
+pub use admin::ReceivedCall;
 use databases::{OnDisk, Storage};
 pub use member::{Member, MemberError};
 pub use peer_service::PeerService;
@@ -76,7 +78,7 @@ pub struct Node {
     /// The trace exporter.
     pub traces: Arc<Traces>,
     /// The data folder.
-    pub folder: DataFolder,
+    pub folder: Arc<DataFolder>,
     /// Encrypts the data. None: the data folder is not encrypted.
     pub cipher: Option<Cipher>,
     /// The advertised addresses.
@@ -96,7 +98,7 @@ pub struct Node {
     /// The certificates for clients and other nodes.
     pub tls: Arc<Tls>,
     /// Opens the databases.
-    pub(crate) storage: Arc<dyn Storage>,
+    storage: Arc<dyn Storage>,
     /// The stores of backups.
     pub stores: Arc<Stores>,
     /// When the process started.
@@ -111,7 +113,8 @@ pub struct Node {
     /// Cancelled when the node begins to shut down. It still serves clients, but they should use
     /// other nodes from then on.
     pub leaving: CancellationToken,
-    tasks: Mutex<Vec<JoinHandle<()>>>,
+    /// The tasks that create or join a cluster.
+    tasks: Tasks,
 }
 
 /// Dependencies of a node on its machine. Simulations replace them.
@@ -163,7 +166,7 @@ impl Node {
         environment: Environment,
     ) -> BoxFuture<'static, Result<Arc<Self>, NodeError>> {
         Box::pin(async move {
-            let folder = DataFolder::open(&config.data)?;
+            let folder = Arc::new(DataFolder::open(&config.data)?);
             let cipher = folder.open_cipher(config.encryption_key.as_deref())?;
             let disk = Arc::new(DiskMonitor::new(&config.data, config.storage.min_free_disk_percent)?);
             let metrics = Arc::new(Metrics::new());
@@ -213,7 +216,7 @@ impl Node {
                 join_address: OnceLock::new(),
                 removed: CancellationToken::new(),
                 leaving: CancellationToken::new(),
-                tasks: Mutex::default(),
+                tasks: Tasks::default(),
             });
             match node.folder.identity()? {
                 Some(identity) if identity.cluster.is_some() => node.rejoin(identity).await?,
@@ -347,7 +350,7 @@ impl Node {
     /// Resumes an interrupted creation of the cluster.
     fn resume_creation(self: &Arc<Self>, member: Arc<Member>) {
         let node = Arc::clone(self);
-        let task = tokio::spawn(async move {
+        self.tasks.spawn_finite("create cluster", async move {
             loop {
                 let result = {
                     let _becoming = node.membership_lock.lock().await;
@@ -362,7 +365,6 @@ impl Node {
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
         });
-        self.tasks.lock().push(task);
     }
 
     /// Creates the meta group and its first record. Each step may already have been done.
@@ -386,8 +388,7 @@ impl Node {
             let deadline = clock::now() + Duration::from_secs(10);
             loop {
                 meta.wait_for_leader(Duration::from_secs(1)).await;
-                let command = MetaCommand { command: Some(Command::InitCluster(command.clone())) };
-                match member.meta.propose(command).await {
+                match member.meta.propose(Command::InitCluster(command.clone())).await {
                     Ok(_) => return self.mark_created(),
                     Err(error) if clock::now() > deadline => return Err(error),
                     Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
@@ -467,7 +468,7 @@ impl Node {
             return;
         }
         let node = Arc::clone(self);
-        let task = tokio::spawn(async move {
+        self.tasks.spawn_finite("join cluster", async move {
             let mut last = String::new();
             while node.member().is_err() {
                 for address in &node.config.join {
@@ -483,7 +484,6 @@ impl Node {
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
         });
-        self.tasks.lock().push(task);
     }
 
     /// Begins the shutdown: the node reports that it is not ready and transfers leadership. It
@@ -491,7 +491,7 @@ impl Node {
     /// delay, when load balancers no longer send connections to this node.
     pub async fn leave(&self) {
         self.leaving.cancel();
-        self.tasks.lock().drain(..).for_each(|task| task.abort());
+        self.tasks.stop().await;
         self.transfer_leaders().await;
         if !self.config.shutdown_delay.is_zero() {
             tokio::time::sleep(self.config.shutdown_delay).await;
@@ -585,7 +585,7 @@ impl Member {
     }
 
     /// Waits for a short time until this node's map has a table.
-    pub async fn wait_for_table(&self, table: TableId) {
+    async fn wait_for_table(&self, table: TableId) {
         let mut map = self.router.watch_map();
         let known = map.wait_for(|map| map.map().tables.contains_key(&table));
         let _ = tokio::time::timeout(MAP_TIMEOUT, known).await;

@@ -9,4 +9,5 @@ pub mod fatal;
 pub mod network;
 pub mod runtime;
 pub mod simulation;
+pub mod tasks;
 pub mod threads;

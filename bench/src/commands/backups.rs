@@ -16,8 +16,8 @@ use bench::{
     target::{Routing, Trilith},
 };
 use proto::v1::{
-    ChangeSettingsRequest, CreateTableRequest, DescribeTableRequest, DropTableRequest, HistorySettings,
-    ListBackupsRequest, RestoreRequest, SettingUpdate, StartBackupRequest,
+    ChangeSettingsRequest, CreateTableRequest, DescribeTableRequest, DropTableRequest, GetJobRequest,
+    HistorySettings, ListBackupsRequest, RestoreTableRequest, SettingUpdate, StartBackupRequest,
 };
 use tempfile::TempDir;
 use tokio::{process::Command, time::sleep};
@@ -245,12 +245,11 @@ impl Benchmark<'_> {
     }
 
     async fn back_up(&self) -> anyhow::Result<()> {
-        let mut id = String::new();
+        let id = self.admin.start_backup(StartBackupRequest {}).await?.job.unwrap_or_default().id;
         poll(async || {
-            let response = self.admin.start_backup(StartBackupRequest { id: id.clone() }).await?;
+            let response = self.admin.get_job(GetJobRequest { id: id.clone() }).await?;
             let job = response.job.context("the response has no job")?;
             ensure!(job.failure.is_empty(), "the backup has failed: {}", job.failure);
-            id = job.id;
             Ok(job.ended_ms != 0)
         })
         .await
@@ -258,7 +257,13 @@ impl Benchmark<'_> {
 
     async fn restore(&self, name: &str) -> anyhow::Result<()> {
         let (name, table) = (name.to_owned(), TABLE.to_owned());
-        self.admin.restore(RestoreRequest { name: name.clone(), table, ..RestoreRequest::default() }).await?;
+        self.admin
+            .restore_table(RestoreTableRequest {
+                name: name.clone(),
+                table,
+                ..RestoreTableRequest::default()
+            })
+            .await?;
         let request = DescribeTableRequest { name, ..DescribeTableRequest::default() };
         poll(async || Ok(self.admin.describe_table(request.clone()).await?.restore.is_none())).await
     }

@@ -14,9 +14,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use proto::v1::{
-    MapResponse, NodeEntry, PartitionEntry, TableEntry, admin_server::AdminServer, kv_server::KvServer,
-};
+use proto::v1::{MapResponse, NodeEntry, PartitionEntry, TableEntry, kv_server::KvServer};
+use scripted::PartialAdmin as _;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 
@@ -98,7 +97,7 @@ impl Server {
         let endpoints = vec![listener.local_addr().unwrap().to_string()];
         let router = tonic::transport::Server::builder()
             .add_service(KvServer::new(kv::Kv(Arc::clone(&state))))
-            .add_service(AdminServer::new(admin::Admin(Arc::clone(&state))));
+            .add_service(admin::Admin(Arc::clone(&state)).into_server());
         tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
         Self { state, endpoints }
     }

@@ -9,8 +9,8 @@ use clap::{Args, Subcommand};
 use placement::ClusterId;
 use proto::v1::{
     BackupJob, BackupSource, BackupSummary, ChangeSettingsRequest, CheckBackupStoreRequest,
-    DeleteBackupRequest, ListBackupsRequest, ListSettingsRequest, MarkBackupRequest, RestoreRequest,
-    StartBackupRequest, StartBackupResponse, VerifyBackupRequest,
+    DeleteBackupRequest, GetJobRequest, JobStatus, ListBackupsRequest, ListSettingsRequest,
+    MarkBackupRequest, StartBackupRequest, TestBackupRequest, VerifyBackupRequest,
 };
 use serde_json::{Value, json};
 use trilith_client::{Admin, Error, Item};
@@ -216,7 +216,7 @@ impl Store {
 impl Now {
     async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let admin = connect(global).await?;
-        let mut started = admin.start_backup(StartBackupRequest::default()).await?;
+        let mut started = admin.start_backup(StartBackupRequest {}).await?;
         if let Some(running) = started.job.as_ref().filter(|_| started.already) {
             note(format_args!(
                 "waiting for {}, which has started earlier and can lack the last writes",
@@ -226,7 +226,7 @@ impl Now {
                 note("no new backup was started");
                 return Ok(Exit::Failed);
             }
-            started = admin.start_backup(StartBackupRequest::default()).await?;
+            started = admin.start_backup(StartBackupRequest {}).await?;
         }
         let id = started.job.unwrap_or_default().id;
         if self.no_wait {
@@ -355,11 +355,7 @@ pub(super) async fn wait_unless_interrupted<T>(
 
 /// Waits until a job has succeeded. Returns `None` if the user interrupts this, or after --timeout. The
 /// job continues then.
-async fn wait_for_job(
-    global: &Global,
-    admin: &Admin,
-    id: &str,
-) -> anyhow::Result<Option<StartBackupResponse>> {
+async fn wait_for_job(global: &Global, admin: &Admin, id: &str) -> anyhow::Result<Option<JobStatus>> {
     let ended = wait_for_end(global, admin, id).await?;
     match ended.as_ref().and_then(|ended| ended.job.as_ref()) {
         Some(job) if !job.failure.is_empty() => bail!("{id} failed: {}", job.failure),
@@ -372,12 +368,12 @@ pub(super) async fn wait_for_end(
     global: &Global,
     admin: &Admin,
     id: &str,
-) -> anyhow::Result<Option<StartBackupResponse>> {
+) -> anyhow::Result<Option<JobStatus>> {
     let mut display = JobDisplay::new();
-    let mut last = StartBackupResponse::default();
+    let mut last = JobStatus::default();
     let ended = wait_unless_interrupted(global, async {
         loop {
-            match admin.start_backup(StartBackupRequest { id: id.to_owned() }).await {
+            match admin.get_job(GetJobRequest { id: id.to_owned() }).await {
                 Ok(response) => last = response,
                 // The job continues, and the cluster may respond to the next poll.
                 Err(error) if error.is_unreachable() => last.problem = error.to_string(),
@@ -469,11 +465,9 @@ async fn verify(admin: &Admin, source: BackupSource, out: &mut Output) -> anyhow
 
 async fn test(global: &Global, source: BackupSource, out: &mut Output) -> anyhow::Result<Exit> {
     let admin = connect(global).await?;
-    let request = RestoreRequest { source: Some(source), is_test: true, ..RestoreRequest::default() };
-    let response = admin.restore(request.clone()).await?;
-    note_cluster(request.source.as_ref(), response.source.as_ref());
-    let backup = response.source.unwrap_or_default().backup;
-    let test = response.job.unwrap_or_default();
+    let test = admin.test_backup(TestBackupRequest { source: Some(source.clone()) }).await?;
+    note_cluster(Some(&source), test.source.as_ref());
+    let backup = test.source.unwrap_or_default().backup;
     let Some(ended) = wait_for_job(global, &admin, &test.id).await? else {
         note("the restore test continues: `trilith backup list` shows its result");
         return Ok(Exit::Failed);

@@ -6,8 +6,9 @@ use anyhow::bail;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use proto::v1::{
-    CompactNodeRequest, ListNodesRequest, ListPartitionsRequest, MapResponse, NodeEntry, NodeRequest,
-    NodeResponse, NodeState, NodeStatus, PartitionEntry, TableEntry,
+    CanRestartRequest, CompactNodeRequest, DrainNodeRequest, ListNodesRequest, ListPartitionsRequest,
+    MapResponse, NodeEntry, NodeResponse, NodeState, NodeStatus, PartitionEntry, RemoveNodeRequest,
+    TableEntry, UndrainNodeRequest,
 };
 use serde_json::json;
 use trilith_client::Admin;
@@ -98,7 +99,7 @@ impl NodeCommand {
                         "{id} cannot be drained: {why}; add a node first, or use --force to move only the leaders"
                     );
                 }
-                let mut answer = admin.drain_node(NodeRequest { node: id.clone() }).await?;
+                let mut answer = admin.drain_node(DrainNodeRequest { node: id.clone() }).await?;
                 if wait {
                     let Some(drained) = global.wait(await_drained(&admin, answer)).await? else {
                         let timeout = show_duration(global.timeout.unwrap_or_default());
@@ -111,13 +112,13 @@ impl NodeCommand {
                 show_node(&answer, out)?;
             }
             Self::Undrain(Named { id }) => {
-                show_node(&admin.undrain_node(NodeRequest { node: id }).await?, out)?;
+                show_node(&admin.undrain_node(UndrainNodeRequest { node: id }).await?, out)?;
             }
             Self::Remove(Named { id }) => {
-                show_node(&admin.remove_node(NodeRequest { node: id }).await?, out)?;
+                show_node(&admin.remove_node(RemoveNodeRequest { node: id }).await?, out)?;
             }
             Self::CanRestart(Named { id }) => {
-                let answer = admin.can_restart(NodeRequest { node: id }).await?;
+                let answer = admin.can_restart(CanRestartRequest { node: id }).await?;
                 out.show(
                     || if answer.can_restart { "yes".to_owned() } else { format!("no: {}", answer.reason) },
                     || json!({"can_restart": answer.can_restart, "reason": answer.reason, "blocking": answer.blocking}),

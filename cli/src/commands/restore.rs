@@ -6,7 +6,9 @@ use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use placement::after_prefix;
 use proto::restore::{format_time, table_summary};
-use proto::v1::{DescribeTableRequest, RestoreProgress, RestoreRequest, TableRestore};
+use proto::v1::{
+    DescribeTableRequest, RestoreClusterRequest, RestoreProgress, RestoreTableRequest, TableRestore,
+};
 use serde_json::{Value, json};
 use trilith_client::{Admin, Error};
 
@@ -62,18 +64,16 @@ impl Restore {
         let admin = connect(global).await?;
         let name = self.new_name.unwrap_or_else(|| self.table_name.clone());
         let start = self.prefix.map(bytes).unwrap_or_default();
-        let request = RestoreRequest {
+        let request = RestoreTableRequest {
             name: name.clone(),
             source: Some(Source { id: self.backup, store: self.store, cluster: self.cluster }.into()),
             table: self.table_name,
             end: after_prefix(&start),
             start,
             to: self.to.unwrap_or_default(),
-            ..RestoreRequest::default()
         };
-        let response = admin.restore(request.clone()).await?;
-        note_cluster(request.source.as_ref(), response.source.as_ref());
-        let mut table = response.table.unwrap_or_default();
+        let mut table = admin.restore_table(request.clone()).await?;
+        note_cluster(request.source.as_ref(), table.source.as_ref());
         if !self.no_wait {
             let Some(restored) = wait_for_table(global, &admin, &name, table.started_ms).await? else {
                 note(format_args!(
@@ -98,10 +98,10 @@ pub async fn restore_cluster(
     out: &mut Output,
 ) -> anyhow::Result<Exit> {
     let admin = connect(global).await?;
-    let request = RestoreRequest { source: Some(source.into()), to, ..RestoreRequest::default() };
-    let response = admin.restore(request.clone()).await?;
-    note_cluster(request.source.as_ref(), response.source.as_ref());
-    let ended = match wait_for_end(global, &admin, &response.job.unwrap_or_default().id).await {
+    let request = RestoreClusterRequest { source: Some(source.into()), to };
+    let job = admin.restore_cluster(request.clone()).await?;
+    note_cluster(request.source.as_ref(), job.source.as_ref());
+    let ended = match wait_for_end(global, &admin, &job.id).await {
         Err(error) if matches!(error.downcast_ref(), Some(Error::PermissionDenied(_))) => {
             let advice = "the restore continues, and the cluster requires security now: repeat the command as an admin of the saved cluster";
             return Err(error.context(advice));

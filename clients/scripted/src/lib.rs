@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails where its scripted cluster does")]
 
+mod admin;
 mod cut;
 mod node;
 mod store;
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use proto::v1::{Addresses, MapResponse, NodeEntry, PartitionEntry, TableEntry};
 use trilith_client::{Client, Options};
 
+pub use admin::{MapStream, PartialAdmin};
 pub use node::{Node, Step};
 pub use store::Store;
 

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
-use proto::v1::admin_server::{Admin, AdminServer};
 use proto::v1::error_detail::Detail;
 use proto::v1::kv_server::{Kv, KvServer};
-use proto::v1::{self, Failure, MapResponse, NotLeader, Retry, ScanResponse, StreamResponse};
+use proto::v1::{self, Failure, NotLeader, Retry, ScanResponse, StreamResponse};
 use proto::{Code, OperationKind, TypedOperation};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::{TcpListenerStream, WatchStream};
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::admin::{MapStream, PartialAdmin};
 use crate::cut::{Disconnector, start_proxy};
 use crate::store::Store;
 
@@ -83,7 +83,7 @@ impl Node {
         });
         let served = tonic::transport::Server::builder()
             .add_service(KvServer::new(Service(Arc::clone(&state))))
-            .add_service(AdminServer::new(Service(Arc::clone(&state))))
+            .add_service(Service(Arc::clone(&state)).into_server())
             .serve_with_incoming(TcpListenerStream::new(listener));
         tokio::spawn(served);
         Self { address, state }
@@ -264,76 +264,21 @@ kv! {
     copy, CopyRequest, CopyResponse;
 }
 
-macro_rules! not_scripted {
-    ($($name:ident, $request:ident, $response:ident;)*) => {
-        #[tonic::async_trait]
-        impl Admin for Service {
-            type MapStream = ResponseStream<MapResponse>;
+#[tonic::async_trait]
+impl PartialAdmin for Service {
+    fn map(&self, request: v1::MapRequest) -> MapStream {
+        let maps = WatchStream::new(self.0.store.map.subscribe()).map(Ok);
+        if request.watch { Box::pin(maps) } else { Box::pin(maps.take(1)) }
+    }
 
-            async fn map(&self, request: Request<v1::MapRequest>) -> Result<Response<Self::MapStream>, Status> {
-                let maps = WatchStream::new(self.0.store.map.subscribe()).map(Ok);
-                let answers: ResponseStream<_> =
-                    if request.into_inner().watch { Box::pin(maps) } else { Box::pin(maps.take(1)) };
-                Ok(Response::new(answers))
-            }
-
-            async fn create_table(
-                &self,
-                request: Request<v1::CreateTableRequest>,
-            ) -> Result<Response<v1::CreateTableResponse>, Status> {
-                let table = v1::TableEntry { name: request.into_inner().name, ..v1::TableEntry::default() };
-                self.unary(None, v1::GetRequest::default()).await?;
-                Ok(Response::new(v1::CreateTableResponse { table: Some(table) }))
-            }
-
-            $(async fn $name(&self, _: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
-                Err(Status::unimplemented("not scripted"))
-            })*
-        }
-    };
-}
-
-not_scripted! {
-    init, InitRequest, InitResponse;
-    join, JoinRequest, JoinResponse;
-    status, StatusRequest, StatusResponse;
-    list_nodes, ListNodesRequest, ListNodesResponse;
-    alter_table, AlterTableRequest, AlterTableResponse;
-    drop_table, DropTableRequest, DropTableResponse;
-    list_tables, ListTablesRequest, ListTablesResponse;
-    describe_table, DescribeTableRequest, DescribeTableResponse;
-    list_partitions, ListPartitionsRequest, ListPartitionsResponse;
-    plan_rebalance, PlanRebalanceRequest, PlanRebalanceResponse;
-    start_moves, StartMovesRequest, StartMovesResponse;
-    list_moves, ListMovesRequest, ListMovesResponse;
-    cancel_move, CancelMoveRequest, CancelMoveResponse;
-    drain_node, NodeRequest, NodeResponse;
-    undrain_node, NodeRequest, NodeResponse;
-    remove_node, NodeRequest, NodeResponse;
-    can_restart, NodeRequest, CanRestartResponse;
-    transfer_leaders, NodeRequest, TransferLeadersResponse;
-    compact_node, CompactNodeRequest, CompactNodeResponse;
-    scrub, ScrubRequest, ScrubResponse;
-    set_cluster_version, SetClusterVersionRequest, SetClusterVersionResponse;
-    list_settings, ListSettingsRequest, ListSettingsResponse;
-    change_settings, ChangeSettingsRequest, ChangeSettingsResponse;
-    settings_history, SettingsHistoryRequest, SettingsHistoryResponse;
-    list_events, ListEventsRequest, ListEventsResponse;
-    list_slow_operations, ListSlowOperationsRequest, ListSlowOperationsResponse;
-    list_users, ListUsersRequest, ListUsersResponse;
-    put_user, PutUserRequest, PutUserResponse;
-    drop_user, DropUserRequest, DropUserResponse;
-    put_token_issuer, PutTokenIssuerRequest, PutTokenIssuerResponse;
-    current_user, CurrentUserRequest, CurrentUserResponse;
-    start_backup, StartBackupRequest, StartBackupResponse;
-    list_backups, ListBackupsRequest, ListBackupsResponse;
-    verify_backup, VerifyBackupRequest, VerifyBackupResponse;
-    delete_backup, DeleteBackupRequest, DeleteBackupResponse;
-    mark_backup, MarkBackupRequest, MarkBackupResponse;
-    check_backup_store, CheckBackupStoreRequest, CheckBackupStoreResponse;
-    restore, RestoreRequest, RestoreResponse;
-    recover, RecoverRequest, RecoverResponse;
-    recover_metadata, RecoverMetadataRequest, RecoverMetadataResponse;
+    async fn create_table(
+        &self,
+        request: Request<v1::CreateTableRequest>,
+    ) -> Result<Response<v1::CreateTableResponse>, Status> {
+        let table = v1::TableEntry { name: request.into_inner().name, ..v1::TableEntry::default() };
+        self.unary(None, v1::GetRequest::default()).await?;
+        Ok(Response::new(v1::CreateTableResponse { table: Some(table) }))
+    }
 }
 
 fn timeout_of(metadata: &tonic::metadata::MetadataMap) -> Option<Duration> {

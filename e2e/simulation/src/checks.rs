@@ -182,7 +182,7 @@ fn number_at(sites: &[Rc<Site>], moment: &Moment, table: u32, key: &str) -> anyh
     let holder = moment.held.iter().find(|(_, runs)| runs.iter().any(has_bucket));
     let state = holder.and_then(|(node, _)| {
         let mut members = sites.iter().filter_map(|site| site.node()?.member().ok());
-        members.find(|member| member.node == *node)?.node_calls.saver.pinned_state(&moment.id)
+        members.find(|member| member.node == *node)?.saver.pinned_state(&moment.id)
     });
     let Some(state) = state else { return Ok(None) };
     let stored = match state.get(&keys::item(TableId(table), bucket, key.as_bytes())) {

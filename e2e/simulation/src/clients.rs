@@ -15,7 +15,10 @@ use e2e::model_workload::ModelWorkload;
 use e2e::reshape;
 use e2e::serializability::SerializabilityCheck;
 use e2e::workload::{ClientBug, Load};
-use proto::v1::{CreateTableRequest, HistorySettings, ListNodesRequest, NodeRequest};
+use proto::v1::{
+    CreateTableRequest, DrainNodeRequest, HistorySettings, ListNodesRequest, TransferLeadersRequest,
+    UndrainNodeRequest,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use trilith_client::{Admin, Client, Options, PutOptions, Table};
@@ -191,7 +194,6 @@ impl Clients {
         loop {
             tokio::time::sleep(Duration::from_millis(random.random_range(500..5_000))).await;
             let node = format!("node-{}", random.random_range(1..=self.nodes));
-            let request = NodeRequest { node: node.clone() };
             let (change, result) = match random.random_range(0..5) {
                 0 | 1 => {
                     let partitions = random.random_range(1..=MAX_PARTITIONS);
@@ -203,16 +205,16 @@ impl Clients {
                     Err(error) => ("move a replica or leader".to_owned(), Err(error)),
                 },
                 3 if self.nodes > 3 => {
-                    let drained = admin.drain_node(request.clone()).await;
+                    let drained = admin.drain_node(DrainNodeRequest { node: node.clone() }).await;
                     tokio::time::sleep(Duration::from_millis(random.random_range(100..4_000))).await;
-                    let undrained = admin.undrain_node(request).await;
+                    let undrained = admin.undrain_node(UndrainNodeRequest { node: node.clone() }).await;
                     (
                         format!("drain {node} temporarily"),
                         drained.and(undrained).map(|_| ()).map_err(Into::into),
                     )
                 }
                 _ => {
-                    let moved = admin.transfer_leaders(request).await;
+                    let moved = admin.transfer_leaders(TransferLeadersRequest { node: node.clone() }).await;
                     (format!("move all leaders off {node}"), moved.map(|_| ()).map_err(Into::into))
                 }
             };

@@ -37,15 +37,14 @@ impl Moment {
         let responses = join_all(nodes.iter().map(|node| async move {
             delay(MAX_HOLD_DELAY_MS).await;
             let response: Result<HoldWritesResponse, Failure> =
-                calls.call(*node, "HoldWrites", hold, REQUEST_TIMEOUT).await;
+                calls.call(*node, hold, REQUEST_TIMEOUT).await;
             Some((*node, response.ok()?.held))
         }));
         let held: Vec<_> = responses.await.into_iter().flatten().collect();
         let pin = &PinStateRequest { moment: id.clone() };
         let responses = join_all(held.iter().map(|(node, _)| async move {
             delay(MAX_PIN_DELAY_MS).await;
-            let response: Result<PinStateResponse, Failure> =
-                calls.call(*node, "PinState", pin, REQUEST_TIMEOUT).await;
+            let response: Result<PinStateResponse, Failure> = calls.call(*node, pin, REQUEST_TIMEOUT).await;
             Some((*node, response.ok()?.held))
         }));
         let confirmed: Vec<_> = responses.await.into_iter().flatten().collect();

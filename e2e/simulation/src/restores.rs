@@ -118,7 +118,7 @@ impl Scenario {
             0..=2 => self.back_up(false).await,
             3 => {
                 self.say("a backup starts in the background");
-                self.admin().start_backup(StartBackupRequest::default()).await?;
+                self.admin().start_backup(StartBackupRequest {}).await?;
                 self.write(name).await
             }
             4..=5 => self.mark().await,
@@ -210,7 +210,7 @@ impl Scenario {
             request = VerifyBackupRequest { source: response.source, after_files: response.files };
         }
         self.await_job().await?;
-        let started = self.admin().start_backup(StartBackupRequest::default()).await?.job.unwrap_or_default();
+        let started = self.admin().start_backup(StartBackupRequest {}).await?.job.unwrap_or_default();
         let job = self.await_job().await?;
         ensure!(job.failure.is_empty(), "the backup has failed: {}", job.failure);
         self.say(format_args!("backup {} is complete", job.id));

@@ -9,7 +9,7 @@ use proto::v1::admin_client::AdminClient;
 use proto::v1::kv_client::KvClient;
 use proto::v1::peer_client::PeerClient;
 use proto::v1::{
-    GroupReport, GroupStatusRequest, MapRequest, NodeEntry, NodeRequest, NodeState, ScrubRequest,
+    DrainNodeRequest, GroupReport, GroupStatusRequest, MapRequest, NodeEntry, NodeState, ScrubRequest,
     ScrubStatus, StatusRequest, StatusResponse,
 };
 use rustix::process::Pid;
@@ -70,9 +70,8 @@ impl Cluster {
     /// Drains a node, given by name or id, and returns once it holds no replica and no leader.
     pub async fn drain(&self, node: &str) -> anyhow::Result<()> {
         let admin = self.client()?.admin();
-        let request = NodeRequest { node: node.to_owned() };
         until("the node is drained", async || {
-            let response = admin.drain_node(request.clone()).await?;
+            let response = admin.drain_node(DrainNodeRequest { node: node.to_owned() }).await?;
             let state = response.node.as_ref().map_or(NodeState::Serving, NodeEntry::state);
             ensure!(
                 state == NodeState::Drained && response.replicas_left == 0 && response.leaders_left == 0,

@@ -13,8 +13,8 @@ use k8s_openapi::jiff::Timestamp;
 use proto::v1::history_settings::Keep;
 use proto::v1::{
     BackupJob, BackupSource, BackupSummary, ChangeSettingsRequest, CreateTableRequest, DescribeTableRequest,
-    DropTableRequest, HistorySettings, ListBackupsRequest, RestoreProgress, RestoreRequest, SettingUpdate,
-    StartBackupRequest, StartBackupResponse,
+    DropTableRequest, GetJobRequest, HistorySettings, JobStatus, ListBackupsRequest, RestoreProgress,
+    RestoreTableRequest, SettingUpdate, StartBackupRequest,
 };
 use trilith_client::{Admin, PutOptions, ScanOptions, Table};
 
@@ -72,12 +72,12 @@ async fn limit_rate(admin: &Admin, bytes_per_second: &str) -> anyhow::Result<()>
 
 /// Starts a backup, and returns its id.
 async fn start_backup(admin: &Admin) -> anyhow::Result<String> {
-    let started = admin.start_backup(StartBackupRequest::default()).await?;
+    let started = admin.start_backup(StartBackupRequest {}).await?;
     Ok(started.job.context("the response has no job")?.id)
 }
 
-async fn progress(admin: &Admin, id: &str) -> anyhow::Result<(StartBackupResponse, BackupJob)> {
-    let response = admin.start_backup(StartBackupRequest { id: id.to_owned() }).await?;
+async fn progress(admin: &Admin, id: &str) -> anyhow::Result<(JobStatus, BackupJob)> {
+    let response = admin.get_job(GetJobRequest { id: id.to_owned() }).await?;
     let job = response.job.clone().context("the response has no job")?;
     Ok((response, job))
 }
@@ -86,7 +86,7 @@ async fn progress(admin: &Admin, id: &str) -> anyhow::Result<(StartBackupRespons
 async fn await_job(admin: &Admin, id: &str) -> anyhow::Result<()> {
     let job = until("the job ends", async || {
         let (response, job) = progress(admin, id).await?;
-        let StartBackupResponse { bytes, total_bytes, problem, .. } = response;
+        let JobStatus { bytes, total_bytes, problem, .. } = response;
         ensure!(job.ended_ms != 0, "{bytes} of {total_bytes} bytes: {problem}");
         Ok(job)
     });
@@ -98,7 +98,7 @@ async fn await_job(admin: &Admin, id: &str) -> anyhow::Result<()> {
 /// Backs up the cluster.
 async fn back_up(admin: &Admin) -> anyhow::Result<BackupSummary> {
     let id = until("no earlier backup is running", async || {
-        let started = admin.start_backup(StartBackupRequest::default()).await?;
+        let started = admin.start_backup(StartBackupRequest {}).await?;
         ensure!(!started.already, "{started:?}");
         Ok(started.job.unwrap_or_default().id)
     })
@@ -124,9 +124,12 @@ async fn restore(admin: &Admin, table: &str, name: &str) -> anyhow::Result<()> {
 }
 
 async fn start_restore(admin: &Admin, table: &str, name: &str) -> anyhow::Result<()> {
-    let request =
-        RestoreRequest { name: name.to_owned(), table: table.to_owned(), ..RestoreRequest::default() };
-    admin.restore(request).await?;
+    let request = RestoreTableRequest {
+        name: name.to_owned(),
+        table: table.to_owned(),
+        ..RestoreTableRequest::default()
+    };
+    admin.restore_table(request).await?;
     Ok(())
 }
 

@@ -9,8 +9,8 @@ use e2e::until::until_every;
 use e2e::workload::Load;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, limit, replicas, until};
 use proto::v1::{
-    AlterTableRequest, ListMovesRequest, Move, MoveStage, NodeRequest, PlanRebalanceRequest,
-    PlanRebalanceResponse, StartMovesRequest, StatusRequest,
+    AlterTableRequest, ListMovesRequest, Move, MoveStage, PlanRebalanceRequest, PlanRebalanceResponse,
+    RemoveNodeRequest, StartMovesRequest, StatusRequest,
 };
 use rand::RngExt as _;
 use trilith_client::Admin;
@@ -51,7 +51,7 @@ async fn nodes_can_be_added_and_removed_under_load() -> anyhow::Result<()> {
     ensure!(cluster.group_at(0, 0).await?.is_none(), "the drained node still votes in the meta group");
     scenario.log("the first node is drained, and holds no replica");
     cluster.stop(0).await?;
-    let removed = admin.remove_node(NodeRequest { node: "node-1".to_owned() }).await?;
+    let removed = admin.remove_node(RemoveNodeRequest { node: "node-1".to_owned() }).await?;
     ensure!(removed.replicas_left == 0 && removed.leaders_left == 0, "{removed:?}");
     // The drain does not plan the distribution of leaders. So leaders may still need to move, but
     // no replicas.
@@ -146,7 +146,7 @@ async fn rejoin_as_a_new_node(
 
     // A running node notices its removal without a restart.
     cluster.drain(&new).await?;
-    admin.remove_node(NodeRequest { node: new.clone() }).await?;
+    admin.remove_node(RemoveNodeRequest { node: new.clone() }).await?;
     let status = cluster.await_end(0).await?;
     ensure!(status.success(), "a removed node must exit successfully, not with {status}");
     ensure!(is_retired(&new), "its data folder is not retired: {}", listing(&data));

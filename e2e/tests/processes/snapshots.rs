@@ -13,7 +13,7 @@ use e2e::commands::trilith;
 use e2e::curl::curl;
 use e2e::index_model::index;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, reshape, until};
-use proto::v1::{CreateTableRequest, IndexType, NodeRequest};
+use proto::v1::{CreateTableRequest, IndexType, TransferLeadersRequest};
 use tokio::task::JoinSet;
 use trilith_client::{Error, Item, Operation, PutOptions, QueryOptions, ScanOptions, Table};
 
@@ -77,8 +77,7 @@ async fn all_pages_are_of_one_snapshot() -> anyhow::Result<()> {
     // The replica that holds the snapshot need not be the leader.
     let items = scan(&table, options.clone(), async |page| {
         if page == 2 {
-            let node = NodeRequest { node: "node-1".to_owned() };
-            admin.transfer_leaders(node).await?;
+            admin.transfer_leaders(TransferLeadersRequest { node: "node-1".to_owned() }).await?;
         }
         await_changes(&written).await
     });

@@ -255,7 +255,7 @@ impl Executor<'_> {
             }
             Step::Restore(request) => {
                 let member = self.connection()?.member().await.map_err(data_plane)?;
-                member.restore(request.as_ref().clone()).await.map_err(data_plane)
+                member.restore_cluster(request.as_ref().clone()).await.map_err(data_plane)
             }
             Step::Drain { node, .. } => self.connection()?.drain(*node).await.map_err(data_plane),
             Step::Undrain { node, .. } => self.connection()?.undrain(*node).await.map_err(data_plane),

@@ -183,8 +183,7 @@ impl Connection {
     /// Whether a node was removed. This repeats the order to remove it: for a removed node that has
     /// no effect, and for any other node in use it is rejected.
     pub async fn was_removed(&self, node: NodeId) -> Result<bool, Error> {
-        let request = v1::NodeRequest { node: node.to_string() };
-        match self.admin().remove_node(request).await {
+        match self.admin().remove_node(v1::RemoveNodeRequest { node: node.to_string() }).await {
             Ok(response) => Ok(response.node.is_some_and(|node| node.state() == v1::NodeState::Removed)),
             Err(Error::NotFound(_) | Error::FailedPrecondition(_)) => Ok(false),
             Err(error) => Err(error),
@@ -204,23 +203,23 @@ impl Connection {
 
     /// Starts to drain a node.
     pub async fn drain(&self, node: NodeId) -> Result<(), Error> {
-        self.admin().drain_node(v1::NodeRequest { node: node.to_string() }).await.map(drop)
+        self.admin().drain_node(v1::DrainNodeRequest { node: node.to_string() }).await.map(drop)
     }
 
     /// Cancels the drain of a node.
     pub async fn undrain(&self, node: NodeId) -> Result<(), Error> {
-        self.admin().undrain_node(v1::NodeRequest { node: node.to_string() }).await.map(drop)
+        self.admin().undrain_node(v1::UndrainNodeRequest { node: node.to_string() }).await.map(drop)
     }
 
     /// Removes a drained node from the cluster.
     pub async fn remove(&self, node: NodeId) -> Result<(), Error> {
-        self.admin().remove_node(v1::NodeRequest { node: node.to_string() }).await.map(drop)
+        self.admin().remove_node(v1::RemoveNodeRequest { node: node.to_string() }).await.map(drop)
     }
 
     /// Whether a node may restart now. With `single_replica`, groups with one replica may become
     /// unavailable.
     pub async fn can_restart(&self, node: NodeId, single_replica: bool) -> Result<Verdict, Error> {
-        let response = self.admin().can_restart(v1::NodeRequest { node: node.to_string() }).await?;
+        let response = self.admin().can_restart(v1::CanRestartRequest { node: node.to_string() }).await?;
         if response.can_restart {
             return Ok(Verdict::Yes);
         }
@@ -250,9 +249,8 @@ impl Connection {
 
     /// Transfers the leaders of a node to other nodes. Returns how many it still has.
     pub async fn transfer_leaders(&self, node: NodeId) -> Result<u64, Error> {
-        let request = v1::NodeRequest { node: node.to_string() };
         let admin = self.admin().with_deadline(LEADER_TRANSFER_TIMEOUT);
-        Ok(admin.transfer_leaders(request).await?.left)
+        Ok(admin.transfer_leaders(v1::TransferLeadersRequest { node: node.to_string() }).await?.left)
     }
 
     /// The number of leaders that a node still has after a transfer of all leaders. A node that the

@@ -20,7 +20,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Member {
     admin: Admin,
     nodes: Vec<v1::NodeStatus>,
-    job: Option<v1::StartBackupResponse>,
+    job: Option<v1::JobStatus>,
 }
 
 impl Member {
@@ -46,18 +46,23 @@ impl Member {
     }
 
     /// The running or last backup, or restore of the cluster.
-    pub fn job(&self) -> Option<&v1::StartBackupResponse> {
+    pub fn job(&self) -> Option<&v1::JobStatus> {
         self.job.as_ref()
     }
 
-    /// Starts to restore a table or the cluster.
-    pub async fn restore(&self, request: v1::RestoreRequest) -> Result<(), Error> {
-        self.store_admin().restore(request).await.map(drop)
+    /// Starts to restore a table.
+    pub async fn restore_table(&self, request: v1::RestoreTableRequest) -> Result<(), Error> {
+        self.store_admin().restore_table(request).await.map(drop)
+    }
+
+    /// Starts to restore the cluster.
+    pub async fn restore_cluster(&self, request: v1::RestoreClusterRequest) -> Result<(), Error> {
+        self.store_admin().restore_cluster(request).await.map(drop)
     }
 
     /// Starts a backup.
     pub async fn start_backup(&self) -> Result<v1::StartBackupResponse, Error> {
-        self.store_admin().start_backup(v1::StartBackupRequest::default()).await
+        self.store_admin().start_backup(v1::StartBackupRequest {}).await
     }
 
     /// A complete backup of the cluster. None: the store does not have it.

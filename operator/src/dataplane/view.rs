@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{ClusterId, Move, NodeId, NodeState};
-use proto::v1::{
-    ClusterEvent, HistorySettings, IndexSettings, IndexType, Problem, StartBackupResponse, ValueSettings,
-};
+use proto::v1::{ClusterEvent, HistorySettings, IndexSettings, IndexType, JobStatus, Problem, ValueSettings};
 
 /// The state of a data plane.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -57,7 +55,7 @@ pub struct ClusterView {
     /// Whether the data plane considers the cluster balanced.
     pub balanced: bool,
     /// The running or last backup, or restore of the cluster.
-    pub job: Option<StartBackupResponse>,
+    pub job: Option<JobStatus>,
     /// The problems that the metadata leader reports, most severe first.
     pub problems: Vec<Problem>,
     /// The newest events about problems, newest first.

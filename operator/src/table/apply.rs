@@ -7,7 +7,7 @@ use crds::conditions::Reason;
 use kube::{Resource, ResourceExt};
 use proto::v1::{
     AlterTableRequest, BackupSource, CreateTableRequest, DescribeTableResponse, HistorySettings, KeyCounting,
-    PartitionStatus, RestoreRequest, ValueSettings,
+    PartitionStatus, RestoreTableRequest, ValueSettings,
 };
 use tokio::sync::Semaphore;
 use trilith_client::Error;
@@ -132,14 +132,14 @@ async fn execute_step(context: &Context, table: &KVTable, step: &Step) -> Result
         }
         Step::Restore { name, from } => {
             let backup = from.backup.clone().unwrap_or_default();
-            let request = RestoreRequest {
+            let request = RestoreTableRequest {
                 name: name.clone(),
                 source: Some(BackupSource { backup, ..BackupSource::default() }),
                 table: from.table.clone().unwrap_or_default(),
                 to: from.to.clone().unwrap_or_default(),
-                ..RestoreRequest::default()
+                ..RestoreTableRequest::default()
             };
-            member(context, table).await?.restore(request).await?;
+            member(context, table).await?.restore_table(request).await?;
         }
         Step::Alter { name, change } => {
             let change = change.clone();

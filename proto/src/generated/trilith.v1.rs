@@ -2596,13 +2596,8 @@ pub struct BackupJob {
     /// Where the backup is written, or what is restored.
     #[prost(message, optional, tag = "5")]
     pub source: ::core::option::Option<BackupSource>,
-    /// The job restores a cluster.
-    #[prost(bool, tag = "6")]
-    pub is_restore: bool,
-    /// The job is a restore test: it restores all tables of `source` under hidden names, one after the
-    /// other, compares them with the backup, and drops them.
-    #[prost(bool, tag = "10")]
-    pub is_test: bool,
+    #[prost(enumeration = "backup_job::Kind", tag = "6")]
+    pub kind: i32,
     /// The following fields belong to the restore of a cluster. This one is as in `TableRestore`.
     #[prost(string, tag = "7")]
     pub to: ::prost::alloc::string::String,
@@ -2619,14 +2614,67 @@ pub struct BackupJob {
     #[prost(string, repeated, tag = "12")]
     pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// Nested message and enum types in `BackupJob`.
+pub mod backup_job {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Backup = 0,
+        ClusterRestore = 1,
+        /// Restores all tables of `source` under hidden names, one after the other, compares them with the
+        /// backup, and drops them.
+        RestoreTest = 2,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Backup => "BACKUP",
+                Self::ClusterRestore => "CLUSTER_RESTORE",
+                Self::RestoreTest => "RESTORE_TEST",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "BACKUP" => Some(Self::Backup),
+                "CLUSTER_RESTORE" => Some(Self::ClusterRestore),
+                "RESTORE_TEST" => Some(Self::RestoreTest),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartBackupRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StartBackupResponse {
+    #[prost(message, optional, tag = "1")]
+    pub job: ::core::option::Option<BackupJob>,
+    /// The backup was running before this call, so it can lack writes that the caller has seen.
+    #[prost(bool, tag = "2")]
+    pub already: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StartBackupRequest {
-    /// Return the progress of this job. Empty: start a backup, unless one is running.
+pub struct GetJobRequest {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct StartBackupResponse {
+pub struct JobStatus {
     #[prost(message, optional, tag = "1")]
     pub job: ::core::option::Option<BackupJob>,
     #[prost(uint64, tag = "2")]
@@ -2637,9 +2685,6 @@ pub struct StartBackupResponse {
     /// Why the job makes no progress now, such as the error of the store. Empty: it does.
     #[prost(string, tag = "4")]
     pub problem: ::prost::alloc::string::String,
-    /// The backup was running before this call, so it can lack writes that the caller has seen.
-    #[prost(bool, tag = "5")]
-    pub already: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListBackupsRequest {
@@ -2654,10 +2699,10 @@ pub struct ListBackupsResponse {
     pub backups: ::prost::alloc::vec::Vec<BackupSummary>,
     /// The running or last backup or restore of the cluster. Absent: there was none.
     #[prost(message, optional, tag = "10")]
-    pub job: ::core::option::Option<StartBackupResponse>,
+    pub job: ::core::option::Option<JobStatus>,
     /// The running or last restore test. Absent: there was none.
     #[prost(message, optional, tag = "11")]
-    pub test: ::core::option::Option<StartBackupResponse>,
+    pub test: ::core::option::Option<JobStatus>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupSummary {
@@ -2751,8 +2796,13 @@ pub struct CheckBackupStoreResponse {
     pub lacks_encryption: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RestoreRequest {
-    /// The name of the new table. Empty: restore all tables, the settings and the users.
+pub struct TestBackupRequest {
+    #[prost(message, optional, tag = "1")]
+    pub source: ::core::option::Option<BackupSource>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreTableRequest {
+    /// The name of the new table.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
@@ -2765,25 +2815,18 @@ pub struct RestoreRequest {
     pub start: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "5")]
     pub end: ::prost::bytes::Bytes,
-    /// Start a restore test of the backup instead. All other fields except `source` are ignored.
-    #[prost(bool, tag = "10")]
-    pub is_test: bool,
     /// A time such as `2026-12-21T11:59:00Z`, the name of a mark, or `latest`. Empty: the newest saved state,
     /// or the moment of the backup if `source` names one.
     #[prost(string, tag = "6")]
     pub to: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RestoreResponse {
-    /// The restored backup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreClusterRequest {
     #[prost(message, optional, tag = "1")]
     pub source: ::core::option::Option<BackupSource>,
-    /// The job, if a whole cluster is restored or the backup is tested. `StartBackup` returns its progress.
-    #[prost(message, optional, tag = "2")]
-    pub job: ::core::option::Option<BackupJob>,
-    /// What is restored, if it is a single table.
-    #[prost(message, optional, tag = "3")]
-    pub table: ::core::option::Option<TableRestore>,
+    /// As in `RestoreTableRequest`.
+    #[prost(string, tag = "2")]
+    pub to: ::prost::alloc::string::String,
 }
 /// How a table is or was restored.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3309,7 +3352,7 @@ pub struct StatusResponse {
     pub groups_not_fault_tolerant: u64,
     /// The running or last backup, or restore of the whole cluster. Absent: there was none.
     #[prost(message, optional, tag = "19")]
-    pub job: ::core::option::Option<StartBackupResponse>,
+    pub job: ::core::option::Option<JobStatus>,
 }
 /// A problem, with all nodes or partitions that have it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4056,7 +4099,31 @@ pub struct CancelMoveRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CancelMoveResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct NodeRequest {
+pub struct DrainNodeRequest {
+    /// The node's UUID or name.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndrainNodeRequest {
+    /// The node's UUID or name.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveNodeRequest {
+    /// The node's UUID or name.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CanRestartRequest {
+    /// The node's UUID or name.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransferLeadersRequest {
     /// The node's UUID or name.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
@@ -4453,6 +4520,7 @@ pub mod admin_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    /// `proto/src/admin.rs` has the right that each call needs, and says whether it can be repeated.
     #[derive(Debug, Clone)]
     pub struct AdminClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4931,7 +4999,7 @@ pub mod admin_client {
         /// Stops placing replicas on a node and moves the existing ones away.
         pub async fn drain_node(
             &mut self,
-            request: impl tonic::IntoRequest<super::NodeRequest>,
+            request: impl tonic::IntoRequest<super::DrainNodeRequest>,
         ) -> std::result::Result<tonic::Response<super::NodeResponse>, tonic::Status> {
             self.inner
                 .ready()
@@ -4952,7 +5020,7 @@ pub mod admin_client {
         }
         pub async fn undrain_node(
             &mut self,
-            request: impl tonic::IntoRequest<super::NodeRequest>,
+            request: impl tonic::IntoRequest<super::UndrainNodeRequest>,
         ) -> std::result::Result<tonic::Response<super::NodeResponse>, tonic::Status> {
             self.inner
                 .ready()
@@ -4974,7 +5042,7 @@ pub mod admin_client {
         /// Removes a node without replicas from the cluster. Its id can never be used again.
         pub async fn remove_node(
             &mut self,
-            request: impl tonic::IntoRequest<super::NodeRequest>,
+            request: impl tonic::IntoRequest<super::RemoveNodeRequest>,
         ) -> std::result::Result<tonic::Response<super::NodeResponse>, tonic::Status> {
             self.inner
                 .ready()
@@ -4996,7 +5064,7 @@ pub mod admin_client {
         /// Checks whether every group keeps a quorum of up-to-date replicas without the node.
         pub async fn can_restart(
             &mut self,
-            request: impl tonic::IntoRequest<super::NodeRequest>,
+            request: impl tonic::IntoRequest<super::CanRestartRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CanRestartResponse>,
             tonic::Status,
@@ -5021,7 +5089,7 @@ pub mod admin_client {
         /// Transfers the leaderships of a node to other nodes.
         pub async fn transfer_leaders(
             &mut self,
-            request: impl tonic::IntoRequest<super::NodeRequest>,
+            request: impl tonic::IntoRequest<super::TransferLeadersRequest>,
         ) -> std::result::Result<
             tonic::Response<super::TransferLeadersResponse>,
             tonic::Status,
@@ -5310,8 +5378,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("trilith.v1.Admin", "CurrentUser"));
             self.inner.unary(req, path, codec).await
         }
-        /// Starts a backup of the cluster, or returns the progress of a started job. Jobs continue if the
-        /// caller disconnects.
+        /// Starts a backup of the cluster, unless one is running. Jobs continue if the caller disconnects.
         pub async fn start_backup(
             &mut self,
             request: impl tonic::IntoRequest<super::StartBackupRequest>,
@@ -5334,6 +5401,25 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("trilith.v1.Admin", "StartBackup"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The progress of a running or recent job.
+        pub async fn get_job(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetJobRequest>,
+        ) -> std::result::Result<tonic::Response<super::JobStatus>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/trilith.v1.Admin/GetJob");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("trilith.v1.Admin", "GetJob"));
             self.inner.unary(req, path, codec).await
         }
         /// Lists the backups in a store, or the tables of one backup.
@@ -5412,7 +5498,7 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("trilith.v1.Admin", "DeleteBackup"));
             self.inner.unary(req, path, codec).await
         }
-        /// Gives the present moment of all tables with continuous backup a name, for `Restore`.
+        /// Gives the present moment of all tables with continuous backup a name, for a restore.
         pub async fn mark_backup(
             &mut self,
             request: impl tonic::IntoRequest<super::MarkBackupRequest>,
@@ -5462,15 +5548,11 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("trilith.v1.Admin", "CheckBackupStore"));
             self.inner.unary(req, path, codec).await
         }
-        /// Starts to restore a table under a free name, or a whole cluster. The tables are invisible to
-        /// clients until they are complete.
-        pub async fn restore(
+        /// Starts a restore test of a backup, unless one of this backup is running.
+        pub async fn test_backup(
             &mut self,
-            request: impl tonic::IntoRequest<super::RestoreRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestoreResponse>,
-            tonic::Status,
-        > {
+            request: impl tonic::IntoRequest<super::TestBackupRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupJob>, tonic::Status> {
             self.inner
                 .ready()
                 .await
@@ -5480,9 +5562,56 @@ pub mod admin_client {
                     )
                 })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/trilith.v1.Admin/Restore");
+            let path = http::uri::PathAndQuery::from_static(
+                "/trilith.v1.Admin/TestBackup",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("trilith.v1.Admin", "Restore"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("trilith.v1.Admin", "TestBackup"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Starts to restore a table under a free name. It is invisible to clients until it is complete.
+        pub async fn restore_table(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreTableRequest>,
+        ) -> std::result::Result<tonic::Response<super::TableRestore>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/trilith.v1.Admin/RestoreTable",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("trilith.v1.Admin", "RestoreTable"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Starts to restore all tables, the settings and the users.
+        pub async fn restore_cluster(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreClusterRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupJob>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/trilith.v1.Admin/RestoreCluster",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("trilith.v1.Admin", "RestoreCluster"));
             self.inner.unary(req, path, codec).await
         }
         /// Plans how partitions that lost their majority for good continue from a surviving replica. With
@@ -5674,21 +5803,21 @@ pub mod admin_server {
         /// Stops placing replicas on a node and moves the existing ones away.
         async fn drain_node(
             &self,
-            request: tonic::Request<super::NodeRequest>,
+            request: tonic::Request<super::DrainNodeRequest>,
         ) -> std::result::Result<tonic::Response<super::NodeResponse>, tonic::Status>;
         async fn undrain_node(
             &self,
-            request: tonic::Request<super::NodeRequest>,
+            request: tonic::Request<super::UndrainNodeRequest>,
         ) -> std::result::Result<tonic::Response<super::NodeResponse>, tonic::Status>;
         /// Removes a node without replicas from the cluster. Its id can never be used again.
         async fn remove_node(
             &self,
-            request: tonic::Request<super::NodeRequest>,
+            request: tonic::Request<super::RemoveNodeRequest>,
         ) -> std::result::Result<tonic::Response<super::NodeResponse>, tonic::Status>;
         /// Checks whether every group keeps a quorum of up-to-date replicas without the node.
         async fn can_restart(
             &self,
-            request: tonic::Request<super::NodeRequest>,
+            request: tonic::Request<super::CanRestartRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CanRestartResponse>,
             tonic::Status,
@@ -5696,7 +5825,7 @@ pub mod admin_server {
         /// Transfers the leaderships of a node to other nodes.
         async fn transfer_leaders(
             &self,
-            request: tonic::Request<super::NodeRequest>,
+            request: tonic::Request<super::TransferLeadersRequest>,
         ) -> std::result::Result<
             tonic::Response<super::TransferLeadersResponse>,
             tonic::Status,
@@ -5785,8 +5914,7 @@ pub mod admin_server {
             tonic::Response<super::CurrentUserResponse>,
             tonic::Status,
         >;
-        /// Starts a backup of the cluster, or returns the progress of a started job. Jobs continue if the
-        /// caller disconnects.
+        /// Starts a backup of the cluster, unless one is running. Jobs continue if the caller disconnects.
         async fn start_backup(
             &self,
             request: tonic::Request<super::StartBackupRequest>,
@@ -5794,6 +5922,11 @@ pub mod admin_server {
             tonic::Response<super::StartBackupResponse>,
             tonic::Status,
         >;
+        /// The progress of a running or recent job.
+        async fn get_job(
+            &self,
+            request: tonic::Request<super::GetJobRequest>,
+        ) -> std::result::Result<tonic::Response<super::JobStatus>, tonic::Status>;
         /// Lists the backups in a store, or the tables of one backup.
         async fn list_backups(
             &self,
@@ -5819,7 +5952,7 @@ pub mod admin_server {
             tonic::Response<super::DeleteBackupResponse>,
             tonic::Status,
         >;
-        /// Gives the present moment of all tables with continuous backup a name, for `Restore`.
+        /// Gives the present moment of all tables with continuous backup a name, for a restore.
         async fn mark_backup(
             &self,
             request: tonic::Request<super::MarkBackupRequest>,
@@ -5835,12 +5968,21 @@ pub mod admin_server {
             tonic::Response<super::CheckBackupStoreResponse>,
             tonic::Status,
         >;
-        /// Starts to restore a table under a free name, or a whole cluster. The tables are invisible to
-        /// clients until they are complete.
-        async fn restore(
+        /// Starts a restore test of a backup, unless one of this backup is running.
+        async fn test_backup(
             &self,
-            request: tonic::Request<super::RestoreRequest>,
-        ) -> std::result::Result<tonic::Response<super::RestoreResponse>, tonic::Status>;
+            request: tonic::Request<super::TestBackupRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupJob>, tonic::Status>;
+        /// Starts to restore a table under a free name. It is invisible to clients until it is complete.
+        async fn restore_table(
+            &self,
+            request: tonic::Request<super::RestoreTableRequest>,
+        ) -> std::result::Result<tonic::Response<super::TableRestore>, tonic::Status>;
+        /// Starts to restore all tables, the settings and the users.
+        async fn restore_cluster(
+            &self,
+            request: tonic::Request<super::RestoreClusterRequest>,
+        ) -> std::result::Result<tonic::Response<super::BackupJob>, tonic::Status>;
         /// Plans how partitions that lost their majority for good continue from a surviving replica. With
         /// the plan's fingerprint, carries it out. Writes can be lost.
         async fn recover(
@@ -5856,6 +5998,7 @@ pub mod admin_server {
             tonic::Status,
         >;
     }
+    /// `proto/src/admin.rs` has the right that each call needs, and says whether it can be repeated.
     #[derive(Debug)]
     pub struct AdminServer<T> {
         inner: Arc<T>,
@@ -6677,7 +6820,7 @@ pub mod admin_server {
                 "/trilith.v1.Admin/DrainNode" => {
                     #[allow(non_camel_case_types)]
                     struct DrainNodeSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::NodeRequest>
+                    impl<T: Admin> tonic::server::UnaryService<super::DrainNodeRequest>
                     for DrainNodeSvc<T> {
                         type Response = super::NodeResponse;
                         type Future = BoxFuture<
@@ -6686,7 +6829,7 @@ pub mod admin_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::NodeRequest>,
+                            request: tonic::Request<super::DrainNodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -6720,7 +6863,7 @@ pub mod admin_server {
                 "/trilith.v1.Admin/UndrainNode" => {
                     #[allow(non_camel_case_types)]
                     struct UndrainNodeSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::NodeRequest>
+                    impl<T: Admin> tonic::server::UnaryService<super::UndrainNodeRequest>
                     for UndrainNodeSvc<T> {
                         type Response = super::NodeResponse;
                         type Future = BoxFuture<
@@ -6729,7 +6872,7 @@ pub mod admin_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::NodeRequest>,
+                            request: tonic::Request<super::UndrainNodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -6763,7 +6906,7 @@ pub mod admin_server {
                 "/trilith.v1.Admin/RemoveNode" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveNodeSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::NodeRequest>
+                    impl<T: Admin> tonic::server::UnaryService<super::RemoveNodeRequest>
                     for RemoveNodeSvc<T> {
                         type Response = super::NodeResponse;
                         type Future = BoxFuture<
@@ -6772,7 +6915,7 @@ pub mod admin_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::NodeRequest>,
+                            request: tonic::Request<super::RemoveNodeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -6806,7 +6949,7 @@ pub mod admin_server {
                 "/trilith.v1.Admin/CanRestart" => {
                     #[allow(non_camel_case_types)]
                     struct CanRestartSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::NodeRequest>
+                    impl<T: Admin> tonic::server::UnaryService<super::CanRestartRequest>
                     for CanRestartSvc<T> {
                         type Response = super::CanRestartResponse;
                         type Future = BoxFuture<
@@ -6815,7 +6958,7 @@ pub mod admin_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::NodeRequest>,
+                            request: tonic::Request<super::CanRestartRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -6849,7 +6992,9 @@ pub mod admin_server {
                 "/trilith.v1.Admin/TransferLeaders" => {
                     #[allow(non_camel_case_types)]
                     struct TransferLeadersSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::NodeRequest>
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::TransferLeadersRequest>
                     for TransferLeadersSvc<T> {
                         type Response = super::TransferLeadersResponse;
                         type Future = BoxFuture<
@@ -6858,7 +7003,7 @@ pub mod admin_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::NodeRequest>,
+                            request: tonic::Request<super::TransferLeadersRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -7415,6 +7560,49 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
+                "/trilith.v1.Admin/GetJob" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetJobSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::GetJobRequest>
+                    for GetJobSvc<T> {
+                        type Response = super::JobStatus;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetJobRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::get_job(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetJobSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/trilith.v1.Admin/ListBackups" => {
                     #[allow(non_camel_case_types)]
                     struct ListBackupsSvc<T: Admin>(pub Arc<T>);
@@ -7636,23 +7824,23 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
-                "/trilith.v1.Admin/Restore" => {
+                "/trilith.v1.Admin/TestBackup" => {
                     #[allow(non_camel_case_types)]
-                    struct RestoreSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::RestoreRequest>
-                    for RestoreSvc<T> {
-                        type Response = super::RestoreResponse;
+                    struct TestBackupSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::TestBackupRequest>
+                    for TestBackupSvc<T> {
+                        type Response = super::BackupJob;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<super::RestoreRequest>,
+                            request: tonic::Request<super::TestBackupRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
-                                <T as Admin>::restore(&inner, request).await
+                                <T as Admin>::test_backup(&inner, request).await
                             };
                             Box::pin(fut)
                         }
@@ -7663,7 +7851,97 @@ pub mod admin_server {
                     let max_encoding_message_size = self.max_encoding_message_size;
                     let inner = self.inner.clone();
                     let fut = async move {
-                        let method = RestoreSvc(inner);
+                        let method = TestBackupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/trilith.v1.Admin/RestoreTable" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreTableSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::RestoreTableRequest>
+                    for RestoreTableSvc<T> {
+                        type Response = super::TableRestore;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreTableRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::restore_table(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreTableSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/trilith.v1.Admin/RestoreCluster" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreClusterSvc<T: Admin>(pub Arc<T>);
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::RestoreClusterRequest>
+                    for RestoreClusterSvc<T> {
+                        type Response = super::BackupJob;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreClusterRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::restore_cluster(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreClusterSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -9967,6 +10245,8 @@ pub struct SettingsReport {
     #[prost(string, repeated, tag = "2")]
     pub pending_restart: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClockRequest {}
 /// The response to a node that has just started and asks for the time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClockResponse {
@@ -10723,7 +11003,8 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("trilith.v1.Peer", "WatchPartition"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Forwards an Admin call that another node received.
+        /// Forwards an Admin call that another node received, or sends a request that concerns only the called
+        /// node.
         pub async fn meta_call(
             &mut self,
             request: impl tonic::IntoRequest<super::MetaCallRequest>,
@@ -10838,7 +11119,8 @@ pub mod peer_server {
             tonic::Response<Self::WatchPartitionStream>,
             tonic::Status,
         >;
-        /// Forwards an Admin call that another node received.
+        /// Forwards an Admin call that another node received, or sends a request that concerns only the called
+        /// node.
         async fn meta_call(
             &self,
             request: tonic::Request<super::MetaCallRequest>,

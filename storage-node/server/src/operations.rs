@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use prost::Message;
 use proto::v1::{Failure, QueryRequest, QueryResponse, Result as OperationResult, ScanRequest, ScanResponse};
 use proto::{OperationKind, TypedOperation};
-use storage_node::node::{Member, Node};
+use storage_node::node::{Member, Node, ReceivedCall};
 use storage_node::observability::Protocol;
 use storage_node::router::Context;
 use storage_node::security::access::Caller;
@@ -93,13 +92,9 @@ impl Operations {
         self.member()?.router.read_page(context, request).await
     }
 
-    /// Calls a method of `trilith.v1.Admin` on the metadata leader.
-    pub async fn admin<Q: Message, A: Message + Default>(
-        &self,
-        context: &Context,
-        method: &'static str,
-        request: &Q,
-    ) -> Result<A, Failure> {
-        self.member()?.service.call(context, method, request).await
+    /// Executes an admin call. Fails while the node belongs to no cluster.
+    pub async fn admin<C: ReceivedCall>(&self, context: &Context, call: C) -> Result<C::Response, Failure> {
+        self.member()?;
+        self.node.admin(context, call).await
     }
 }

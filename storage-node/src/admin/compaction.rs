@@ -20,7 +20,10 @@ use state_machine::keys::{self, KeyRange};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{ClusterAdmin, find_node, find_table};
+use super::nodes::find_node;
+use super::tables::find_table;
+use crate::control::meta_leader::MetaLeader;
+use crate::control::node_calls::NodeCalls;
 use crate::seams::{clock, threads};
 use crate::storage::disk::DiskMonitor;
 
@@ -56,26 +59,28 @@ impl CompactionTurn {
     }
 }
 
-impl ClusterAdmin {
-    pub(crate) async fn compact_node(
-        &self,
-        request: CompactNodeRequest,
-    ) -> Result<CompactNodeResponse, Failure> {
+pub struct Compactions {
+    pub meta: Arc<MetaLeader>,
+    pub node_calls: Arc<NodeCalls>,
+    pub turn: CompactionTurn,
+}
+
+impl Compactions {
+    pub async fn compact_node(&self, request: CompactNodeRequest) -> Result<CompactNodeResponse, Failure> {
         let state = self.meta.state().await?;
         let node = find_node(&state, &request.node)?;
         let table = match request.table.as_str() {
             "" => 0,
             name => find_table(&state, name)?.1.table,
         };
-        self.compaction_turn.take(node, clock::now()).map_err(|other| {
+        self.turn.take(node, clock::now()).map_err(|other| {
             let name = state.name_of(other);
             failure::rejected(format!("{name} is being compacted: compact one node at a time"))
         })?;
         let range = CompactRangeRequest { table, position: request.position };
-        let response: Result<CompactNodeResponse, Failure> =
-            self.node_calls.call(node, "CompactRange", &range, CALL_TIMEOUT).await;
+        let response = self.node_calls.call(node, &range, CALL_TIMEOUT).await;
         if response.as_ref().is_ok_and(|response| response.position.is_empty()) {
-            self.compaction_turn.end();
+            self.turn.end();
         }
         response
     }

@@ -1,6 +1,7 @@
 //! The settings part of the Admin API: listing, validating and changing cluster settings.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use placement::{NodeId, NodeState};
 use proto::Code;
@@ -15,14 +16,17 @@ use proto::v1::{
 use state_machine::access::SecurityMode;
 use state_machine::meta::{MetaState, status};
 
-use super::ClusterAdmin;
 use crate::config::cluster_settings::{self, ClusterSettingError, SECURITY, SettingValues};
+use crate::control::meta_leader::MetaLeader;
+use crate::control::node_clock::NodeClock;
 
-impl ClusterAdmin {
-    pub(crate) async fn list_settings(
-        &self,
-        _: ListSettingsRequest,
-    ) -> Result<ListSettingsResponse, Failure> {
+pub struct Settings {
+    pub meta: Arc<MetaLeader>,
+    pub clocks: NodeClock,
+}
+
+impl Settings {
+    pub async fn list_settings(&self, _: ListSettingsRequest) -> Result<ListSettingsResponse, Failure> {
         let state = self.meta.state().await?;
         let reports = self.settings_reports(&state);
         let named = |of: fn(&SettingsReport) -> &Vec<String>, name: &String| {
@@ -46,7 +50,7 @@ impl ClusterAdmin {
         Ok(ListSettingsResponse { version: state.settings().version, settings: settings.collect() })
     }
 
-    pub(crate) async fn settings_history(
+    pub async fn settings_history(
         &self,
         _: SettingsHistoryRequest,
     ) -> Result<SettingsHistoryResponse, Failure> {
@@ -54,7 +58,7 @@ impl ClusterAdmin {
         Ok(SettingsHistoryResponse { changes: state.settings_history().cloned().collect() })
     }
 
-    pub(crate) async fn change_settings(
+    pub async fn change_settings(
         &self,
         request: ChangeSettingsRequest,
     ) -> Result<ChangeSettingsResponse, Failure> {
@@ -70,6 +74,7 @@ impl ClusterAdmin {
         check_security_stays_set(&state, &settings, &request.declared_in)?;
         self.check_certificates(&state, &settings)?;
         let result = self
+            .meta
             .propose(Command::ChangeSettings(ChangeSettings {
                 settings,
                 by: request.by,

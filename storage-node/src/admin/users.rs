@@ -1,5 +1,7 @@
 //! The users part of the Admin API.
 
+use std::sync::Arc;
+
 use proto::failure;
 use proto::v1::meta_command::Command;
 use proto::v1::{
@@ -7,28 +9,32 @@ use proto::v1::{
     PutTokenIssuerResponse, PutUserRequest, PutUserResponse,
 };
 
-use super::ClusterAdmin;
+use crate::control::meta_leader::MetaLeader;
 use crate::security::tokens::Verifier;
 
-impl ClusterAdmin {
-    pub(crate) async fn list_users(&self, _: ListUsersRequest) -> Result<ListUsersResponse, Failure> {
+pub struct Users {
+    pub meta: Arc<MetaLeader>,
+}
+
+impl Users {
+    pub async fn list_users(&self, _: ListUsersRequest) -> Result<ListUsersResponse, Failure> {
         let state = self.meta.state().await?;
         let mut users = state.users_message().unwrap_or_default().users;
         users.iter_mut().for_each(|user| user.credentials.clear());
         Ok(ListUsersResponse { users })
     }
 
-    pub(crate) async fn put_user(&self, request: PutUserRequest) -> Result<PutUserResponse, Failure> {
-        self.propose(Command::PutUser(request)).await?;
+    pub async fn put_user(&self, request: PutUserRequest) -> Result<PutUserResponse, Failure> {
+        self.meta.propose(Command::PutUser(request)).await?;
         Ok(PutUserResponse {})
     }
 
-    pub(crate) async fn drop_user(&self, request: DropUserRequest) -> Result<DropUserResponse, Failure> {
-        self.propose(Command::DropUser(request)).await?;
+    pub async fn drop_user(&self, request: DropUserRequest) -> Result<DropUserResponse, Failure> {
+        self.meta.propose(Command::DropUser(request)).await?;
         Ok(DropUserResponse {})
     }
 
-    pub(crate) async fn put_token_issuer(
+    pub async fn put_token_issuer(
         &self,
         request: PutTokenIssuerRequest,
     ) -> Result<PutTokenIssuerResponse, Failure> {
@@ -37,7 +43,7 @@ impl ClusterAdmin {
                            P-256 key";
             return Err(failure::invalid(message));
         }
-        self.propose(Command::PutTokenIssuer(request)).await?;
+        self.meta.propose(Command::PutTokenIssuer(request)).await?;
         Ok(PutTokenIssuerResponse {})
     }
 }

@@ -1,9 +1,9 @@
-//! The backup part of the Admin API. Only the start of a job is recorded; the
+//! The admin calls for backups. Only the start of a job is recorded; the
 //! [`super::job_driver`] and the nodes do the work.
 
 use std::time::Duration;
 
-use backup_store::{BackupError, Catalog, IncrementLog, Inventory, Store, StoreUrl, id};
+use backup_store::{BackupError, Catalog, IncrementLog, Inventory, Store, StoreUrl};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use placement::{ClusterId, TableName};
@@ -11,15 +11,16 @@ use proto::restore::LATEST;
 use proto::v1::meta_command::Command;
 use proto::v1::{
     BackupJob, BackupManifest, BackupSource, BackupSummary, BackupTableSummary, CheckBackupStoreRequest,
-    CheckBackupStoreResponse, DeleteBackupRequest, DeleteBackupResponse, Failure, ListBackupsRequest,
-    ListBackupsResponse, MarkBackupRequest, MarkBackupResponse, StartBackupRequest, StartBackupResponse,
-    StartJob, TableEntry, VerifyBackupRequest, VerifyBackupResponse,
+    CheckBackupStoreResponse, DeleteBackupRequest, DeleteBackupResponse, Failure, GetJobRequest, JobStatus,
+    ListBackupsRequest, ListBackupsResponse, MarkBackupRequest, MarkBackupResponse, StartBackupRequest,
+    StartBackupResponse, StartJob, TableEntry, VerifyBackupRequest, VerifyBackupResponse, backup_job,
 };
 use proto::{Code, failure};
 use state_machine::meta::{MetaState, status};
 
-use super::job_driver::VerifiedPart;
-use crate::admin::ClusterAdmin;
+use super::Backups;
+use super::jobs::new_backup;
+use super::verification::VerifiedPart;
 use crate::control::meta_leader::not_leader;
 use crate::seams::{clock, runtime, threads};
 
@@ -34,44 +35,36 @@ const VERIFIED_INCREMENTS: usize = 8;
 /// How long a node may take to check a store.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-impl ClusterAdmin {
-    pub(crate) async fn start_backup(
-        &self,
-        request: StartBackupRequest,
-    ) -> Result<StartBackupResponse, Failure> {
+impl Backups {
+    pub async fn get_job(&self, request: GetJobRequest) -> Result<JobStatus, Failure> {
+        let (state, replaced) = (self.meta.state().await?, self.monitor.replaced_job());
+        let mut jobs = state.job().into_iter().chain(&replaced).chain(state.restore_tests());
+        let job = jobs.find(|job| job.id == request.id).cloned().ok_or_else(|| {
+            let message = format!("job {:?} is neither running nor the last one", request.id);
+            Failure::new(Code::NotFound, message, None)
+        })?;
+        Ok(self.progress.of(job))
+    }
+
+    pub async fn start_backup(&self, _: StartBackupRequest) -> Result<StartBackupResponse, Failure> {
+        let running_backup = |state: &MetaState| {
+            let job = state.running_job().filter(|job| job.kind() == backup_job::Kind::Backup)?;
+            Some(StartBackupResponse { job: Some(job.clone()), already: true })
+        };
         let state = self.meta.state().await?;
-        if !request.id.is_empty() {
-            let replaced = self.backup_monitor.replaced_job();
-            let mut jobs = state.job().into_iter().chain(&replaced).chain(state.restore_tests());
-            let job = jobs.find(|job| job.id == request.id).cloned().ok_or_else(|| {
-                let message = format!("job {:?} is neither running nor the last one", request.id);
-                Failure::new(Code::NotFound, message, None)
-            })?;
-            return Ok(self.job_progress.of(job));
-        }
-        if let Some(running) = self.running_backup(&state) {
+        if let Some(running) = running_backup(&state) {
             return Ok(running);
         }
         let store = self.backup_store(&state).ok_or_else(no_store)?;
         let cluster = state.cluster().ok_or_else(not_leader)?;
         match self.start_job(new_backup(cluster, &store, self.clocks.now_ms())).await {
             // An automatic or scheduled backup can have started at the same time.
-            Err(failure) => {
-                self.meta.applied_state().and_then(|state| self.running_backup(&state)).ok_or(failure)
-            }
-            started => started,
+            Err(failure) => self.meta.applied_state().and_then(|state| running_backup(&state)).ok_or(failure),
+            Ok(job) => Ok(StartBackupResponse { job: Some(job), already: false }),
         }
     }
 
-    fn running_backup(&self, state: &MetaState) -> Option<StartBackupResponse> {
-        let running = state.running_job().filter(|job| !job.is_restore)?;
-        Some(StartBackupResponse { already: true, ..self.job_progress.of(running.clone()) })
-    }
-
-    pub(crate) async fn list_backups(
-        &self,
-        request: ListBackupsRequest,
-    ) -> Result<ListBackupsResponse, Failure> {
+    pub async fn list_backups(&self, request: ListBackupsRequest) -> Result<ListBackupsResponse, Failure> {
         let source = request.source.unwrap_or_default();
         let deadline = clock::now() + SEARCH_TIME;
         let (catalog, store) = self.find_catalog(&source).await?;
@@ -103,15 +96,12 @@ impl ClusterAdmin {
             let mut tests = state.restore_tests().iter();
             backup.last_test = tests.find(|test| test.source == backup.source).cloned();
         }
-        let progress = |job: Option<&BackupJob>| job.map(|job| self.job_progress.of(job.clone()));
+        let progress = |job: Option<&BackupJob>| job.map(|job| self.progress.of(job.clone()));
         let (job, test) = (progress(state.job()), progress(state.restore_tests().first()));
         Ok(ListBackupsResponse { backups, job, test })
     }
 
-    pub(crate) async fn verify_backup(
-        &self,
-        request: VerifyBackupRequest,
-    ) -> Result<VerifyBackupResponse, Failure> {
+    pub async fn verify_backup(&self, request: VerifyBackupRequest) -> Result<VerifyBackupResponse, Failure> {
         let deadline = clock::now() + VERIFY_TIME;
         let (catalog, source, manifest) = self.find_backup(request.source.unwrap_or_default()).await?;
         let files =
@@ -125,7 +115,7 @@ impl ClusterAdmin {
         let mut damages = Vec::new();
         for (table, file) in files.iter().skip(verified) {
             let part = VerifiedPart::File((*file).clone());
-            let result = self.job_progress.verification.verify(&catalog, &source, part, deadline).await;
+            let result = self.verification.verify(&catalog, &source, part, deadline).await;
             match result {
                 None => break,
                 Some(Ok(())) => {}
@@ -143,7 +133,7 @@ impl ClusterAdmin {
             let count = if rest.len() < VERIFIED_INCREMENTS { 1 } else { VERIFIED_INCREMENTS };
             let Some((first, last)) = rest.first().zip(rest.get(count - 1)) else { break };
             let part = VerifiedPart::Increments(*first..=*last);
-            let result = self.job_progress.verification.verify(&catalog, &source, part, deadline).await;
+            let result = self.verification.verify(&catalog, &source, part, deadline).await;
             match result {
                 None => break,
                 Some(Ok(())) => {}
@@ -155,7 +145,7 @@ impl ClusterAdmin {
             verified += count;
         }
         if !damages.is_empty() || verified == total_files {
-            self.backup_monitor.check_soon();
+            self.monitor.check_soon();
         }
         Ok(VerifyBackupResponse {
             files: verified as u32,
@@ -165,10 +155,7 @@ impl ClusterAdmin {
         })
     }
 
-    pub(crate) async fn delete_backup(
-        &self,
-        request: DeleteBackupRequest,
-    ) -> Result<DeleteBackupResponse, Failure> {
+    pub async fn delete_backup(&self, request: DeleteBackupRequest) -> Result<DeleteBackupResponse, Failure> {
         if request.id.is_empty() {
             return Err(failure::invalid("the request has no id of a backup"));
         }
@@ -186,14 +173,11 @@ impl ClusterAdmin {
             obstacle.map_or(Ok(vec![request.id.as_str()]), |why| Err(failure::rejected(why)))
         };
         catalog.delete_fenced(fence).await.map_err(to_failure)??;
-        self.backup_monitor.check_soon();
+        self.monitor.check_soon();
         Ok(DeleteBackupResponse {})
     }
 
-    pub(crate) async fn mark_backup(
-        &self,
-        request: MarkBackupRequest,
-    ) -> Result<MarkBackupResponse, Failure> {
+    pub async fn mark_backup(&self, request: MarkBackupRequest) -> Result<MarkBackupResponse, Failure> {
         // A mark has the characters of a table's name, so it is never a time.
         let name = TableName::parse(&request.name).ok().filter(|_| !request.name.is_empty());
         let name = name.ok_or_else(|| {
@@ -208,7 +192,7 @@ impl ClusterAdmin {
         Ok(MarkBackupResponse {})
     }
 
-    pub(crate) async fn check_backup_store(
+    pub async fn check_backup_store(
         &self,
         request: CheckBackupStoreRequest,
     ) -> Result<CheckBackupStoreResponse, Failure> {
@@ -233,12 +217,7 @@ impl ClusterAdmin {
         }
         let mut calls = Vec::with_capacity(checks.len());
         for (node, _, request) in &checks {
-            calls.push(self.node_calls.call::<CheckBackupStoreResponse>(
-                *node,
-                "CheckStore",
-                request,
-                CHECK_TIMEOUT,
-            ));
+            calls.push(self.node_calls.call(*node, request, CHECK_TIMEOUT));
         }
         let responses = join_all(calls).await;
         let lacks_encryption = responses.iter().flatten().any(|response| response.lacks_encryption);
@@ -258,22 +237,22 @@ impl ClusterAdmin {
             if !is_shared.await && is_usable {
                 problems.push(format!(
                     "{name}: its folder is not that of {}: all nodes must share one folder, for example with NFS",
-                    state.name_of(self.node)
+                    state.name_of(self.node_calls.node)
                 ));
             }
         }
         Ok(CheckBackupStoreResponse { problems, lacks_encryption })
     }
 
-    pub(crate) async fn start_job(&self, job: BackupJob) -> Result<StartBackupResponse, Failure> {
-        self.propose(Command::StartJob(StartJob { job: Some(job.clone()) })).await?;
-        Ok(self.job_progress.of(job))
+    pub async fn start_job(&self, job: BackupJob) -> Result<BackupJob, Failure> {
+        self.meta.propose(Command::StartJob(StartJob { job: Some(job.clone()) })).await?;
+        Ok(job)
     }
 
     /// The store of this cluster. A change of the setting counts at once, although this node applies it a
     /// moment later.
     fn backup_store(&self, state: &MetaState) -> Option<StoreUrl> {
-        let report = status::settings_report(&self.meta.view().observed(), self.node);
+        let report = status::settings_report(&self.meta.view().observed(), self.node_calls.node);
         let is_overridden = report.overridden.iter().any(|name| name == "backup_store");
         let setting = state.settings().settings.iter().find(|setting| setting.name == "backup_store");
         match setting.filter(|_| !is_overridden) {
@@ -284,7 +263,7 @@ impl ClusterAdmin {
 
     /// The folder of a cluster in a store, and the URL of the store. That of another cluster is only used if
     /// the request names it or its store.
-    pub(crate) async fn find_catalog(&self, source: &BackupSource) -> Result<(Catalog, String), Failure> {
+    pub async fn find_catalog(&self, source: &BackupSource) -> Result<(Catalog, String), Failure> {
         let (store, url) = self.open_store(source).await?;
         let own = Catalog::new(store.clone(), self.meta.state().await?.cluster().ok_or_else(not_leader)?);
         let is_unnamed = source.cluster.is_empty() && source.cluster_name.is_empty();
@@ -296,7 +275,7 @@ impl ClusterAdmin {
     }
 
     /// The store of a request, and its URL.
-    pub(crate) async fn open_store(&self, source: &BackupSource) -> Result<(Store, String), Failure> {
+    pub async fn open_store(&self, source: &BackupSource) -> Result<(Store, String), Failure> {
         let url = match source.store.as_str() {
             "" => self.backup_store(&*self.meta.state().await?).ok_or_else(no_store)?,
             store => store.parse().map_err(invalid)?,
@@ -305,13 +284,13 @@ impl ClusterAdmin {
     }
 
     /// Reads a backup. All fields of the returned source are set.
-    pub(crate) async fn find_backup(
+    pub async fn find_backup(
         &self,
         source: BackupSource,
     ) -> Result<(Catalog, BackupSource, BackupManifest), Failure> {
         let (catalog, store) = self.find_catalog(&source).await?;
         let manifest = catalog.manifest(&source.backup).await;
-        let manifest = manifest.inspect_err(|_| self.backup_monitor.check_soon()).map_err(to_failure)?;
+        let manifest = manifest.inspect_err(|_| self.monitor.check_soon()).map_err(to_failure)?;
         let id = manifest.source.clone().unwrap_or_default().backup;
         let source = catalog.source(store, &id);
         Ok((catalog, source, manifest))
@@ -319,7 +298,7 @@ impl ClusterAdmin {
 }
 
 /// The cluster that a request names, or else the only one in a store.
-pub(crate) async fn find_cluster(store: &Store, source: &BackupSource) -> Result<Option<Catalog>, Failure> {
+pub async fn find_cluster(store: &Store, source: &BackupSource) -> Result<Option<Catalog>, Failure> {
     if source.cluster.is_empty() {
         return Box::pin(Catalog::find(store, &source.cluster_name)).await.map_err(to_failure);
     }
@@ -328,45 +307,14 @@ pub(crate) async fn find_cluster(store: &Store, source: &BackupSource) -> Result
     Ok(Some(Catalog::new(store.clone(), cluster)))
 }
 
-pub(crate) fn new_job(started_ms: u64) -> BackupJob {
-    BackupJob { id: id::create(started_ms, runtime::random_u64()), started_ms, ..BackupJob::default() }
-}
-
-/// A job that backs up the cluster.
-pub(crate) fn new_backup(cluster: ClusterId, store: &StoreUrl, started_ms: u64) -> BackupJob {
-    backup_job(cluster, store, new_job(started_ms))
-}
-
-/// The same, because changes since the last backup are missing.
-pub(crate) fn new_automatic_backup(cluster: ClusterId, store: &StoreUrl, started_ms: u64) -> BackupJob {
-    let id = id::create_automatic(started_ms, runtime::random_u64());
-    backup_job(cluster, store, BackupJob { id, started_ms, ..BackupJob::default() })
-}
-
-fn backup_job(cluster: ClusterId, store: &StoreUrl, job: BackupJob) -> BackupJob {
-    let cluster = cluster.to_bytes().to_vec().into();
-    let source = Some(BackupSource {
-        store: store.to_string(),
-        cluster,
-        backup: job.id.clone(),
-        ..BackupSource::default()
-    });
-    BackupJob { source, ..job }
-}
-
-/// A restore test of a backup.
-pub(crate) fn new_test(source: BackupSource, started_ms: u64) -> BackupJob {
-    BackupJob { source: Some(source), is_test: true, ..new_job(started_ms) }
-}
-
 /// Whether the running restore test needs a backup.
-pub(crate) fn is_tested(state: &MetaState, id: &str) -> bool {
+pub fn is_tested(state: &MetaState, id: &str) -> bool {
     let source = state.running_test().and_then(|test| test.source.as_ref());
     source.is_some_and(|source| source.backup == id)
 }
 
 /// A table that is being restored from a backup, but not for a restore test.
-pub(crate) fn restored_from(state: &MetaState, id: &str) -> Option<TableEntry> {
+pub fn restored_from(state: &MetaState, id: &str) -> Option<TableEntry> {
     let mut tables = state.map().tables.keys().filter_map(|table| state.table_entry(*table));
     tables.find(|entry| {
         let restore = entry.restore.as_ref().filter(|restore| restore.test.is_empty());
@@ -421,7 +369,7 @@ async fn summary(
     })
 }
 
-pub(crate) fn no_backup() -> Failure {
+pub fn no_backup() -> Failure {
     to_failure(BackupError::NotFound("backup".to_owned()))
 }
 
@@ -429,11 +377,11 @@ fn no_store() -> Failure {
     failure::rejected("this cluster has no backup store: set one with `trilith backup store URL`")
 }
 
-pub(crate) fn invalid(error: impl std::error::Error) -> Failure {
+pub fn invalid(error: impl std::error::Error) -> Failure {
     failure::invalid(error.to_string())
 }
 
-pub(crate) fn to_failure(error: BackupError) -> Failure {
+pub fn to_failure(error: BackupError) -> Failure {
     let code = match error {
         BackupError::NotFound(_) => Code::NotFound,
         BackupError::Exists(_) => Code::AlreadyExists,

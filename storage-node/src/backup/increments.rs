@@ -18,17 +18,15 @@ use bytes::Bytes;
 use futures::future::join_all;
 use proto::v1::{
     BackupIncrement, BackupManifest, BackupMark, BackupTable, BucketRun, Failure, SaveChangesRequest,
-    SaveChangesResponse, TableEntry,
+    TableEntry,
 };
 use proto::{Code, failure};
 use state_machine::meta::MetaState;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::Stores;
-use super::job_driver::Problem;
-use super::job_driver::saving::tables_of;
+use super::jobs::Problem;
 use super::moment;
 use super::plan::buckets::{all_buckets, without};
 use super::plan::saved_history::NewIncrement;
@@ -97,10 +95,11 @@ impl Increments {
         self.last.lock().as_ref().filter(|(url, _)| url == store).map(|(_, last)| Arc::clone(last))
     }
 
-    /// Adds increments until the token is cancelled.
-    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        while stop.run_until_cancelled(self.run_once()).await.is_some() {
-            stop.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await;
+    /// Adds increments until it is dropped.
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            self.run_once().await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -143,7 +142,7 @@ impl Increments {
     /// Waits until the changes of all tables with continuous backup are being saved. Increments cannot
     /// continue a backup from before that. After a timeout, the monitor finds the gap. Returns the ids of
     /// these tables.
-    pub(crate) async fn begin_new_tables(&self) -> Result<Vec<u32>, Problem> {
+    pub async fn begin_new_tables(&self) -> Result<Vec<u32>, Problem> {
         let tables = tables(&*self.meta.state().await?);
         let has_all = |last: &BackupIncrement| tables.iter().all(|table| has_begun(last, table));
         if self.stores.url().is_some_and(|store| !has_all(&self.last_in(&store).unwrap_or_default())) {
@@ -195,12 +194,7 @@ impl Increments {
         let requests: Vec<_> = requests.collect();
         let mut calls = Vec::with_capacity(requests.len());
         for (node, request) in &requests {
-            calls.push(self.node_calls.call::<SaveChangesResponse>(
-                *node,
-                "SaveChanges",
-                request,
-                SAVE_TIMEOUT,
-            ));
+            calls.push(self.node_calls.call(*node, request, SAVE_TIMEOUT));
         }
         for ((node, _), response) in requests.iter().zip(join_all(calls).await) {
             match response {
@@ -282,22 +276,28 @@ async fn last_increment(catalog: &Catalog) -> Result<BackupIncrement, BackupErro
 }
 
 /// Whether the changes of all partitions of a table are saved from this increment on.
-pub(crate) fn has_begun(increment: &BackupIncrement, table: &TableEntry) -> bool {
+pub fn has_begun(increment: &BackupIncrement, table: &TableEntry) -> bool {
     let mut runs = increment.saved.iter().filter(|run| run.table == table.table).peekable();
     runs.peek().is_some() && runs.all(|run| run.clock_ms > 0 && run.complete_after <= run.revision)
 }
 
 /// A table in a backup, if it had continuous backup then.
-pub(crate) fn saved_in<'a>(backup: &'a BackupManifest, table: &TableEntry) -> Option<&'a BackupTable> {
+pub fn saved_in<'a>(backup: &'a BackupManifest, table: &TableEntry) -> Option<&'a BackupTable> {
     let is_same = |entry: &TableEntry| entry.table == table.table && is_continuous(entry);
     backup.tables.iter().find(|saved| saved.entry.as_ref().is_some_and(is_same))
 }
 
 /// The tables with continuous backup that clients can see.
-pub(crate) fn tables(state: &MetaState) -> Vec<TableEntry> {
+pub fn tables(state: &MetaState) -> Vec<TableEntry> {
     tables_of(state).into_iter().filter(is_continuous).collect()
 }
 
 fn buckets_of(tables: &[TableEntry]) -> Vec<BucketRun> {
     tables.iter().map(all_buckets).collect()
+}
+
+/// The tables that a backup has: all that clients can see.
+pub fn tables_of(state: &MetaState) -> Vec<TableEntry> {
+    let entries = state.map().tables.keys().filter_map(|table| state.table_entry(*table));
+    entries.filter(|entry| entry.restore.is_none()).collect()
 }

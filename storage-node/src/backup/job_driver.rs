@@ -8,8 +8,6 @@
 //!   always:   show restored tables that are complete, start scheduled backups and restore tests
 //! ```
 //!
-//! [`increments`] are independent of jobs. The [`monitor`] starts a backup if the newest one is not enough.
-//!
 //! What is done follows from the records, the store and the answers of the nodes. So a new metadata
 //! leader continues where the last one stopped.
 
@@ -17,30 +15,27 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup_store::{BackupError, BadStoreUrl, Catalog, StoreUrl};
-use parking_lot::Mutex;
+use backup_store::{Catalog, StoreUrl};
 use placement::ClusterId;
 use proto::v1::meta_command::Command;
-use proto::v1::{BackupJob, BackupSource, EndJob, Failure, MetaCommand, ShowTable, StartBackupResponse};
+use proto::v1::{BackupJob, BackupSource, EndJob, ShowTable, backup_job};
 use state_machine::meta::{MetaState, restores};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use self::cluster_restore::{ClusterRestore, LastProgress};
 use self::restore_test::TestDriver;
 use self::saving::Backup;
 use self::schedule::NewestBackup;
-use super::Stores;
 use super::increments::Increments;
-use super::verification::Verification;
-pub use super::verification::VerifiedPart;
+use super::jobs::{JobProgress, Problem};
+use super::{Backups, Stores};
 use crate::control::meta_leader::MetaLeader;
 use crate::control::node_calls::NodeCalls;
 use crate::seams::clock;
 
 mod cluster_restore;
 mod restore_test;
-pub mod saving;
+mod saving;
 mod schedule;
 
 /// The pause while there is progress, and otherwise.
@@ -61,7 +56,6 @@ pub struct JobDriver {
     node_calls: Arc<NodeCalls>,
     stores: Arc<Stores>,
     increments: Arc<Increments>,
-    /// The progress of the running or last job, for callers of `StartBackup`.
     progress: Arc<JobProgress>,
     /// The running job, as far as this node has driven it.
     backup: Option<Backup>,
@@ -78,15 +72,6 @@ pub struct JobDriver {
     incomplete_since: Option<Instant>,
 }
 
-/// The progress of the running or last job, as the metadata leader knows it.
-#[derive(Debug, Default)]
-pub struct JobProgress {
-    job: Mutex<StartBackupResponse>,
-    test: Mutex<StartBackupResponse>,
-    /// The file of a backup that is being verified.
-    pub(crate) verification: Verification,
-}
-
 /// The result of a step.
 enum Step {
     /// The next step can be done at once.
@@ -97,75 +82,15 @@ enum Step {
     End(String),
 }
 
-/// Why a job makes no progress now.
-pub(crate) struct Problem(pub String);
-
-impl From<BackupError> for Problem {
-    fn from(error: BackupError) -> Self {
-        Self(error.to_string())
-    }
-}
-
-impl From<Failure> for Problem {
-    fn from(failure: Failure) -> Self {
-        Self(failure.message)
-    }
-}
-
-impl From<BadStoreUrl> for Problem {
-    fn from(error: BadStoreUrl) -> Self {
-        Self(error.to_string())
-    }
-}
-
-impl JobProgress {
-    /// A job with its progress. It has no failure before it ends.
-    pub fn of(&self, mut job: BackupJob) -> StartBackupResponse {
-        if job.ended_ms == 0 {
-            job.failure.clear();
-        }
-        let known = self.last_of_kind(&job).lock().clone();
-        let is_known = known.job.as_ref().is_some_and(|other| other.id == job.id);
-        let known = if is_known { known } else { StartBackupResponse::default() };
-        let problem = if job.ended_ms == 0 { known.problem } else { String::new() };
-        StartBackupResponse { job: Some(job), problem, ..known }
-    }
-
-    /// How much of a job is done.
-    fn bytes_of(&self, job: &BackupJob) -> u64 {
-        let known = self.last_of_kind(job).lock();
-        if known.job.as_ref().is_some_and(|other| other.id == job.id) { known.bytes } else { 0 }
-    }
-
-    /// A restore test can run beside another job.
-    fn last_of_kind(&self, job: &BackupJob) -> &Mutex<StartBackupResponse> {
-        if job.is_test { &self.test } else { &self.job }
-    }
-
-    fn update(&self, job: &BackupJob, change: impl FnOnce(&mut StartBackupResponse)) {
-        let mut known = self.last_of_kind(job).lock();
-        if known.job.as_ref().is_none_or(|other| other.id != job.id) {
-            *known = StartBackupResponse { job: Some(job.clone()), ..StartBackupResponse::default() };
-        }
-        change(&mut known);
-    }
-}
-
 impl JobDriver {
     /// Creates a driver. It is active while this node is the metadata leader.
-    pub fn new(
-        meta: Arc<MetaLeader>,
-        node_calls: Arc<NodeCalls>,
-        stores: Arc<Stores>,
-        increments: Arc<Increments>,
-        progress: Arc<JobProgress>,
-    ) -> Self {
+    pub fn new(backups: &Backups) -> Self {
         Self {
-            meta,
-            node_calls,
-            stores,
-            increments,
-            progress,
+            meta: Arc::clone(&backups.meta),
+            node_calls: Arc::clone(&backups.node_calls),
+            stores: Arc::clone(&backups.stores),
+            increments: Arc::clone(&backups.increments),
+            progress: Arc::clone(&backups.progress),
             backup: None,
             restore: None,
             last_progress: None,
@@ -177,11 +102,11 @@ impl JobDriver {
         }
     }
 
-    /// Runs until the token is cancelled.
-    pub async fn run(mut self, stop: CancellationToken) {
-        while let Some(is_busy) = stop.run_until_cancelled(Box::pin(self.run_once())).await {
-            let pause = if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL };
-            stop.run_until_cancelled(tokio::time::sleep(pause)).await;
+    /// Runs until it is dropped.
+    pub async fn run(mut self) {
+        loop {
+            let is_busy = Box::pin(self.run_once()).await;
+            tokio::time::sleep(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL }).await;
         }
     }
 
@@ -260,12 +185,16 @@ impl JobDriver {
     }
 
     async fn advance(&mut self, job: &BackupJob, state: &MetaState) -> Result<Step, Problem> {
-        if job.is_restore { self.restore_cluster(job, state).await } else { self.back_up(job, state).await }
+        if job.kind() == backup_job::Kind::ClusterRestore {
+            self.restore_cluster(job, state).await
+        } else {
+            self.back_up(job, state).await
+        }
     }
 
     /// Why a job takes too long. None: it does not.
     fn timeout(&mut self, state: &MetaState, job: &BackupJob) -> Option<&'static str> {
-        if job.is_restore {
+        if job.kind() == backup_job::Kind::ClusterRestore {
             let now = clock::now();
             let last_progress = self.last_progress.get_or_insert_with(|| LastProgress::new(now));
             let is_late = last_progress.record(self.progress.bytes_of(job), now) > MAX_JOB_TIME;
@@ -289,7 +218,9 @@ impl JobDriver {
             let name = state.map().tables.get(&table).map(|table| &table.name);
             let items =
                 name.and_then(|name| restores::restore_progress(state, &view.observed(), name)?.items);
-            if let Err(error) = self.propose(Command::ShowTable(ShowTable { table: table.0, items })).await {
+            if let Err(error) =
+                self.meta.propose(Command::ShowTable(ShowTable { table: table.0, items })).await
+            {
                 tracing::debug!(why = error.message, "a restored table cannot be shown yet");
             }
         }
@@ -303,7 +234,7 @@ impl JobDriver {
             tracing::error!(job = job.id, failure, "a backup or restore has failed");
         }
         if let Err(error) =
-            self.propose(Command::EndJob(EndJob { id: job.id.clone(), ended_ms, failure })).await
+            self.meta.propose(Command::EndJob(EndJob { id: job.id.clone(), ended_ms, failure })).await
         {
             // The next pass tries again.
             tracing::debug!(why = error.message, "the end of a job cannot be recorded yet");
@@ -320,18 +251,9 @@ impl JobDriver {
         }
     }
 
-    async fn propose(&self, command: Command) -> Result<(), Failure> {
-        self.meta.propose(MetaCommand { command: Some(command) }).await.map(drop)
-    }
-
     /// The common time of all nodes; at least the start of the job.
     fn now_ms(&self, state: &MetaState, job: &BackupJob) -> u64 {
-        self.common_ms(state).unwrap_or(0).max(job.started_ms)
-    }
-
-    /// The common time of all nodes; none: too few of them have reported.
-    fn common_ms(&self, state: &MetaState) -> Option<u64> {
-        self.meta.common_ms(state)
+        self.meta.common_ms(state).unwrap_or(0).max(job.started_ms)
     }
 
     /// The folder of the cluster in the store of a job.

@@ -5,11 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use placement::NodeId;
-use prost::Message;
-use proto::v1::{BucketRun, HoldWritesRequest, HoldWritesResponse, PinStateRequest, PinStateResponse};
+use proto::v1::{BucketRun, HoldWritesRequest, PinStateRequest};
 
 use crate::control::meta_leader::MetaLeader;
-use crate::control::node_calls::NodeCalls;
+use crate::control::node_calls::{NodeCall, NodeCalls};
 
 /// How long writes are held for a moment.
 const WRITE_HOLD_DURATION: Duration = Duration::from_millis(100);
@@ -26,7 +25,7 @@ pub async fn take(
     let hold_ms = WRITE_HOLD_DURATION.as_millis() as u32;
     let request = HoldWritesRequest { moment: moment.clone(), hold_ms };
     let alive = meta.view().alive();
-    let responses = call_all::<HoldWritesResponse>(node_calls, alive, "HoldWrites", &request).await;
+    let responses = call_all(node_calls, alive, &request).await;
     let (nodes, held): (Vec<_>, Vec<_>) =
         responses.into_iter().map(|(node, response)| (node, response.held)).unzip();
     if !is_enough(&held.concat()) {
@@ -34,19 +33,18 @@ pub async fn take(
     }
     // On a node that has not responded, the hold may begin after the moment.
     let request = PinStateRequest { moment: moment.clone() };
-    let responses = call_all::<PinStateResponse>(node_calls, nodes, "PinState", &request).await;
+    let responses = call_all(node_calls, nodes, &request).await;
     Some(responses.into_iter().flat_map(|(_, response)| response.held).collect())
 }
 
 /// Sends a request to nodes. Returns the successful responses.
-async fn call_all<A: Message + Default>(
+async fn call_all<C: NodeCall>(
     node_calls: &NodeCalls,
     nodes: impl IntoIterator<Item = NodeId>,
-    method: &str,
-    request: &impl Message,
-) -> Vec<(NodeId, A)> {
-    let calls = nodes.into_iter().map(|node| async move {
-        Some((node, node_calls.call::<A>(node, method, request, HOLD_TIMEOUT).await.ok()?))
-    });
+    request: &C,
+) -> Vec<(NodeId, C::Response)> {
+    let calls = nodes
+        .into_iter()
+        .map(|node| async move { Some((node, node_calls.call(node, request, HOLD_TIMEOUT).await.ok()?)) });
     join_all(calls).await.into_iter().flatten().collect()
 }

@@ -16,15 +16,13 @@ use futures::future::try_join_all;
 use parking_lot::Mutex;
 use proto::v1::meta_command::Command;
 use proto::v1::problem::Kind;
-use proto::v1::{BackupJob, BackupManifest, MetaCommand, StartJob, TableEntry};
+use proto::v1::{BackupJob, BackupManifest, StartJob, TableEntry};
 use state_machine::meta::MetaState;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::Stores;
-use super::calls::new_automatic_backup;
 use super::increments::{Increments, has_begun, saved_in, tables};
-use super::job_driver::Problem;
+use super::jobs::{Problem, new_automatic_backup};
 use crate::control::meta_leader::MetaLeader;
 use crate::seams::clock;
 
@@ -99,11 +97,12 @@ impl BackupMonitor {
         self.replaced_job.lock().clone()
     }
 
-    /// Runs until the token is cancelled.
-    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+    /// Runs until it is dropped.
+    pub async fn run(self: Arc<Self>) {
         let mut known = MonitorState::default();
-        while stop.run_until_cancelled(Box::pin(self.run_once(&mut known))).await.is_some() {
-            stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await;
+        loop {
+            Box::pin(self.run_once(&mut known)).await;
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 
@@ -188,9 +187,7 @@ impl BackupMonitor {
             let job = new_automatic_backup(cluster, store, self.meta.common_ms(state).unwrap_or(now_ms));
             tracing::info!(job = job.id, lacks_table, has_gap, is_damaged, "an automatic backup starts");
             *self.replaced_job.lock() = ended.cloned();
-            self.meta
-                .propose(MetaCommand { command: Some(Command::StartJob(StartJob { job: Some(job) })) })
-                .await?;
+            self.meta.propose(Command::StartJob(StartJob { job: Some(job) })).await?;
         }
         let is_recent = last.saved.iter().all(|run| run.clock_ms + MAX_AGE_MS > now_ms);
         Ok(is_recent

@@ -1,7 +1,5 @@
 //! Starts restores. [`backup_store::Inventory`] plans them; the [`super::job_driver`] and the nodes do the work.
 
-use std::time::Duration;
-
 use backup_store::{BackupError, Catalog, ClusterPlan, Inventory, TablePlan};
 use placement::TableName;
 use proto::failure;
@@ -10,53 +8,42 @@ use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
     BackupJob, BackupSource, CancelRestore, ClusterSettings, CreateTable, CreateTableRequest, Failure,
-    RestoreRequest, RestoreResponse, RestoreTable, TableEntry, TableRestore,
+    RestoreClusterRequest, RestoreTable, RestoreTableRequest, TableEntry, TableRestore, TestBackupRequest,
+    backup_job,
 };
 use state_machine::access::SecurityMode;
 use state_machine::meta::restores::{is_same_request, restore_progress};
 use state_machine::meta::{MetaState, status};
 
-use super::calls::{find_cluster, invalid, new_job, new_test, no_backup, to_failure};
-use crate::admin::{ClusterAdmin, new_table};
-use crate::control::meta_leader::MetaLeader;
+use super::Backups;
+use super::calls::{find_cluster, invalid, no_backup, to_failure};
+use super::jobs::{new_job, new_test, without_early_failure};
+use crate::control::meta_leader::{MetaLeader, REPORT_TIMEOUT};
+use crate::control::new_table::new_table;
 use crate::seams::clock;
 use crate::seams::simulation::{self, Rule};
 
-/// How long the start of a restore waits until a new metadata leader knows all nodes.
-const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The supported numbers of replicas, in descending order.
 const REPLICA_COUNTS: [u32; 4] = [7, 5, 3, 1];
 
-impl ClusterAdmin {
-    pub(crate) async fn restore(&self, mut request: RestoreRequest) -> Result<RestoreResponse, Failure> {
-        let source = request.source.take().unwrap_or_default();
-        if request.is_test {
-            return self.start_test(source).await;
-        }
-        self.meta.wait_for_reports(&*self.meta.state().await?, clock::now() + REPORTS_TIMEOUT).await;
-        match request.name.is_empty() {
-            true => Box::pin(self.restore_cluster(source, request)).await,
-            false => Box::pin(self.restore_table(source, request)).await,
-        }
-    }
-
-    async fn start_test(&self, source: BackupSource) -> Result<RestoreResponse, Failure> {
-        let (_, source, manifest) = self.find_backup(source).await?;
-        self.check_cluster_version("the backup needs", manifest.cluster_version).await?;
+impl Backups {
+    pub async fn test_backup(&self, request: TestBackupRequest) -> Result<BackupJob, Failure> {
+        let (_, source, manifest) = self.find_backup(request.source.unwrap_or_default()).await?;
+        self.meta.check_cluster_version("the backup", manifest.cluster_version).await?;
         let state = self.meta.state().await?;
-        let job = match state.running_test().filter(|test| test.source.as_ref() == Some(&source)) {
-            Some(test) => Some(test.clone()),
-            None => self.start_job(new_test(source.clone(), self.clocks.now_ms())).await?.job,
-        };
-        Ok(RestoreResponse { source: Some(source), job, table: None })
+        match state.running_test().filter(|test| test.source.as_ref() == Some(&source)) {
+            Some(test) => Ok(test.clone()),
+            None => self.start_job(new_test(source, self.clocks.now_ms())).await,
+        }
     }
 
-    async fn restore_table(
-        &self,
-        source: BackupSource,
-        request: RestoreRequest,
-    ) -> Result<RestoreResponse, Failure> {
-        let RestoreRequest { name, table, start, end, to, .. } = request;
+    pub async fn restore_table(&self, request: RestoreTableRequest) -> Result<TableRestore, Failure> {
+        let RestoreTableRequest { name, source, table, start, end, to } = request;
+        let source = source.unwrap_or_default();
+        self.meta.wait_for_reports(&*self.meta.state().await?, clock::now() + REPORT_TIMEOUT).await;
+        if name.is_empty() {
+            return Err(failure::invalid("the restored table needs a name"));
+        }
         let table = if table.is_empty() { &name } else { &table };
         let name = TableName::parse(&name).map_err(invalid)?;
         let (catalog, store) = self.find_catalog(&source).await?;
@@ -74,7 +61,7 @@ impl ClusterAdmin {
             error => error,
         });
         let TablePlan { entry, restore, cluster_version, .. } = plan.map_err(to_failure)?;
-        self.check_cluster_version("the backup needs", cluster_version).await?;
+        self.meta.check_cluster_version("the backup", cluster_version).await?;
         let mut restore =
             TableRestore { start, end, started_ms: self.clocks.now_ms(), ..in_store(restore, &store) };
         if !restore.start.is_empty() || !restore.end.is_empty() {
@@ -85,24 +72,22 @@ impl ClusterAdmin {
         let command =
             restore_command(&self.meta, &*self.meta.state().await?, &name, &entry, restore.clone())?;
         if let Some(Outcome::Table(TableEntry { restore: Some(active), .. })) =
-            self.propose(command).await?.outcome
+            self.meta.propose(command).await?.outcome
         {
             restore = active;
         }
-        Ok(RestoreResponse { source: restore.source.clone(), job: None, table: Some(restore) })
+        Ok(restore)
     }
 
-    async fn restore_cluster(
-        &self,
-        source: BackupSource,
-        request: RestoreRequest,
-    ) -> Result<RestoreResponse, Failure> {
+    pub async fn restore_cluster(&self, request: RestoreClusterRequest) -> Result<BackupJob, Failure> {
+        let source = request.source.unwrap_or_default();
+        self.meta.wait_for_reports(&*self.meta.state().await?, clock::now() + REPORT_TIMEOUT).await;
         let (store, url) = self.open_store(&source).await?;
         let catalog = find_cluster(&store, &source).await?.ok_or_else(no_backup)?;
         let mut inventory = Inventory::read(&catalog).await.map_err(to_failure)?;
         let plan = inventory.plan_cluster(&source.backup, &request.to).await.map_err(to_failure)?;
         let ClusterPlan { backup, metadata, tables, failures, mut left_out } = plan;
-        self.check_cluster_version("the backup needs", backup.cluster_version).await?;
+        self.meta.check_cluster_version("the backup", backup.cluster_version).await?;
         if !backup.cluster_name.is_empty() {
             let successors =
                 Catalog::unsaved_successors(&store, &backup.cluster_name, metadata.time_ms).await;
@@ -114,14 +99,13 @@ impl ClusterAdmin {
             if request.to.is_empty() && source.backup.is_empty() { LATEST.to_owned() } else { request.to };
         let source = catalog.source(url.clone(), &backup.source.clone().unwrap_or_default().backup);
         let state = self.meta.state().await?;
-        let is_same =
-            |job: &&BackupJob| job.is_restore && job.source.as_ref() == Some(&source) && job.to == to;
+        let is_same = |job: &&BackupJob| {
+            job.kind() == backup_job::Kind::ClusterRestore
+                && job.source.as_ref() == Some(&source)
+                && job.to == to
+        };
         if let Some(running) = state.running_job().filter(is_same) {
-            return Ok(RestoreResponse {
-                source: Some(source),
-                job: self.job_progress.of(running.clone()).job,
-                table: None,
-            });
+            return Ok(without_early_failure(running.clone()));
         }
         let newest = Box::pin(inventory.newest_settings()).await.map_err(to_failure)?;
         left_out.extend(self.check_security(&state, &metadata.settings, &newest)?);
@@ -133,8 +117,8 @@ impl ClusterAdmin {
             }
         }
         let job = BackupJob {
-            is_restore: true,
-            source: Some(source.clone()),
+            kind: backup_job::Kind::ClusterRestore.into(),
+            source: Some(source),
             to,
             time_ms: metadata.time_ms,
             increment: metadata.increment,
@@ -148,7 +132,7 @@ impl ClusterAdmin {
         if has_tables && job.tables.is_empty() {
             return Err(failure::rejected(format!("nothing was restored: {}", job.failure)));
         }
-        Ok(RestoreResponse { source: Some(source), job: self.start_job(job).await?.job, table: None })
+        self.start_job(job).await.map(without_early_failure)
     }
 
     /// Data that needed a user becomes open only by an explicit setting. Returns a remark in that case.
@@ -199,15 +183,15 @@ impl ClusterAdmin {
         if let Some(table) =
             state.map().table_named(&table).filter(|_| progress.is_some_and(|progress| progress.is_permanent))
         {
-            self.propose(Command::CancelRestore(CancelRestore { table: table.id.0 })).await?;
-            self.backup_monitor.check_soon();
+            self.meta.propose(Command::CancelRestore(CancelRestore { table: table.id.0 })).await?;
+            self.monitor.check_soon();
         }
         Ok(())
     }
 }
 
 /// The command that restores a table of a backup. A smaller cluster gives it fewer replicas.
-pub(crate) fn restore_command(
+pub fn restore_command(
     meta: &MetaLeader,
     state: &MetaState,
     name: &TableName,
@@ -238,12 +222,12 @@ pub(crate) fn restore_command(
 }
 
 /// The table with a name, also while it is being restored.
-pub(crate) fn table_named(state: &MetaState, name: &str) -> Option<TableEntry> {
+pub fn table_named(state: &MetaState, name: &str) -> Option<TableEntry> {
     state.table_entry(state.map().table_named(&TableName::parse(name).ok()?)?.id)
 }
 
 /// Completes the plan of a table with the URL of its store.
-pub(crate) fn in_store(restore: TableRestore, store: &str) -> TableRestore {
+pub fn in_store(restore: TableRestore, store: &str) -> TableRestore {
     let source = restore.source.map(|source| BackupSource { store: store.to_owned(), ..source });
     let until_ms =
         if simulation::is_enabled(Rule::RestoresEndAtTheirTime) { restore.until_ms } else { u64::MAX };

@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future;
 use prost::Message as _;
-use proto::v1::ClockResponse;
+use proto::v1::{ClockRequest, ClockResponse};
 use state_machine::meta::reports::common_clock;
 
 use super::meta_client::MetaClient;
+use super::node_calls::NodeCall as _;
 use super::node_clock::NodeClock;
 use crate::seams::clock;
 
@@ -37,7 +38,7 @@ pub async fn confirm_clock(link: Arc<MetaClient>, clocks: NodeClock) {
 }
 
 async fn request_time(link: &MetaClient, address: &str) -> Option<ClockResponse> {
-    let call = link.call_at(address, "Clock", Bytes::new(), REQUEST_TIMEOUT);
+    let call = link.call_at(address, ClockRequest::NAME, Bytes::new(), REQUEST_TIMEOUT);
     let reply = tokio::time::timeout(REQUEST_TIMEOUT, call).await.ok()?.ok()?;
     ClockResponse::decode(reply.response).ok().filter(|times| times.wall_ms > 0)
 }

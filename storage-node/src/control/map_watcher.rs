@@ -8,7 +8,6 @@ use proto::v1::{WatchMapRequest, WatchMapResponse};
 use state_machine::meta::map_cache::apply_changes;
 use state_machine::meta::{MapCache, MetaState};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use super::meta_client::MetaClient;
 use crate::raft::Groups;
@@ -47,25 +46,19 @@ enum WatchEnd {
 }
 
 impl MapWatcher {
-    /// Runs until the token is cancelled.
-    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+    /// Runs until it is dropped.
+    pub async fn run(self) {
         // Both run in one task, so they also end together.
-        tokio::join!(self.update_replicas(&stop), self.watch(&stop));
+        tokio::join!(self.update_replicas(), self.watch());
     }
 
-    async fn watch(&self, stop: &CancellationToken) {
+    async fn watch(&self) {
         let mut attempt = 0;
-        while !stop.is_cancelled() {
-            let follow = async {
-                if self.meta_client.is_leader() {
-                    self.watch_local().await
-                } else {
-                    self.watch_remote(attempt).await
-                }
-            };
-            let ended = tokio::select! {
-                ended = follow => ended,
-                () = stop.cancelled() => break,
+        loop {
+            let ended = if self.meta_client.is_leader() {
+                self.watch_local().await
+            } else {
+                self.watch_remote(attempt).await
             };
             // This delay limits the load on the metadata leader, however many refreshes are
             // requested.
@@ -176,17 +169,13 @@ impl MapWatcher {
     }
 
     /// Creates and destroys replicas when the map changes.
-    async fn update_replicas(&self, stop: &CancellationToken) {
+    async fn update_replicas(&self) {
         let mut changes = self.map.subscribe();
         loop {
             let map = changes.borrow_and_update().clone();
             if map.revision() > Revision(0)
                 && let Err(error) = self.groups.apply_map(&map).await
             {
-                if stop.is_cancelled() {
-                    // The log is closed. The next start continues from here.
-                    return;
-                }
                 if error.is_damage() {
                     tokio::time::sleep(DAMAGE_RETRY_INTERVAL).await;
                     continue;
@@ -200,7 +189,6 @@ impl MapWatcher {
                     }
                 }
                 () = self.groups.wait_for_work() => {}
-                () = stop.cancelled() => return,
             }
         }
     }

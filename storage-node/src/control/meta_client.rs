@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, PartitionId};
+use proto::admin::Effect;
 use proto::failure;
 use proto::v1::{
     ChangeReplicasRequest, ChangeReplicasResponse, Failure, GroupReport, GroupStatusRequest, MetaCallRequest,
@@ -214,7 +215,7 @@ impl MetaClient {
         &self,
         method: &str,
         request: Bytes,
-        idempotence: Idempotence,
+        effect: &Effect,
         deadline: Instant,
     ) -> Result<Bytes, Failure> {
         let mut last = "the metadata leader is unreachable".to_owned();
@@ -223,7 +224,7 @@ impl MetaClient {
         loop {
             let left = deadline.saturating_duration_since(clock::now());
             if left.is_zero() {
-                return Err(match may_be_executed && idempotence != Idempotence::ReadOnly {
+                return Err(match may_be_executed && *effect != Effect::ReadOnly {
                     true => failure::outcome_unknown(&last),
                     false => failure::retry_after(format!("{last}; nothing was changed"), 500),
                 });
@@ -238,7 +239,7 @@ impl MetaClient {
                     500,
                 ));
             };
-            let timeout = if idempotence == Idempotence::NotIdempotent {
+            let timeout = if matches!(effect, Effect::NotIdempotent(_)) {
                 left
             } else {
                 left.min(Duration::from_secs(3))
@@ -266,7 +267,7 @@ impl MetaClient {
                     // changed.
                     let is_rejection = status.code() == Code::Unavailable && status.source().is_none();
                     may_be_executed |= !is_rejection;
-                    if idempotence == Idempotence::NotIdempotent && !is_rejection {
+                    if matches!(effect, Effect::NotIdempotent(_)) && !is_rejection {
                         return Err(failure::outcome_unknown(&format!(
                             "{address} did not respond: {}",
                             status.message()
@@ -280,17 +281,6 @@ impl MetaClient {
             tokio::time::sleep(delay.min(left)).await;
         }
     }
-}
-
-/// The effect of repeating a call.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Idempotence {
-    /// The call changes nothing.
-    ReadOnly,
-    /// Repeating it has no additional effect.
-    Idempotent,
-    /// Repeating it can change something again.
-    NotIdempotent,
 }
 
 /// Whether a failed call may have reached the other node.
@@ -314,8 +304,8 @@ mod tests {
     use proto::v1::ReportRequest;
 
     use super::*;
-    use crate::admin::is_not_leader;
     use crate::control::meta_leader::MetaLeader;
+    use crate::control::meta_leader::is_not_leader;
     use crate::raft::tests::host::Host;
     use crate::raft::tests::replica_node::members;
     use crate::raft::tests::{DEADLINE, eventually};
@@ -410,7 +400,7 @@ mod tests {
         let link = link_of(&host, vec!["127.0.0.1:1".to_owned()]);
         let began = clock::now();
         // The call starts first, when there is no leader yet.
-        let call = link.call("Status", Bytes::new(), Idempotence::ReadOnly, began + DEADLINE);
+        let call = link.call("Status", Bytes::new(), &Effect::ReadOnly, began + DEADLINE);
         let (result, initialized) = tokio::join!(call, meta.initialize(members([1])));
         initialized.unwrap();
         assert!(is_not_leader(&result.unwrap_err()));

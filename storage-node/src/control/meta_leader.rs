@@ -26,8 +26,8 @@ use crate::seams::clock;
 
 /// A node without a report for this long is not alive.
 pub const ALIVE_TIMEOUT: Duration = Duration::from_millis(3_000);
-/// A partition with a reachable majority has elected a leader within this time.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long an admin call waits for reports, which come every second. A forwarded call is repeated after 3 s.
+pub const REPORT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The timeout for a command of the meta group. It may still be committed afterwards.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A replica that lags by more entries has not caught up.
@@ -115,6 +115,19 @@ impl MetaLeader {
         group.read_barrier().await.map_err(|error| group_failure(&error))?;
         let state = group.applied().meta().borrow().clone();
         state.ok_or_else(not_leader)
+    }
+
+    /// Rejects a feature that needs a cluster version above the active one: it would stop nodes of an older
+    /// release.
+    pub async fn check_cluster_version(&self, feature: &str, version: u32) -> Result<(), Failure> {
+        let active = self.state().await?.cluster_version();
+        if active >= version {
+            return Ok(());
+        }
+        Err(failure::rejected(format!(
+            "{feature} needs cluster version {version}, but version {active} is active: upgrade all nodes, and \
+             then run `trilith cluster version --raise`"
+        )))
     }
 
     /// The applied state, which may be slightly outdated.
@@ -247,11 +260,10 @@ impl MetaLeader {
         .await;
     }
 
-    /// Waits until every partition with a reachable majority has a known leader, up to a timeout.
+    /// Waits until every partition with a reachable majority has a known leader, or until the deadline.
     /// While partitions are new or elect leaders, nodes would otherwise seem to have fewer leaders
     /// than they will have, and get more.
     pub async fn wait_for_leaders(&self, state: &MetaState, deadline: Instant) {
-        let deadline = deadline.min(clock::now() + ELECTION_TIMEOUT);
         self.wait_until(deadline, |view| {
             let partitions = state.map().partitions.values();
             let visible = partitions.filter(|partition| !state.is_being_restored(partition.table));
@@ -311,9 +323,9 @@ impl MetaLeader {
     }
 
     /// Proposes a command, and waits until it is applied.
-    pub async fn propose(&self, command: MetaCommand) -> Result<MetaResult, Failure> {
+    pub async fn propose(&self, command: impl Into<MetaCommand>) -> Result<MetaResult, Failure> {
         let group = self.group().ok_or_else(not_leader)?;
-        let proposal = group.propose(command::Command::Meta(command.encode_to_vec().into()), None);
+        let proposal = group.propose(command::Command::Meta(command.into().encode_to_vec().into()), None);
         let Ok(result) = tokio::time::timeout(COMMIT_TIMEOUT, proposal).await else {
             return Err(failure::outcome_unknown("the meta group did not commit the command in time"));
         };
@@ -349,4 +361,9 @@ fn group_failure(error: &GroupError) -> Failure {
         GroupError::Rejected(why) => failure::internal(*why),
         GroupError::State(error) => failure::internal(error.to_string()),
     }
+}
+
+/// Whether a failure only means that another node is the metadata leader.
+pub fn is_not_leader(failure: &Failure) -> bool {
+    matches!(failure.reason(), Some(proto::v1::error_detail::Detail::NotLeader(_)))
 }

@@ -8,117 +8,87 @@ use futures::future::BoxFuture;
 use placement::NodeId;
 use prost::Message;
 use proto::failure;
-use proto::v1::{Failure, ListSlowOperationsRequest, ListSlowOperationsResponse};
+use proto::v1::Failure;
 
 use super::meta_client::MetaClient;
-use crate::admin::compaction::Compactor;
-use crate::backup::Saver;
-use crate::observability::history::History;
-use crate::observability::slow::SlowOperations;
-use crate::raft::Groups;
-use crate::repair::scrub::NodeScrub;
 
-/// Sends requests to single nodes, and executes those for this node.
+/// A request to a single node. Only the table in `node/calls.rs` implements it, together with its handler.
+pub trait NodeCall: Message {
+    type Response: Message + Default;
+    const NAME: &'static str;
+}
+
+/// A running call, with the encoded response as its result. It is boxed, so that the handler is compiled
+/// only once: see docs/internals/decisions/0002.
+pub type RunningCall<'a> = BoxFuture<'a, Result<Bytes, Failure>>;
+
+/// Executes encoded requests.
+pub trait Dispatch: Send + Sync {
+    /// None: the name is unknown.
+    fn dispatch(&self, name: &str, request: Bytes) -> Option<RunningCall<'_>>;
+}
+
+/// Sends requests to single nodes.
 pub struct NodeCalls {
-    /// This node.
     pub node: NodeId,
-    /// Connections to other nodes.
     pub meta_client: Arc<MetaClient>,
-    /// This node's replicas.
-    pub groups: Arc<Groups>,
-    /// Saves the data of this node in backups.
-    pub saver: Arc<Saver>,
-    /// Compacts the data of this node.
-    pub compactor: Compactor,
-    /// Verifies the data of this node.
-    pub scrub: NodeScrub,
-    /// The metrics of this node.
-    pub history: Arc<History>,
-    /// The slow operations that this node received.
-    pub slow: Arc<SlowOperations>,
+    /// Executes the requests to this node.
+    pub local: Arc<dyn Dispatch>,
 }
 
 impl NodeCalls {
     /// Sends a request to a node, and waits for its response. Any failure can mean that the node has
     /// executed the request.
-    pub async fn call<A: Message + Default>(
+    pub async fn call<C: NodeCall>(
         &self,
         node: NodeId,
-        method: &str,
-        request: &impl Message,
+        request: &C,
         timeout: Duration,
-    ) -> Result<A, Failure> {
-        let request: Bytes = request.encode_to_vec().into();
-        let response = if node == self.node {
-            let unsupported = || failure::internal(format!("a node has no method {method}"));
-            match tokio::time::timeout(timeout, self.execute(method, request)).await {
-                Ok(response) => response.unwrap_or_else(|| Err(unsupported()))?,
-                Err(_) => return Err(failure::retry_after("this node did not respond in time", 500)),
-            }
-        } else {
-            let unreachable = |why: &dyn std::fmt::Debug| {
-                failure::retry_after(format!("node {node} does not respond: {why:?}"), 500)
-            };
-            let address = self.meta_client.peer_address(node);
-            let address = address.ok_or_else(|| unreachable(&"its address is unknown"))?;
-            let call = self.meta_client.call_at(&address, method, request, timeout).await;
-            let response = call.map_err(|error| unreachable(&error))?;
-            match response.failure {
-                Some(failure) => return Err(failure),
-                None => response.response,
-            }
-        };
-        A::decode(response).map_err(|error| failure::internal(format!("{method}: {error}")))
+    ) -> Result<C::Response, Failure> {
+        decode(C::NAME, self.send(node, C::NAME, request.encode_to_vec().into(), timeout).await?)
     }
 
-    /// Executes a request to this node. None: this is no such method.
-    pub fn execute<'a>(
-        &'a self,
-        method: &'a str,
+    async fn send(
+        &self,
+        node: NodeId,
+        name: &str,
         request: Bytes,
-    ) -> BoxFuture<'a, Option<Result<Bytes, Failure>>> {
-        Box::pin(async move {
-            let Self { groups, saver, compactor, scrub, history, slow, .. } = self;
-            Some(match method {
-                "HoldWrites" => handle(request, |request| saver.hold_writes(request)).await,
-                "PinState" => handle(request, |request| saver.pin_state(request)).await,
-                "SaveBuckets" => handle(request, |request| saver.save_buckets(request)).await,
-                "SaveChanges" => handle(request, |request| saver.save_changes(request)).await,
-                "CheckStore" => handle(request, |request| saver.check_store(request)).await,
-                "CompactRange" => handle(request, |request| compactor.compact(request)).await,
-                "VerifyFile" => handle(request, |request| scrub.verify_file(request)).await,
-                "StartDigest" => handle(request, |request| scrub.start_digest(request)).await,
-                "DigestRange" => handle(request, |request| scrub.digest_range(request)).await,
-                "KeepDifferences" => handle(request, |request| scrub.keep_differences(request)).await,
-                "EndDigest" => {
-                    handle(request, |request| async move {
-                        scrub.end_digest(request);
-                        Ok(())
-                    })
-                    .await
-                }
-                "Metrics" => handle(request, |request| async move { Ok(history.read(request).await) }).await,
-                "SlowOperations" => {
-                    let recent = |_: ListSlowOperationsRequest| async move {
-                        let operations = slow.recent();
-                        Ok(ListSlowOperationsResponse { operations, ..ListSlowOperationsResponse::default() })
-                    };
-                    handle(request, recent).await
-                }
-                "BecomeOnlyVoter" => handle(request, |request| groups.become_only_voter(request)).await,
-                _ => return None,
-            })
-        })
+        timeout: Duration,
+    ) -> Result<Bytes, Failure> {
+        if node == self.node {
+            let call = self.local.dispatch(name, request).ok_or_else(|| unknown_call(name))?;
+            let is_late = |_| failure::retry_after("this node did not respond in time", 500);
+            return tokio::time::timeout(timeout, call).await.map_err(is_late)?;
+        }
+        let unreachable = |why: &dyn std::fmt::Debug| {
+            failure::retry_after(format!("node {node} does not respond: {why:?}"), 500)
+        };
+        let address = self.meta_client.peer_address(node);
+        let address = address.ok_or_else(|| unreachable(&"its address is unknown"))?;
+        let call = self.meta_client.call_at(&address, name, request, timeout).await;
+        let response = call.map_err(|error| unreachable(&error))?;
+        response.failure.map_or(Ok(response.response), Err)
     }
 }
 
 /// Decodes a request, and encodes the response.
-pub(crate) async fn handle<Q, A, F>(request: Bytes, answer: impl FnOnce(Q) -> F) -> Result<Bytes, Failure>
+pub fn handle<'a, Q: Message + Default, A: Message, F>(
+    request: Bytes,
+    handler: impl FnOnce(Q) -> F,
+) -> RunningCall<'a>
 where
-    Q: Message + Default,
-    A: Message,
-    F: Future<Output = Result<A, Failure>>,
+    F: Future<Output = Result<A, Failure>> + Send + 'a,
 {
-    let request = Q::decode(request).map_err(|error| failure::invalid(error.to_string()))?;
-    answer(request).await.map(|answer| answer.encode_to_vec().into())
+    let call = Q::decode(request).map(handler).map_err(|error| failure::invalid(error.to_string()));
+    Box::pin(async move { Ok(call?.await?.encode_to_vec().into()) })
+}
+
+pub fn decode<A: Message + Default>(name: &str, response: Bytes) -> Result<A, Failure> {
+    A::decode(response)
+        .map_err(|error| failure::internal(format!("cannot decode the response to {name}: {error}")))
+}
+
+pub fn unknown_call(name: &str) -> Failure {
+    let message = format!("this node runs an older release that does not support the call {name}");
+    Failure::new(proto::Code::Unimplemented, message, None)
 }

@@ -10,15 +10,12 @@ use futures::stream::{self, StreamExt};
 use placement::{NodeId, NodeState, PartitionId, plan};
 use proto::v1::change_replicas_request::Step as Asked;
 use proto::v1::meta_command::Command;
-use proto::v1::{
-    ChangeReplicasRequest, ChangeReplicasResponse, LogId, MetaCommand, MoveStage, StartMoves, command,
-};
+use proto::v1::{ChangeReplicasRequest, ChangeReplicasResponse, LogId, MoveStage, StartMoves, command};
 use state_machine::meta::meta_voters::{self, MetaObserved};
 use state_machine::meta::move_records::MAX_ACTIVE_MOVES;
 use state_machine::meta::moves::{self, MovePolicy, Observed, Step};
 use state_machine::meta::{MetaState, MoveId, MoveRecord, drain};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use self::merging::MergeState;
 use super::meta_client::{CHANGE_TIMEOUT, MetaClient};
@@ -79,8 +76,8 @@ impl Scheduler {
         }
     }
 
-    /// Runs until the token is cancelled.
-    pub async fn run(mut self, stop: CancellationToken) {
+    /// Runs until it is dropped.
+    pub async fn run(mut self) {
         loop {
             let busy = match self.meta.group() {
                 Some(group) => self.run_once(&group).await,
@@ -93,7 +90,6 @@ impl Scheduler {
             tokio::select! {
                 () = tokio::time::sleep(if busy { BUSY_INTERVAL } else { IDLE_INTERVAL }) => {}
                 () = self.meta.work_available.notified(), if !busy => {}
-                () = stop.cancelled() => return,
             }
         }
     }
@@ -257,7 +253,7 @@ impl Scheduler {
     }
 
     async fn propose(&self, command: Command) {
-        if let Err(error) = self.meta.propose(MetaCommand { command: Some(command) }).await {
+        if let Err(error) = self.meta.propose(command).await {
             tracing::debug!(why = error.message, "the meta group rejected a command of the scheduler");
         }
     }

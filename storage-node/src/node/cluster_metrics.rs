@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt as _};
 use placement::{NodeId, NodeState};
-use prost::Message;
 use proto::v1::{
     Failure, ListSlowOperationsRequest, ListSlowOperationsResponse, MetricsRequest, MetricsResponse,
     SlowOperation,
@@ -13,6 +12,7 @@ use proto::v1::{
 use proto::{Right, failure};
 
 use super::Member;
+use crate::control::node_calls::NodeCall;
 use crate::router::Context;
 use crate::security::access::Action;
 
@@ -40,19 +40,18 @@ impl Member {
             // It was never reachable since this process started.
             silence.unwrap_or_else(|| self.started_at.elapsed())
         };
-        self.ask_nodes(nodes, "Metrics", request)
+        self.ask_nodes(nodes, request)
             .map(move |(node, response)| (node, response.ok_or_else(|| silence_of(node))))
     }
 
     /// The last slow operations of the cluster, newest first. The keys are missing that the caller may not
     /// read.
-    pub async fn list_slow_operations(
+    pub(super) async fn list_slow_operations(
         &self,
         context: &Context,
         request: ListSlowOperationsRequest,
     ) -> Result<ListSlowOperationsResponse, Failure> {
         let access = self.router.access();
-        access.check(context.protocol, &context.caller, Action::Inspect)?;
         let nodes = if request.node.is_empty() {
             self.node_ids()
         } else {
@@ -61,7 +60,7 @@ impl Member {
         };
         let (table, limit) = (request.table.clone(), request.limit as usize);
         let responses: Vec<(NodeId, Option<ListSlowOperationsResponse>)> =
-            self.ask_nodes(nodes, "SlowOperations", request).collect().await;
+            self.ask_nodes(nodes, request).collect().await;
         let policy = access.policy();
         let may_read = |operation: &SlowOperation| {
             let prefix = operation.key.as_deref().unwrap_or_default();
@@ -90,12 +89,11 @@ impl Member {
     }
 
     /// Sends a request to nodes. None: a node does not respond in time.
-    fn ask_nodes<A: Message + Default>(
+    fn ask_nodes<C: NodeCall + Clone>(
         &self,
         nodes: Vec<NodeId>,
-        method: &'static str,
-        request: impl Message + Clone,
-    ) -> impl Stream<Item = (NodeId, Option<A>)> + Send {
+        request: C,
+    ) -> impl Stream<Item = (NodeId, Option<C::Response>)> + Send {
         let ask = move |node: NodeId| {
             let request = request.clone();
             async move {
@@ -103,7 +101,7 @@ impl Member {
                 if node != self.node && self.is_silent(node) {
                     return (node, None);
                 }
-                let call = self.node_calls.call(node, method, &request, NODE_TIMEOUT);
+                let call = self.node_calls.call(node, &request, NODE_TIMEOUT);
                 let response = tokio::time::timeout(NODE_TIMEOUT, call).await;
                 (node, response.ok().and_then(Result::ok))
             }

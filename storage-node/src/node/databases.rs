@@ -60,7 +60,7 @@ impl Databases {
 }
 
 /// Runs work on a node's data that blocks the thread.
-pub(crate) fn blocking<T: Send + 'static, W: FnOnce(&Node) -> T + Send + 'static>(
+pub(super) fn blocking<T: Send + 'static, W: FnOnce(&Node) -> T + Send + 'static>(
     node: &Arc<Node>,
     work: W,
 ) -> impl Future<Output = T> + use<T, W> {

@@ -11,17 +11,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use placement::{NodeState, PartitionId, PartitionMap, Revision, TableId, TableName};
-use prost::Message;
+use placement::{NodeState, PartitionId, PartitionMap, Revision, TableName};
 use proto::Code;
 use proto::failure;
 use proto::v1::r#move::Kind;
-use proto::v1::{
-    AlterTableRequest, AlterTableResponse, CreateTableRequest, CreateTableResponse, Failure,
-    PlanRebalanceRequest, PlanRebalanceResponse, StartMovesRequest, StartMovesResponse,
-};
+use proto::v1::{AlterTableRequest, CreateTableRequest, Failure, PlanRebalanceRequest, StartMovesRequest};
 
-use super::{Member, Node};
+use super::{Member, Node, ReceivedCall};
 use crate::control::identity::{DefaultTable, FolderError};
 use crate::observability::Protocol;
 use crate::router::Context;
@@ -57,7 +53,7 @@ impl Node {
         }
         self.init_with(None, Some(DefaultTable::Planned)).await?;
         let member = self.member()?;
-        self.create_default_table(&member).await?;
+        self.create_default_table().await?;
         self.continue_default_table(member);
         Ok(true)
     }
@@ -65,7 +61,7 @@ impl Node {
     /// Continues with the stored stage in the background.
     pub(super) fn continue_default_table(self: &Arc<Self>, member: Arc<Member>) {
         let node = Arc::clone(self);
-        let task = tokio::spawn(async move {
+        self.tasks.spawn_finite("default table", async move {
             let mut last = String::new();
             while let Err(error) = node.finish_default_table(&member).await {
                 if error.message != last {
@@ -75,13 +71,12 @@ impl Node {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         });
-        self.tasks.lock().push(task);
     }
 
-    async fn finish_default_table(&self, member: &Member) -> Result<(), Failure> {
+    async fn finish_default_table(self: &Arc<Self>, member: &Member) -> Result<(), Failure> {
         let identity = self.folder.identity().map_err(folder_failed)?;
         if identity.is_some_and(|identity| identity.default_table == Some(DefaultTable::Planned)) {
-            self.create_default_table(member).await?;
+            self.create_default_table().await?;
         }
         let mut map = member.router.watch_map();
         loop {
@@ -95,10 +90,10 @@ impl Node {
                         replicas,
                         ..AlterTableRequest::default()
                     };
-                    let _: AlterTableResponse = call(member, "AlterTable", &request).await?;
+                    call(self, request).await?;
                     tracing::info!("three nodes serve: the table `default` gets three replicas");
                 }
-                Step::StartMoves(partitions) => add_replicas(member, &partitions).await?,
+                Step::StartMoves(partitions) => add_replicas(self, &partitions).await?,
                 Step::Done => return self.store_default_table(None),
             }
             let changed = tokio::time::timeout(CHECK_INTERVAL, map.changed()).await;
@@ -109,7 +104,7 @@ impl Node {
         }
     }
 
-    async fn create_default_table(&self, member: &Member) -> Result<(), Failure> {
+    async fn create_default_table(self: &Arc<Self>) -> Result<(), Failure> {
         // One partition has the largest batches. More of them only help with more processors or nodes.
         let request = CreateTableRequest {
             name: TABLE.to_owned(),
@@ -118,11 +113,7 @@ impl Node {
             wait: true,
             ..CreateTableRequest::default()
         };
-        let created: Result<CreateTableResponse, Failure> = call(member, "CreateTable", &request).await;
-        match created {
-            Ok(CreateTableResponse { table: Some(table) }) => {
-                member.wait_for_table(TableId(table.table)).await;
-            }
+        match call(self, request).await {
             Err(failure) if failure.status_code() != Code::AlreadyExists => return Err(failure),
             _ => {}
         }
@@ -154,8 +145,8 @@ fn next_step(map: &PartitionMap) -> Step {
 }
 
 /// Starts the moves that add replicas to these partitions. Other moves are left to `trilith rebalance`.
-async fn add_replicas(member: &Member, partitions: &[PartitionId]) -> Result<(), Failure> {
-    let plan: PlanRebalanceResponse = call(member, "PlanRebalance", &PlanRebalanceRequest {}).await?;
+async fn add_replicas(node: &Arc<Node>, partitions: &[PartitionId]) -> Result<(), Failure> {
+    let plan = call(node, PlanRebalanceRequest {}).await?;
     let mut moves = plan.moves;
     moves.retain(|order| {
         matches!(order.kind, Some(Kind::Add(_))) && partitions.contains(&PartitionId(order.partition))
@@ -165,17 +156,12 @@ async fn add_replicas(member: &Member, partitions: &[PartitionId]) -> Result<(),
         return Ok(());
     }
     let request = StartMovesRequest { moves, map_revision: plan.map_revision };
-    let _: StartMovesResponse = call(member, "StartMoves", &request).await?;
+    call(node, request).await?;
     Ok(())
 }
 
-async fn call<Q: Message, A: Message + Default>(
-    member: &Member,
-    method: &'static str,
-    request: &Q,
-) -> Result<A, Failure> {
-    let context = Context::with_timeout(Protocol::Grpc, REQUEST_TIMEOUT, Caller::System);
-    member.service.call(&context, method, request).await
+async fn call<C: ReceivedCall>(node: &Arc<Node>, call: C) -> Result<C::Response, Failure> {
+    node.admin(&Context::with_timeout(Protocol::Grpc, REQUEST_TIMEOUT, Caller::System), call).await
 }
 
 fn folder_failed(error: FolderError) -> Failure {
@@ -185,7 +171,7 @@ fn folder_failed(error: FolderError) -> Failure {
 #[cfg(test)]
 mod tests {
     use placement::{
-        BucketCount, Epoch, Node as MapNode, NodeId, Partition, Replica, ReplicaId, Role, Table,
+        BucketCount, Epoch, Node as MapNode, NodeId, Partition, Replica, ReplicaId, Role, Table, TableId,
     };
     use uuid::Uuid;
 

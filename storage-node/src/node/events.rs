@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::v1::ClusterEvent;
+use proto::v1::{ClusterEvent, RecordEvents};
 use state_machine::meta::events::EventLog;
 
 use super::Member;
 use super::status::LEADER_TIMEOUT;
+use crate::seams::clock;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Member {
     /// Compares the problems of the cluster with its events once per second. The metadata leader adds events
@@ -18,7 +20,7 @@ impl Member {
         let mut seen = EventLog::default();
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let now_ms = self.service.clocks.wall_ms();
+            let now_ms = self.clocks.wall_ms();
             let as_leader = self.meta.new_events(now_ms);
             let has_leader = as_leader.is_some() || self.meta.has_recent_response(LEADER_TIMEOUT);
             let problems = if has_leader { Vec::new() } else { self.local_status().problems };
@@ -35,7 +37,7 @@ impl Member {
             if events.is_empty() {
                 continue;
             }
-            match self.service.add_events(events).await {
+            match self.admin.call(&RecordEvents { events }, clock::now() + RECORD_TIMEOUT).await {
                 Ok(()) => seen = EventLog::default(),
                 Err(failure) => tracing::debug!(why = failure.message, "cannot record events yet"),
             }

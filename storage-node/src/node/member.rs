@@ -1,32 +1,27 @@
 //! The membership of a node in a cluster: its databases, its replicas, and its background tasks.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use parking_lot::Mutex;
-use placement::{ClusterId, NodeId, NodeState, PartitionId, Revision};
+use placement::{ClusterId, NodeId, NodeState};
 use prost::Message;
 use proto::ResultKind;
 use proto::v1::{ForwardRequest, ForwardResponse, Result as OperationResult};
 use state_machine::engine::StateError;
 use state_machine::meta::MapCache;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Node;
+use super::calls::Handlers;
 use super::databases::{self, Databases};
 use super::reporter::Reporter;
 use crate::admin::ClusterAdmin;
-use crate::admin::compaction::{CompactionTurn, Compactor};
-use crate::backup::increments::Increments;
-use crate::backup::job_driver::JobDriver;
-use crate::backup::monitor::BackupMonitor;
-use crate::backup::{Restorer, Saver};
+use crate::admin::compaction::Compactor;
+use crate::backup::{Backups, Restorer, Saver};
 use crate::config::MemoryBudget;
 use crate::control::clock_check;
 use crate::control::identity::{FolderError, Identity, KnownNode};
@@ -35,6 +30,7 @@ use crate::control::map_watcher::MapWatcher;
 use crate::control::meta_client::MetaClient;
 use crate::control::meta_leader::MetaLeader;
 use crate::control::node_calls::NodeCalls;
+use crate::control::node_clock::NodeClock;
 use crate::control::scheduler::Scheduler;
 use crate::node::{indexes, maintenance, settings};
 use crate::observability::history::History;
@@ -57,13 +53,11 @@ use crate::repair::replicas::Repair;
 use crate::repair::scrub::{NodeScrub, Scrubber};
 use crate::router::operations::Parts;
 use crate::router::{Limits, MapRefresh, Router};
+use crate::seams::tasks::Tasks;
 use crate::seams::{clock, fatal, threads};
+use crate::storage::StateFiles;
 
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// After its start, a node waits this long for the leaders of all its partitions.
-const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(30);
-/// Any election with a reachable majority ends within this time.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for active operations during the shutdown.
 const OPERATIONS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -107,23 +101,26 @@ pub struct Member {
     pub meta_client: Arc<MetaClient>,
     /// This node's state as metadata leader.
     pub meta: Arc<MetaLeader>,
-    /// Executes Admin calls.
-    pub service: Arc<ClusterAdmin>,
+    pub(super) admin: ClusterAdmin,
     /// Handles requests from other nodes.
     pub inbound: Arc<Inbound>,
-    /// Executes requests to this node, and sends them to others.
     pub node_calls: Arc<NodeCalls>,
+    pub saver: Arc<Saver>,
+    pub clocks: NodeClock,
+    /// The metrics of this node over time.
+    pub(super) history: Arc<History>,
+    /// It outlives the tasks, so that those that watch the map do not end when the map watcher is stopped.
+    map: watch::Sender<Arc<MapCache>>,
     /// When the process started.
     pub(super) started_at: Instant,
     restorer: Arc<Restorer>,
     pub(super) log: Arc<Log>,
     peers: Arc<Peers>,
     throttle: Arc<SnapshotThrottle>,
-    caught_up: AtomicBool,
+    pub(super) caught_up: AtomicBool,
     /// Cancelled when streams must end.
     closing: CancellationToken,
-    stop: CancellationToken,
-    tasks: Mutex<Vec<JoinHandle<()>>>,
+    tasks: Tasks,
 }
 
 /// Addresses of other nodes, from the map or, if it does not have them, from the identity file.
@@ -226,7 +223,7 @@ impl Member {
         })
         .await?;
         let limits = node.config.limits;
-        let newest = Arc::new(MapRefresh::default());
+        let map_refresh = Arc::new(MapRefresh::default());
         let router = Router::new(Parts {
             cluster,
             node: id,
@@ -242,7 +239,7 @@ impl Member {
                 page_items: limits.scan_page_items as u64,
                 page_bytes: limits.scan_page_bytes as u64,
             },
-            map_refresh: Arc::clone(&newest),
+            map_refresh: Arc::clone(&map_refresh),
             max_pending_write_bytes: limits.max_pending_write_bytes,
             max_read_bytes: node.config.connections.max_connection_bytes,
             disk: Arc::clone(&node.disk),
@@ -259,7 +256,7 @@ impl Member {
         let inbound = Arc::new(Inbound::new(&peers, replicas, forwarding, counters));
         let others = identity.known_nodes.iter().map(|known| known.peer.clone()).collect();
         let addresses = (node.addresses.peer.clone(), others);
-        let link = MetaClient::new(cluster, id, Arc::clone(&groups), map, addresses);
+        let meta_client = MetaClient::new(cluster, id, Arc::clone(&groups), map, addresses);
         let meta = MetaLeader::new(Arc::clone(&groups));
         let clocks = node.clocks.clone();
         let history = {
@@ -268,56 +265,47 @@ impl Member {
                 move || History::open(&node.folder.metrics(), node.cipher.as_ref(), node.clocks.wall_ms());
             Arc::new(threads::blocking(open).await)
         };
-        let node_calls = Arc::new(NodeCalls {
-            node: id,
-            meta_client: Arc::clone(&link),
+        let local = Arc::new(Handlers {
             groups: Arc::clone(&groups),
-            saver,
+            saver: Arc::clone(&saver),
+            clocks: clocks.clone(),
             compactor: Compactor::new(engine, Arc::clone(&node.disk)),
             scrub: NodeScrub {
                 groups: Arc::clone(&groups),
-                files,
+                files: Arc::clone(&files),
                 disk: Arc::clone(&node.disk),
                 differences: node.folder.path().join("differences"),
                 cipher: node.cipher.clone(),
             },
-            history,
+            history: Arc::clone(&history),
             slow: Arc::clone(&node.slow),
         });
-        let increments =
-            Increments::new(Arc::clone(&meta), Arc::clone(&node_calls), Arc::clone(&node.stores));
-        let backup_monitor =
-            BackupMonitor::new(Arc::clone(&meta), Arc::clone(&node.stores), Arc::clone(&increments));
+        let node_calls = Arc::new(NodeCalls { node: id, meta_client: Arc::clone(&meta_client), local });
+        let backups = Backups::new(
+            Arc::clone(&meta),
+            Arc::clone(&node_calls),
+            Arc::clone(&node.stores),
+            clocks.clone(),
+        );
         let scrubber = Scrubber::new(
             Arc::clone(&meta),
             Arc::clone(&node_calls),
             clocks.clone(),
             Arc::clone(&node.settings.scrub_interval),
         );
-        let service = Arc::new(ClusterAdmin {
-            node: id,
-            meta_client: Arc::clone(&link),
-            meta: Arc::clone(&meta),
-            clocks,
-            access: Arc::clone(&node.access),
-            node_calls: Arc::clone(&node_calls),
-            stores: Arc::clone(&node.stores),
-            job_progress: Arc::default(),
-            increments,
-            backup_monitor,
-            compaction_turn: CompactionTurn::default(),
-            scrubber,
-            replacement_turn: tokio::sync::Mutex::default(),
-            balance: Mutex::default(),
-        });
+        let admin = ClusterAdmin::new(&meta, &node_calls, clocks.clone(), &backups, Arc::clone(&scrubber));
         let member = Arc::new(Self {
             cluster,
             node: id,
             groups,
             router,
-            meta_client: link,
+            meta_client,
             meta,
-            service,
+            admin,
+            saver,
+            clocks,
+            history,
+            map: map_sender,
             inbound,
             node_calls,
             started_at: node.started_at,
@@ -327,26 +315,15 @@ impl Member {
             throttle,
             caught_up: AtomicBool::new(false),
             closing: CancellationToken::new(),
-            stop: CancellationToken::new(),
-            tasks: Mutex::default(),
+            tasks: Tasks::default(),
         });
         member.register_metrics(node);
-        member.start_tasks(node, map_sender, newest);
+        member.start_control(node, map_refresh);
+        backups.start(&member.tasks);
+        member.tasks.spawn("scrub", scrubber.run());
+        member.start_repair(node, files);
+        member.start_maintenance(node);
         Ok(member)
-    }
-
-    /// Whether the node belongs to the cluster and all replicas have caught up once since the
-    /// start; otherwise, the reason.
-    pub fn ready(&self) -> Result<(), String> {
-        let map = self.router.map();
-        if map.map().nodes.get(&self.node).is_some_and(|node| node.state == NodeState::Removed) {
-            return Err("the cluster has removed this node".to_owned());
-        }
-        if self.caught_up.load(Ordering::Acquire) {
-            Ok(())
-        } else {
-            Err("this node's replicas are catching up".to_owned())
-        }
     }
 
     /// Cancelled when streams must end, so that the listeners can close.
@@ -354,29 +331,17 @@ impl Member {
         self.closing.clone()
     }
 
-    /// Spawns a task that runs until the shutdown. If it ends earlier, the process exits.
-    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        // With one type for all tasks, the code of tokio that runs them is compiled once.
-        let task: BoxFuture<'static, ()> = Box::pin(task);
-        self.tasks.lock().push(tokio::spawn(fatal::stop_on_panic(task)));
-    }
-
-    fn start_tasks(
-        self: &Arc<Self>,
-        node: &Arc<Node>,
-        map: watch::Sender<Arc<MapCache>>,
-        newest: Arc<MapRefresh>,
-    ) {
-        let stop = || self.stop.clone();
-        let follower = Arc::new(MapWatcher {
+    fn start_control(self: &Arc<Self>, node: &Arc<Node>, map_refresh: Arc<MapRefresh>) {
+        let tasks = &self.tasks;
+        let map_watcher = MapWatcher {
             cluster: self.cluster,
             node: self.node,
             meta_client: Arc::clone(&self.meta_client),
             groups: Arc::clone(&self.groups),
-            map,
-            map_refresh: newest,
-        });
-        self.spawn(follower.run(stop()));
+            map: self.map.clone(),
+            map_refresh,
+        };
+        tasks.spawn("map watcher", map_watcher.run());
         let reporter = Reporter {
             cluster: self.cluster,
             node: self.node,
@@ -395,59 +360,68 @@ impl Member {
             access: Arc::clone(&node.access),
             restorer: Arc::clone(&self.restorer),
         };
-        self.spawn(reporter.run(stop()));
-        let calls = || Arc::clone(&self.node_calls);
-        let (meta, link, groups) =
-            (Arc::clone(&self.meta), Arc::clone(&self.meta_client), Arc::clone(&self.groups));
-        self.spawn(Scheduler::new(meta, link, groups, calls()).run(stop()));
-        let (meta, stores) = (Arc::clone(&self.meta), Arc::clone(&node.stores));
-        let (increments, progress) =
-            (Arc::clone(&self.service.increments), Arc::clone(&self.service.job_progress));
-        self.spawn(JobDriver::new(meta, calls(), stores, increments, progress).run(stop()));
-        self.spawn(Arc::clone(&self.service.increments).run(stop()));
-        self.spawn(Arc::clone(&self.service.backup_monitor).run(stop()));
-        self.spawn(run_until(stop(), Arc::clone(&self.service.scrubber).run()));
-        self.spawn(run_until(stop(), Repair::run(Arc::clone(node), Arc::clone(self))));
-        self.spawn(run_until(stop(), Arc::clone(&self.restorer).run(self.router.watch_map())));
-        self.spawn(run_until(stop(), Arc::clone(&self.node_calls.saver).release_abandoned()));
-        self.spawn(run_until(
-            stop(),
-            clock_check::confirm_clock(Arc::clone(&self.meta_client), node.clocks.clone()),
-        ));
-        self.spawn(run_until(stop(), Arc::clone(self).announce(Arc::clone(node))));
-        self.spawn(run_until(stop(), Arc::clone(self).reject_removed_nodes(Arc::clone(node))));
-        self.spawn(run_until(stop(), maintenance::expire(Arc::clone(&self.groups))));
-        let (stores, disk) = (Arc::clone(&node.stores), Arc::clone(&node.disk));
-        self.spawn(run_until(
-            stop(),
-            maintenance::apply_table_settings(Arc::clone(&self.router), stores, disk),
-        ));
-        self.spawn(run_until(stop(), indexes::build(Arc::clone(&self.groups))));
-        let (groups, memory) = (Arc::clone(&self.groups), MemoryBudget::from(&*node.config));
-        self.spawn(run_until(stop(), maintenance::trim_sessions(groups, memory)));
-        self.spawn(run_until(stop(), maintenance::release_expired_snapshots(Arc::clone(&self.router))));
-        let (groups, log, disk) = (Arc::clone(&self.groups), Arc::clone(&self.log), Arc::clone(&node.disk));
-        let buffer_bytes = disk.log_buffer_bytes(node.config.storage.raft_log_buffer_bytes);
-        self.spawn(run_until(stop(), maintenance::purge_logs(groups, log, disk, buffer_bytes)));
-        let (state, disk) = (Arc::clone(self.groups.engine()), Arc::clone(&node.disk));
-        self.spawn(run_until(stop(), maintenance::compact_deleted(state, disk)));
-        self.spawn(run_until(stop(), Arc::clone(self).catch_up()));
-        self.spawn(run_until(stop(), Arc::clone(self).record_events()));
-        self.spawn(run_until(stop(), watch_disk(Arc::clone(node))));
+        tasks.spawn("reporter", reporter.run());
+        let (this, meta_client) = (|| Arc::clone(self), || Arc::clone(&self.meta_client));
+        let (meta, groups) = (Arc::clone(&self.meta), Arc::clone(&self.groups));
+        tasks.spawn(
+            "scheduler",
+            Scheduler::new(meta, meta_client(), groups, Arc::clone(&self.node_calls)).run(),
+        );
+        tasks.spawn_finite("clock check", clock_check::confirm_clock(meta_client(), node.clocks.clone()));
+        tasks.spawn_finite("catch-up", this().catch_up());
+        tasks.spawn("announcement", this().announce(Arc::clone(node)));
+        tasks.spawn("removed nodes", this().reject_removed_nodes(Arc::clone(node)));
+        tasks.spawn("events", this().record_events());
+        tasks.spawn("metrics", this().record_metrics(Arc::clone(node)));
         let (map, throttle) = (self.router.watch_map(), Arc::clone(&self.throttle));
-        self.spawn(run_until(stop(), settings::apply_changes(Arc::clone(node), map, throttle)));
-        self.spawn(run_until(stop(), Arc::clone(self).record_metrics(Arc::clone(node))));
-        let (history, disk) = (Arc::clone(&self.node_calls.history), Arc::clone(&node.disk));
-        self.spawn(run_until(stop(), async move {
-            history.write(|| !disk.is_nearly_full()).await;
-        }));
-        let (groups, recoveries) = (Arc::clone(&self.groups), self.peers.liveness().recoveries());
-        self.spawn(run_until(stop(), monitor::resume_replication(recoveries, move || groups.all())));
-        let timing = node.config.timing;
-        let (peers, interval, timeout) =
-            (Arc::clone(&self.peers), timing.heartbeat_interval, timing.election_timeout_max);
-        self.spawn(run_until(stop(), liveness::ping_peers(peers, interval, timeout)));
-        self.spawn(run_until(stop(), monitor::run(Arc::clone(&self.groups))));
+        tasks.spawn("settings", settings::apply_changes(Arc::clone(node), map, throttle));
+    }
+
+    fn start_repair(&self, node: &Arc<Node>, files: Arc<dyn StateFiles>) {
+        let opener = Arc::clone(node);
+        let repair = Repair {
+            node: self.node,
+            folder: Arc::clone(&node.folder),
+            damage: Arc::clone(&node.damage),
+            disk: Arc::clone(&node.disk),
+            metrics: Arc::clone(&node.metrics),
+            groups: Arc::clone(&self.groups),
+            router: Arc::clone(&self.router),
+            meta_client: Arc::clone(&self.meta_client),
+            saver: Arc::clone(&self.saver),
+            files,
+            open_quarantined: Arc::new(move |path| opener.storage.open_quarantined_state(&opener, path)),
+            erased: Notify::new(),
+        };
+        self.tasks.spawn("repair", repair.run());
+    }
+
+    fn start_maintenance(&self, node: &Arc<Node>) {
+        let (tasks, disk) = (&self.tasks, || Arc::clone(&node.disk));
+        let (groups, router) = (|| Arc::clone(&self.groups), || Arc::clone(&self.router));
+        tasks.spawn("restorer", Arc::clone(&self.restorer).run(self.router.watch_map()));
+        tasks.spawn("abandoned backups", Arc::clone(&self.saver).release_abandoned());
+        tasks.spawn("expiry", maintenance::expire(groups()));
+        let stores = Arc::clone(&node.stores);
+        tasks.spawn("table settings", maintenance::apply_table_settings(router(), stores, disk()));
+        tasks.spawn("index builds", indexes::build(groups()));
+        tasks.spawn("sessions", maintenance::trim_sessions(groups(), MemoryBudget::from(&*node.config)));
+        tasks.spawn("read snapshots", maintenance::release_expired_snapshots(router()));
+        let (log, buffer_bytes) =
+            (Arc::clone(&self.log), node.disk.log_buffer_bytes(node.config.storage.raft_log_buffer_bytes));
+        tasks.spawn("log purge", maintenance::purge_logs(groups(), log, disk(), buffer_bytes));
+        tasks.spawn("compaction", maintenance::compact_deleted(Arc::clone(self.groups.engine()), disk()));
+        tasks.spawn("disk usage", watch_disk(Arc::clone(node)));
+        let (history, disk) = (Arc::clone(&self.history), disk());
+        tasks.spawn("metrics history", async move { history.write(|| !disk.is_nearly_full()).await });
+        let (replicas, recoveries) = (groups(), self.peers.liveness().recoveries());
+        tasks.spawn("resumed replication", monitor::resume_replication(recoveries, move || replicas.all()));
+        let (peers, timing) = (Arc::clone(&self.peers), node.config.timing);
+        tasks.spawn(
+            "pings",
+            liveness::ping_peers(peers, timing.heartbeat_interval, timing.election_timeout_max),
+        );
+        tasks.spawn("hibernation", monitor::run(groups()));
     }
 
     /// Registers this node's addresses until the metadata leader has them, and stores the addresses
@@ -520,7 +494,7 @@ impl Member {
     async fn announce_once(&self, node: &Node) -> bool {
         let request = join::registration(node.entry(self.node), self.cluster);
         let result = if self.meta_client.is_leader() {
-            self.service.register(request).await
+            self.admin.nodes.register(request).await
         } else {
             let deadline = clock::now() + Duration::from_secs(2);
             join::register(&request, &self.meta_client.candidates(), deadline).await
@@ -538,67 +512,6 @@ impl Member {
                 );
                 false
             }
-        }
-    }
-
-    async fn catch_up(self: Arc<Self>) {
-        let wait_until = clock::now() + LEADERLESS_TIMEOUT;
-        let mut done: HashSet<PartitionId> = HashSet::new();
-        loop {
-            let left: Vec<_> =
-                self.groups.all().into_iter().filter(|group| !done.contains(&group.group)).collect();
-            if left.is_empty() {
-                break;
-            }
-            let all = left.iter().map(|group| async {
-                // The group may be destroyed in the meantime.
-                tokio::select! {
-                    _ = group.wait_until_caught_up() => {}
-                    () = self.wait_until_destroyed(group.group) => {}
-                    () = self.wait_until_leaderless(group, wait_until) => {
-                        tracing::warn!(partition = %group.group, "a partition has no leader: this node does not wait for it any longer");
-                    }
-                }
-                group.group
-            });
-            done.extend(futures::future::join_all(all).await);
-        }
-        // Without the map, the node finds no partition, and does not know whether it was removed.
-        let mut map = self.router.watch_map();
-        let received = map.wait_for(|map| map.revision() > Revision(0));
-        let _ = tokio::time::timeout_at(wait_until, received).await;
-        self.caught_up.store(true, Ordering::Release);
-        tracing::info!("this node is ready: its replicas have caught up");
-    }
-
-    /// Returns when a group has had no confirmed leader for too long. It has nothing to catch up
-    /// with then, and must not keep this node from serving other partitions.
-    async fn wait_until_leaderless(&self, group: &Group, wait_until: Instant) {
-        tokio::time::sleep_until(wait_until).await;
-        let (mut since, mut confirmed) = (clock::now(), clock::now());
-        while since.elapsed() < ELECTION_TIMEOUT {
-            tokio::time::sleep(Duration::from_millis(500)).await;
-            let Some(leader) = group.leader().filter(|_| group.is_connected()) else { continue };
-            // A leader without a majority still sends messages to the remaining replicas, but
-            // commits nothing. Only that node itself can tell.
-            if confirmed.elapsed() > LEADERLESS_TIMEOUT {
-                if self
-                    .meta_client
-                    .report_of(leader, group.group)
-                    .await
-                    .is_some_and(|report| !report.is_leader)
-                {
-                    continue;
-                }
-                confirmed = clock::now();
-            }
-            since = clock::now();
-        }
-    }
-
-    async fn wait_until_destroyed(&self, group: PartitionId) {
-        while self.groups.get(group).is_some() {
-            tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 
@@ -646,14 +559,9 @@ impl Member {
 
     /// Stops all tasks and closes the databases. All acknowledged writes are on disk.
     pub async fn stop(&self) {
-        self.stop.cancel();
         self.closing.cancel();
         self.inbound.close();
-        let tasks: Vec<_> = self.tasks.lock().drain(..).collect();
-        for task in tasks {
-            task.abort();
-            let _ = task.await;
-        }
+        self.tasks.stop().await;
         self.router.read_snapshots().release_all();
         self.groups.stop().await;
         self.peers.close();
@@ -667,10 +575,6 @@ impl Member {
         })
         .await;
     }
-}
-
-async fn run_until(stop: CancellationToken, task: impl Future<Output = ()>) {
-    stop.run_until_cancelled(task).await;
 }
 
 async fn watch_disk(node: Arc<Node>) {

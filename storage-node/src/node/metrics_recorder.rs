@@ -41,7 +41,7 @@ impl Member {
             let end_ms = (now_ms + 1).next_multiple_of(STEP_MS);
             tokio::time::sleep(Duration::from_millis(end_ms - now_ms)).await;
             let step = self.measure(&node, &mut counters);
-            self.node_calls.history.add(MetricsStep { end_ms, ..step });
+            self.history.add(MetricsStep { end_ms, ..step });
         }
     }
 

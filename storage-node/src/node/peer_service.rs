@@ -1,6 +1,5 @@
 //! The service `trilith.v1.Peer`, for other nodes only. It has its own port.
 
-use std::collections::HashSet;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,38 +7,32 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
 use placement::{ClusterId, NodeId, PartitionId, Revision};
-use prost::Message;
 use proto::v1::peer_server::Peer;
 use proto::v1::{
-    ChangeReplicasRequest, ChangeReplicasResponse, ClockResponse, Failure, FetchSnapshotRequest,
-    GroupStatusRequest, GroupStatusResponse, MetaCallRequest, MetaCallResponse, RegisterRequest,
-    RegisterResponse, ReportRequest, ReportResponse, SnapshotChunk, SnapshotResponse,
-    TransferLeadersResponse, WatchMapRequest, WatchMapResponse, WatchPartitionRequest,
-    WatchPartitionResponse,
+    ChangeReplicasRequest, ChangeReplicasResponse, Failure, FetchSnapshotRequest, GroupStatusRequest,
+    GroupStatusResponse, MetaCallRequest, MetaCallResponse, RegisterRequest, RegisterResponse, ReportRequest,
+    ReportResponse, SnapshotChunk, SnapshotResponse, WatchMapRequest, WatchMapResponse,
+    WatchPartitionRequest, WatchPartitionResponse,
 };
 use tokio::net::TcpStream;
 use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::admin;
+use crate::control::meta_leader::is_not_leader;
+use crate::control::node_calls::{Dispatch as _, unknown_call};
 use crate::control::{join, map_watcher, scheduler};
 use crate::node::{Member, Node};
 use crate::raft::network::acceptor::{PeekedConnection, accept};
 use crate::raft::network::snapshot_fetch::SnapshotStream;
 use crate::raft::network::transport::FramedTransport;
 use crate::raft::signal::Signal;
-use crate::router::Context;
-use crate::seams::clock;
 use crate::seams::network::ByteStream;
-use crate::security::access::Caller;
 use crate::security::tls::ServerStream;
 use crate::watch::partition_watch::PartitionWatch;
 use crate::watch::remote;
 
 /// The longest interval between two messages to a node that watches the partition map.
 const MAX_MAP_INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout for transferring all leaders of a node.
-const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The service for other nodes.
 #[derive(Clone)]
@@ -121,7 +114,8 @@ impl Peer for PeerService {
         request: Request<RegisterRequest>,
     ) -> Result<Response<RegisterResponse>, Status> {
         self.member()?
-            .service
+            .admin
+            .nodes
             .register(request.into_inner())
             .await
             .map(Response::new)
@@ -228,40 +222,17 @@ impl Peer for PeerService {
         &self,
         request: Request<MetaCallRequest>,
     ) -> Result<Response<MetaCallResponse>, Status> {
-        let context = Context::from_metadata(request.metadata(), Caller::System);
-        let request = request.into_inner();
-        let member = self.member_of(&request.cluster)?;
-        // Calls that concern this node only.
-        let local = match request.method.as_str() {
-            "Clock" => {
-                let clocks = &self.node.clocks;
-                let agreed_ms = clocks.agreed_ms().unwrap_or(0);
-                Some(ClockResponse { wall_ms: clocks.wall_ms(), agreed_ms }.encode_to_vec())
-            }
-            "TransferLeaders" => {
-                let (transferred, left) =
-                    member.groups.hand_over_all(&HashSet::new(), LEADER_TRANSFER_TIMEOUT).await;
-                let response = TransferLeadersResponse { transferred: transferred as u64, left: left as u64 };
-                Some(response.encode_to_vec())
-            }
-            _ => None,
+        let MetaCallRequest { cluster, method, request } = request.into_inner();
+        let member = self.member_of(&cluster)?;
+        let call = member.node_calls.local.dispatch(&method, request.clone());
+        let is_for_leader = call.is_none();
+        let result = match call.or_else(|| member.admin.dispatch(&method, request)) {
+            Some(call) => call.await,
+            None => Err(unknown_call(&method)),
         };
-        if let Some(response) = local {
-            return Ok(Response::new(MetaCallResponse {
-                response: response.into(),
-                ..MetaCallResponse::default()
-            }));
-        }
-        if let Some(result) = member.node_calls.execute(&request.method, request.request.clone()).await {
-            return Ok(Response::new(match result {
-                Ok(response) => MetaCallResponse { response, ..MetaCallResponse::default() },
-                Err(failure) => MetaCallResponse { failure: Some(failure), ..MetaCallResponse::default() },
-            }));
-        }
-        let deadline = clock::now() + context.remaining();
-        let response = match member.service.execute(&request.method, request.request, deadline).await {
+        let response = match result {
             Ok(response) => MetaCallResponse { response, ..MetaCallResponse::default() },
-            Err(failure) if admin::is_not_leader(&failure) => MetaCallResponse {
+            Err(failure) if is_for_leader && is_not_leader(&failure) => MetaCallResponse {
                 not_leader: true,
                 meta_leader_address: member.meta_client.leader_address(),
                 ..MetaCallResponse::default()

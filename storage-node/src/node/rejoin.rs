@@ -38,11 +38,11 @@ impl Node {
     pub(super) async fn rejoin(self: &Arc<Self>, identity: Identity) -> Result<(), MemberError> {
         if !self.try_rejoin(&identity).await? && !self.damage.restart.is_cancelled() {
             let node = Arc::clone(self);
-            self.tasks.lock().push(tokio::spawn(async move {
+            self.tasks.spawn_finite("reopen databases", async move {
                 if let Err(error) = node.wait_for_data().await {
                     fatal::stop("the data of this node cannot be opened", &with_causes(&error));
                 }
-            }));
+            });
         }
         Ok(())
     }

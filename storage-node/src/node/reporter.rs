@@ -76,8 +76,8 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// Runs until the token is cancelled.
-    pub async fn run(self, stop: CancellationToken) {
+    /// Runs until it is dropped.
+    pub async fn run(self) {
         let began = clock::now();
         let mut last = None::<tokio::time::Instant>;
         // The partitions that this node leads: in the last report, and at the last check.
@@ -112,10 +112,7 @@ impl Reporter {
                 }
                 last = Some(clock::now());
             }
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                () = stop.cancelled() => return,
-            }
+            tokio::time::sleep(pause).await;
         }
     }
 

@@ -13,7 +13,6 @@ use state_machine::meta::status::Responder;
 
 use super::Member;
 use crate::router::Context;
-use crate::security::access::Action;
 
 /// The timeout for the metadata leader before this node creates the status itself. It is longer
 /// than an election.
@@ -21,12 +20,11 @@ pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Member {
     /// The status of the cluster from the source that the request selects.
-    pub async fn status(
+    pub(super) async fn status(
         &self,
         context: &Context,
         request: &StatusRequest,
     ) -> Result<StatusResponse, Failure> {
-        self.router.access().check(context.protocol, &context.caller, Action::Inspect)?;
         match request.source() {
             StatusSource::MetadataLeader => self.status_of_leader(context, request).await,
             StatusSource::AskedNode => Ok(self.local_status()),
@@ -51,7 +49,7 @@ impl Member {
         context: &Context,
         request: &StatusRequest,
     ) -> Result<StatusResponse, Failure> {
-        let status: StatusResponse = self.service.call(context, "Status", request).await?;
+        let status = self.admin.call(request, context.deadline).await?;
         Ok(StatusResponse { this_node: convert::node_bytes(self.node), ..status })
     }
 

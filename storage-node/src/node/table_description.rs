@@ -13,13 +13,12 @@ const QUICK_COUNT_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Member {
     /// Describes a table, and counts its keys if the request asks for that.
-    pub async fn describe_table(
+    pub(super) async fn describe_table(
         &self,
         context: &Context,
         request: &DescribeTableRequest,
     ) -> Result<DescribeTableResponse, Failure> {
-        let mut described: DescribeTableResponse =
-            self.service.call(context, "DescribeTable", request).await?;
+        let mut described = self.admin.call(request, context.deadline).await?;
         if !self.router.access().policy().may_read(&context.caller, &request.name, &[]) {
             for index in described.indexes.iter_mut().filter(|index| !index.failure.is_empty()) {
                 "an item cannot be indexed: users who may read the table see its key"

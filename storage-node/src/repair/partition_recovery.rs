@@ -1,8 +1,8 @@
-//! The recovery part of the Admin API.
+//! The recovery of partitions, when the majority of their replicas is lost for good.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::time::Duration;
+use std::sync::Arc;
 
 use placement::{NodeId, NodeState, Partition, PartitionId, ReplicaId, Revision};
 use proto::convert;
@@ -12,17 +12,19 @@ use proto::v1::{Failure, GroupReport, PartitionRecovery, RecoverRequest, Recover
 use state_machine::meta::MetaState;
 use state_machine::meta::recovery::{Survivor, plan_recovery};
 
-use crate::admin::ClusterAdmin;
-use crate::control::meta_leader::ClusterView;
+use crate::control::meta_client::MetaClient;
+use crate::control::meta_leader::{ClusterView, MetaLeader, REPORT_TIMEOUT};
 use crate::seams::clock;
 
-/// How long a plan waits for the reports of the nodes. They come every second.
-const REPORT_TIMEOUT: Duration = Duration::from_millis(2_500);
+pub struct PartitionRecoveries {
+    pub meta: Arc<MetaLeader>,
+    pub meta_client: Arc<MetaClient>,
+}
 
-impl ClusterAdmin {
+impl PartitionRecoveries {
     /// Plans how partitions that lost their majority continue, or carries out such a plan. A repeated
     /// call returns the recoveries that are still active.
-    pub(crate) async fn recover(&self, request: RecoverRequest) -> Result<RecoverResponse, Failure> {
+    pub async fn recover(&self, request: RecoverRequest) -> Result<RecoverResponse, Failure> {
         let view = self.current_reports().await?;
         let state = self.meta.state().await?;
         let lost = lost_nodes(&state, &request.lost)?;
@@ -50,7 +52,7 @@ impl ClusterAdmin {
                 partitions: partitions.clone(),
                 expected_revision: revision.0,
             };
-            self.propose(Command::StartRecovery(start)).await?;
+            self.meta.propose(Command::StartRecovery(start)).await?;
         }
         let planned: BTreeSet<u64> = partitions.iter().map(|plan| plan.partition).collect();
         let active = state.active_recoveries().filter(|(partition, _)| !planned.contains(&partition.id.0));

@@ -6,29 +6,36 @@ use proto::v1::{DamageReport, Failure, NodeState, SetNodeState};
 use proto::{convert, failure};
 use state_machine::meta::drain;
 
-use crate::admin::ClusterAdmin;
+use crate::control::meta_leader::MetaLeader;
 
-impl ClusterAdmin {
+#[derive(Default)]
+pub struct Replacements {
+    /// Locked while a node gets the permission for a new id.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Replacements {
     /// Records the report of a node that cannot use its data. If `node` is to replace an old id, this drains
     /// the old one, or fails with the reason why it must wait.
-    pub(crate) async fn handle_damaged_node(
+    pub async fn handle_damaged_node(
         &self,
+        meta: &MetaLeader,
         node: NodeId,
         replaces: Option<NodeId>,
         damage: DamageReport,
     ) -> Result<(), Failure> {
-        self.meta.record_damage(replaces.unwrap_or(node), damage);
+        meta.record_damage(replaces.unwrap_or(node), damage);
         let Some(old) = replaces else { return Ok(()) };
-        let _turn = self.replacement_turn.lock().await;
-        let state = self.meta.state().await?;
+        let _turn = self.turn.lock().await;
+        let state = meta.state().await?;
         // The response to an earlier request may have been lost.
         if state.map().nodes.contains_key(&node) {
             return Ok(());
         }
-        drain::can_replace(&state, &self.meta.view().observed(), old).map_err(failure::rejected)?;
+        drain::can_replace(&state, &meta.view().observed(), old).map_err(failure::rejected)?;
         if state.is_serving(old) {
             let (node, state) = (convert::node_bytes(old), NodeState::Draining.into());
-            self.propose(Command::SetNodeState(SetNodeState { node, state, presumed_dead: false })).await?;
+            meta.propose(Command::SetNodeState(SetNodeState { node, state, presumed_dead: false })).await?;
         }
         Ok(())
     }

@@ -11,6 +11,7 @@
 //! stay off. `docs/internals/decisions/0049-repair-damaged-state-from-other-replicas.md` has the reasons.
 
 use std::collections::{BTreeSet, HashSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,17 +19,23 @@ use futures::stream::{self, StreamExt};
 use placement::{NodeId, PartitionId};
 use proto::v1::ChangeReplicasRequest;
 use proto::v1::change_replicas_request::Step;
-use state_machine::engine::StateResult;
+use state_machine::engine::{PinnedState, StateResult};
 use state_machine::keys::KeyRange;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::quarantine::{Quarantine, create_parent};
-use crate::node::{Member, Node};
-use crate::raft::Group;
+use crate::backup::Saver;
+use crate::control::identity::DataFolder;
+use crate::control::meta_client::MetaClient;
+use crate::observability::metrics::Metrics;
 use crate::raft::groups::GroupsError;
 use crate::raft::health::Health;
+use crate::raft::{Group, Groups};
+use crate::router::Router;
 use crate::seams::{clock, threads};
+use crate::storage::damage::Damage;
+use crate::storage::disk::DiskMonitor;
 use crate::storage::{StateFile, StateFiles};
 
 mod fetch;
@@ -44,12 +51,25 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 const VERIFY_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT_REQUESTS: usize = 16;
 
+/// Opens a state that was set aside, for reading. It blocks the thread.
+pub type OpenState = dyn Fn(&Path) -> StateResult<Arc<dyn PinnedState>> + Send + Sync;
+
 /// Repairs the damaged state of a node.
-pub(crate) struct Repair {
-    node: Arc<Node>,
-    member: Arc<Member>,
+pub struct Repair {
+    pub node: NodeId,
+    pub folder: Arc<DataFolder>,
+    pub damage: Arc<Damage>,
+    pub disk: Arc<DiskMonitor>,
+    pub metrics: Arc<Metrics>,
+    pub groups: Arc<Groups>,
+    pub router: Arc<Router>,
+    pub meta_client: Arc<MetaClient>,
+    /// Its pinned states keep removed files alive.
+    pub saver: Arc<Saver>,
+    pub files: Arc<dyn StateFiles>,
+    pub open_quarantined: Arc<OpenState>,
     /// Notified when replicas need a copy.
-    erased: Notify,
+    pub erased: Notify,
 }
 
 /// What is known about the present damage.
@@ -72,23 +92,22 @@ struct Sources {
 
 impl Repair {
     /// Runs until it is dropped.
-    pub async fn run(node: Arc<Node>, member: Arc<Member>) {
-        let repair = Self { node, member, erased: Notify::new() };
+    pub async fn run(self) {
         let mut incident = Incident::default();
         // After a crash, a damaged file may still be there although its replicas are erased.
-        repair.step(&mut incident).await;
+        self.step(&mut incident).await;
         let remove = async {
             loop {
                 let interval = if incident.began.is_some() { BUSY_INTERVAL } else { IDLE_INTERVAL };
-                let _ = tokio::time::timeout(interval, repair.node.damage.found.notified()).await;
-                repair.step(&mut incident).await;
+                let _ = tokio::time::timeout(interval, self.damage.found.notified()).await;
+                self.step(&mut incident).await;
             }
         };
-        tokio::join!(remove, repair.fetch_copies());
+        tokio::join!(remove, self.fetch_copies());
     }
 
     async fn step(&self, incident: &mut Incident) {
-        let damage = &self.node.damage;
+        let damage = &self.damage;
         damage.forget_if_deleted();
         if damage.is_state_unusable() {
             damage.restart.cancel();
@@ -109,7 +128,7 @@ impl Repair {
     }
 
     async fn remove_damage(&self, incident: &mut Incident) -> Result<(), GroupsError> {
-        let groups = &self.member.groups;
+        let groups = &self.groups;
         let files = self.damaged_files().await?;
         let mut suspects = self.mark_suspects(&files);
         let has_stopped = groups.damaged().iter().any(|damaged| !damaged.is_erased);
@@ -162,13 +181,13 @@ impl Repair {
                 let group = found.group.group;
                 let is_lost =
                     incident.unreadable == Some(group) || health_of(&found.group) == Health::Divergent;
-                self.node.damage.set_has_source(group.0, !is_lost || !found.healthy.is_empty());
+                self.damage.set_has_source(group.0, !is_lost || !found.healthy.is_empty());
             }
             return Ok(());
         }
         self.flush_sources(&sources).await;
         if needs_restart {
-            self.node.damage.record_unusable_state("a damaged file is in level 0");
+            self.damage.record_unusable_state("a damaged file is in level 0");
             return Ok(());
         }
         let failed = suspects.iter().filter(|group| health_of(group) == Health::Failed);
@@ -179,14 +198,14 @@ impl Repair {
 
     /// The damaged files that are still in use.
     async fn damaged_files(&self) -> StateResult<Vec<StateFile>> {
-        let mut numbers = self.node.damage.state_files();
+        let mut numbers = self.damage.state_files();
         if numbers.is_empty() {
             return Ok(Vec::new());
         }
         let mut files = self.on_files(|files| files.list()).await?;
         files.retain(|file| numbers.remove(&file.number));
         if !numbers.is_empty() {
-            numbers.into_iter().for_each(|number| self.node.damage.resolve_state_file(number));
+            numbers.into_iter().for_each(|number| self.damage.resolve_state_file(number));
             // They are off from the start, if a damaged file was known then.
             let enabled = files.is_empty();
             self.on_files(move |files| files.set_compactions(enabled)).await?;
@@ -196,7 +215,7 @@ impl Repair {
 
     /// Marks the replicas with keys in these files. Returns all that are not healthy.
     fn mark_suspects(&self, files: &[StateFile]) -> Vec<Arc<Group>> {
-        let mut groups = self.member.groups.all();
+        let mut groups = self.groups.all();
         for group in &groups {
             let health = group.applied().health();
             health.release_abandoned_pin();
@@ -223,7 +242,7 @@ impl Repair {
             let number = file.number;
             if self.on_files(move |files| files.verify(&file)).await.is_ok() {
                 tracing::warn!(number, "a file of the state that could not be read is intact now");
-                self.node.damage.resolve_state_file(number);
+                self.damage.resolve_state_file(number);
                 return false;
             }
         }
@@ -235,7 +254,7 @@ impl Repair {
         let (applied, nodes) = (group.report().applied_index, group.nodes());
         let (mut healthy, mut running) = (Vec::new(), 0);
         for node in nodes.iter().filter(|node| self.is_other_responsive_node(**node)) {
-            let report = self.member.meta_client.report_of(*node, group.group).await;
+            let report = self.meta_client.report_of(*node, group.group).await;
             let Some(report) = report.filter(|report| !report.is_damaged) else { continue };
             running += 1;
             if report.applied_index >= applied {
@@ -246,9 +265,9 @@ impl Repair {
     }
 
     fn is_other_responsive_node(&self, node: NodeId) -> bool {
-        let peers = self.member.router.peers();
+        let peers = self.router.peers();
         // Nodes are pinged once they were contacted.
-        node != self.member.node && peers.is_responsive(peers.peer(node).node())
+        node != self.node && peers.is_responsive(peers.peer(node).node())
     }
 
     /// A source without a majority would not apply its entries again after a crash, and fall behind.
@@ -257,7 +276,7 @@ impl Repair {
             let step = Some(Step::Flush(true));
             let request = ChangeReplicasRequest { group: found.group.group.0, step, configuration: None };
             for node in &found.healthy {
-                self.member.meta_client.change_replicas(*node, request.clone()).await;
+                self.meta_client.change_replicas(*node, request.clone()).await;
             }
         }
     }
@@ -267,7 +286,7 @@ impl Repair {
         let bytes =
             suspects.iter().map(|group| group.pin().approximate_bytes(&group.applied().ranges())).sum();
         let is_unreadable = suspects.iter().any(|group| Some(group.group) == incident.unreadable);
-        if is_unreadable || !self.node.disk.has_room_for_replica(bytes) {
+        if is_unreadable || !self.disk.has_room_for_replica(bytes) {
             return false;
         }
         for group in suspects {
@@ -297,14 +316,14 @@ impl Repair {
         files: &[StateFile],
         with_checkpoint: bool,
     ) -> Result<(), GroupsError> {
-        let (groups, damage) = (&self.member.groups, &self.node.damage);
+        let (groups, damage) = (&self.groups, &self.damage);
         let ranges: Vec<KeyRange> = files.iter().map(|file| file.keys.clone()).collect();
         let Some(_ownership) = groups.stop_damaged(damaged, &ranges).await? else {
             damage.record_unusable_state("a damaged file has keys of a partition without a replica");
             return Ok(());
         };
         if with_checkpoint {
-            let folder = Quarantine::next_state(&self.node.folder).path(&self.node.folder);
+            let folder = Quarantine::next_state(&self.folder).path(&self.folder);
             // The checkpoint fails with the same error.
             let _ = create_parent(&folder);
             self.on_files(move |files| files.checkpoint(&folder)).await?;
@@ -320,7 +339,7 @@ impl Repair {
             damage.resolve_state_file(number);
         }
         if !files.is_empty() {
-            self.member.node_calls.saver.release_all();
+            self.saver.release_all();
         }
         self.erased.notify_one();
         Ok(())
@@ -330,7 +349,7 @@ impl Repair {
         &self,
         work: impl FnOnce(&dyn StateFiles) -> T + Send + 'static,
     ) -> T {
-        let files = Arc::clone(&self.member.node_calls.scrub.files);
+        let files = Arc::clone(&self.files);
         threads::blocking(move || work(&*files)).await
     }
 }

@@ -19,15 +19,12 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use placement::{NodeId, NodeState, PartitionId};
 use proto::v1::meta_command::Command;
-use proto::v1::{
-    Failure, MetaCommand, ScrubRequest, ScrubResponse, StoredScrub, VerifyFileRequest, VerifyFileResponse,
-};
+use proto::v1::{Failure, ScrubRequest, ScrubResponse, StoredScrub, VerifyFileRequest, VerifyFileResponse};
 use state_machine::meta::{MetaState, scrub};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub use self::node::NodeScrub;
-use crate::admin::ClusterAdmin;
 use crate::control::meta_leader::MetaLeader;
 use crate::control::node_calls::NodeCalls;
 use crate::control::node_clock::NodeClock;
@@ -59,23 +56,6 @@ pub struct Scrubber {
     bytes: AtomicU64,
 }
 
-impl ClusterAdmin {
-    pub(crate) async fn scrub(&self, request: ScrubRequest) -> Result<ScrubResponse, Failure> {
-        let scrubber = &self.scrubber;
-        if request.start {
-            scrubber.start(request.force).await?;
-        }
-        let state = self.meta.state().await?;
-        let view = self.meta.view();
-        let reports = state.map().nodes.keys().filter_map(|node| view.reports().last_report(*node));
-        let stored: u64 =
-            reports.flat_map(|last| &last.report.groups).map(|group| group.approximate_bytes).sum();
-        let status = state.scrub().and_then(|scrub| scrub.status.clone());
-        let bytes = scrubber.bytes.load(Ordering::Relaxed);
-        Ok(ScrubResponse { status, bytes, total_bytes: bytes.max(2 * stored) })
-    }
-}
-
 impl Scrubber {
     /// Creates the scrubber of a node.
     pub fn new(
@@ -86,6 +66,21 @@ impl Scrubber {
     ) -> Arc<Self> {
         let (recording, started, bytes) = Default::default();
         Arc::new(Self { meta, node_calls, clocks, interval, recording, started, bytes })
+    }
+
+    /// Starts a scrub if the request asks for it, and returns the progress.
+    pub async fn scrub(&self, request: ScrubRequest) -> Result<ScrubResponse, Failure> {
+        if request.start {
+            self.start(request.force).await?;
+        }
+        let state = self.meta.state().await?;
+        let view = self.meta.view();
+        let reports = state.map().nodes.keys().filter_map(|node| view.reports().last_report(*node));
+        let stored: u64 =
+            reports.flat_map(|last| &last.report.groups).map(|group| group.approximate_bytes).sum();
+        let status = state.scrub().and_then(|scrub| scrub.status.clone());
+        let bytes = self.bytes.load(Ordering::Relaxed);
+        Ok(ScrubResponse { status, bytes, total_bytes: bytes.max(2 * stored) })
     }
 
     /// Runs until it is dropped.
@@ -150,7 +145,7 @@ impl Scrubber {
         let mut scrub = state.scrub().cloned().unwrap_or_default();
         change(&mut scrub, &state);
         scrub::record_versions(&mut scrub, &self.running_versions());
-        self.meta.propose(MetaCommand { command: Some(Command::RecordScrub(scrub)) }).await.map(drop)
+        self.meta.propose(Command::RecordScrub(scrub)).await.map(drop)
     }
 
     fn running_versions(&self) -> BTreeSet<String> {
@@ -177,7 +172,7 @@ impl Scrubber {
             (VerifiedFiles::default(), VerifyFileRequest::default(), 0);
         while failures < ATTEMPTS && self.meta.group().is_some() {
             let began = clock::now();
-            match self.node_calls.call(node, "VerifyFile", &request, STEP_TIMEOUT).await {
+            match self.node_calls.call(node, &request, STEP_TIMEOUT).await {
                 Ok(VerifyFileResponse { number: 0, .. }) => {
                     return VerifiedFiles { is_complete: true, ..files };
                 }

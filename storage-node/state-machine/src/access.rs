@@ -15,6 +15,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use placement::TableName;
+use proto::admin::Permission;
 use proto::v1::{Credential, Failure, Grant, User};
 use proto::{OperationKind, Right, failure};
 use serde::{Deserialize, Serialize};
@@ -107,22 +108,13 @@ pub enum Action<'a> {
     },
 }
 
-impl<'a> Action<'a> {
-    /// What a method of `trilith.v1.Admin` does. `table` is the table in its request, if it has one.
-    /// None: this release does not know the method.
-    pub fn of_admin_method(method: &str, table: &'a str) -> Option<Self> {
-        Some(match method {
-            "Status" | "Map" | "ListNodes" | "ListEvents" | "ListSlowOperations" | "ListTables"
-            | "DescribeTable" | "ListPartitions" | "PlanRebalance" | "ListMoves" | "CanRestart"
-            | "ListSettings" | "SettingsHistory" | "CurrentUser" => Self::Inspect,
-            "CreateTable" | "AlterTable" | "DropTable" => Self::AlterTable(table),
-            "Init" | "Join" | "StartMoves" | "CancelMove" | "DrainNode" | "UndrainNode" | "RemoveNode"
-            | "TransferLeaders" | "SetClusterVersion" | "ChangeSettings" | "ListUsers" | "PutUser"
-            | "DropUser" | "PutTokenIssuer" | "StartBackup" | "ListBackups" | "VerifyBackup"
-            | "DeleteBackup" | "MarkBackup" | "CheckBackupStore" | "Restore" | "Recover"
-            | "RecoverMetadata" | "CompactNode" | "Scrub" => Self::Administer,
-            _ => return None,
-        })
+impl<'a> From<Permission<'a>> for Action<'a> {
+    fn from(permission: Permission<'a>) -> Self {
+        match permission {
+            Permission::Inspect => Self::Inspect,
+            Permission::AlterTable(table) => Self::AlterTable(table),
+            Permission::Administer => Self::Administer,
+        }
     }
 }
 
@@ -233,8 +225,6 @@ fn name_of(table: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
-    use prost_types::FileDescriptorSet;
     use proto::Code;
     use proto::v1::credential::Kind;
 
@@ -311,19 +301,6 @@ mod tests {
         };
         assert_eq!(code(SecurityMode::Offered, plain()), Ok(()));
         assert_eq!(code(SecurityMode::Required, plain()), Err(Code::Unauthenticated), "it has no TLS");
-    }
-
-    #[test]
-    fn every_admin_method_has_a_rule() {
-        let files = FileDescriptorSet::decode(proto::FILE_DESCRIPTOR_SET).unwrap().file;
-        let services = files.iter().flat_map(|file| &file.service);
-        let admin = services.filter(|service| service.name() == "Admin").flat_map(|service| &service.method);
-        let without: Vec<_> = admin
-            .map(|method| method.name())
-            .filter(|name| Action::of_admin_method(name, "").is_none())
-            .collect();
-        assert!(without.is_empty(), "add a rule for {without:?} to Action::of_admin_method");
-        assert!(Action::of_admin_method("Status", "").is_some());
     }
 
     #[test]

@@ -9,8 +9,8 @@ use e2e::history::History;
 use e2e::limit::until_every;
 use e2e::watchers;
 use proto::v1::{
-    BackupSummary, DescribeTableRequest, ListBackupsRequest, MarkBackupRequest, RestoreRequest,
-    StartBackupRequest,
+    BackupSummary, DescribeTableRequest, GetJobRequest, ListBackupsRequest, MarkBackupRequest,
+    RestoreTableRequest, StartBackupRequest,
 };
 use rand::RngExt as _;
 use rand::rngs::StdRng;
@@ -46,7 +46,7 @@ struct Mark {
 
 /// A restored table, and what is known about its moment.
 struct RestoredState {
-    request: RestoreRequest,
+    request: RestoreTableRequest,
     /// The moment is between these times.
     began: u64,
     ended: u64,
@@ -88,33 +88,33 @@ impl<'a> BackupWorkload<'a> {
         let time_ms = self.time.get().map(|time| start_ms + time / NANOS_PER_MS);
         let newest = await_backup(&admin, time_ms.unwrap_or_default()).await?;
 
-        let request = |name: &str| RestoreRequest {
+        let request = |name: &str| RestoreTableRequest {
             name: name.to_owned(),
             table: self.table.to_owned(),
-            ..RestoreRequest::default()
+            ..RestoreTableRequest::default()
         };
         let moment = newest.moment_ms.saturating_sub(start_ms) * NANOS_PER_MS;
         let mut states = vec![RestoredState {
-            request: RestoreRequest { source: newest.source, ..request("newest") },
+            request: RestoreTableRequest { source: newest.source, ..request("newest") },
             began: moment.saturating_sub(CLOCK_TOLERANCE),
             // Without a common moment, some partitions were saved later.
             ended: self.history.now(),
             has_one_moment: newest.has_one_moment,
         }];
         states.extend(self.time.get().zip(time_ms).map(|(time, time_ms)| RestoredState {
-            request: RestoreRequest { to: backup_store::format_time(time_ms), ..request("time") },
+            request: RestoreTableRequest { to: backup_store::format_time(time_ms), ..request("time") },
             began: time.saturating_sub(CLOCK_TOLERANCE),
             ended: time + CLOCK_TOLERANCE,
             has_one_moment: false,
         }));
         states.extend(self.mark.get().map(|Mark { number, began, ended }| RestoredState {
-            request: RestoreRequest { to: name_of(number), ..request("mark") },
+            request: RestoreTableRequest { to: name_of(number), ..request("mark") },
             began,
             ended,
             has_one_moment: true,
         }));
         for state in &states {
-            let restored = admin.restore(state.request.clone()).await;
+            let restored = admin.restore_table(state.request.clone()).await;
             restored.with_context(|| format!("cannot restore {:?}", state.request))?;
         }
         for state in &states {
@@ -154,10 +154,10 @@ impl<'a> BackupWorkload<'a> {
 
 /// Starts a backup, or finds the running one, and waits until it is complete.
 async fn back_up(admin: &Admin) -> anyhow::Result<()> {
-    let started = admin.start_backup(StartBackupRequest::default()).await?;
-    let request = StartBackupRequest { id: started.job.context("the response has no job")?.id };
+    let started = admin.start_backup(StartBackupRequest {}).await?;
+    let request = GetJobRequest { id: started.job.context("the response has no job")?.id };
     let failure = until_every("the backup ends", JOB_TIMEOUT, POLL_INTERVAL, async || {
-        let response = admin.start_backup(request.clone()).await?;
+        let response = admin.get_job(request.clone()).await?;
         let job = response.job.context("the response has no job")?;
         ensure!(job.ended_ms != 0, "it is running: {}", response.problem);
         Ok(job.failure)

@@ -7,7 +7,8 @@ use e2e::limit::until_every;
 use e2e::watchers;
 use proto::restore::{LATEST, format_time, job_summary, table_summary};
 use proto::v1::{
-    BackupJob, BackupSource, DescribeTableRequest, RestoreRequest, StartBackupRequest, TableRestore,
+    BackupJob, BackupSource, DescribeTableRequest, GetJobRequest, RestoreClusterRequest, RestoreTableRequest,
+    TableRestore,
 };
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
@@ -108,9 +109,9 @@ impl Scenario {
         (self.cluster, self.marks) = (lost + 1, Vec::new());
         self.interrupt(Outage::Loss { successor: self.cluster }).await?;
         let source = Some(BackupSource { cluster_name: BACKUP_NAME.to_owned(), ..BackupSource::default() });
-        let request = RestoreRequest { source, ..RestoreRequest::default() };
-        let mut job = match self.admin().restore(request).await {
-            Ok(response) => response.job.unwrap_or_default(),
+        let request = RestoreClusterRequest { source, to: String::new() };
+        let mut job = match self.admin().restore_cluster(request).await {
+            Ok(job) => job,
             // The operator starts an empty cluster then.
             Err(Error::NotFound(_)) => BackupJob::default(),
             Err(error) => {
@@ -121,7 +122,7 @@ impl Scenario {
         };
         if !job.id.is_empty() {
             job = until_every("the restore ends", TIMEOUT, POLL_INTERVAL, async || {
-                let progress = self.admin().start_backup(StartBackupRequest { id: job.id.clone() }).await?;
+                let progress = self.admin().get_job(GetJobRequest { id: job.id.clone() }).await?;
                 progress.job.filter(|job| job.ended_ms != 0).context(progress.problem)
             })
             .await?;
@@ -163,16 +164,16 @@ impl Scenario {
         let name = if self.live(table).is_some() { COPY } else { table };
         self.say(format_args!("restore {table} as {name}, backup {backup:?}, to {to:?}"));
         let source = Some(BackupSource { backup: backup.to_owned(), ..BackupSource::default() });
-        let request = RestoreRequest {
+        let request = RestoreTableRequest {
             name: name.to_owned(),
             table: table.to_owned(),
             source,
             to: to.to_owned(),
-            ..RestoreRequest::default()
+            ..RestoreTableRequest::default()
         };
         let (mut result, mut exists) = (Err(String::new()), false);
         for _ in 0..ATTEMPTS {
-            if let Err(error) = self.admin().restore(request.clone()).await {
+            if let Err(error) = self.admin().restore_table(request.clone()).await {
                 result = Err(self.clear_error(error)?);
                 break;
             }

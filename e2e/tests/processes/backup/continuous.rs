@@ -10,7 +10,9 @@ use e2e::reshape::{await_partition_count, set_partition_count};
 use e2e::{Scenario, TIMEOUT, until};
 use k8s_openapi::jiff::Timestamp;
 use proto::v1::problem::Kind;
-use proto::v1::{AlterTableRequest, HistorySettings, MarkBackupRequest, RestoreRequest, VerifyBackupRequest};
+use proto::v1::{
+    AlterTableRequest, HistorySettings, MarkBackupRequest, RestoreTableRequest, VerifyBackupRequest,
+};
 use trilith_client::{Admin, Error, PutOptions, Table};
 
 use super::{
@@ -183,6 +185,6 @@ async fn state_now(table: &Table) -> anyhow::Result<(String, BTreeMap<Bytes, Byt
 
 async fn restore(admin: &Admin, name: &str, to: &str) -> anyhow::Result<()> {
     let (name, table, to) = (name.to_owned(), TABLE.to_owned(), to.to_owned());
-    admin.restore(RestoreRequest { name, table, to, ..RestoreRequest::default() }).await?;
+    admin.restore_table(RestoreTableRequest { name, table, to, ..RestoreTableRequest::default() }).await?;
     Ok(())
 }

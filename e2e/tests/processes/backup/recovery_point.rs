@@ -11,7 +11,7 @@ use e2e::reshape::start_random_move;
 use e2e::workload::PAUSE;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT};
 use k8s_openapi::jiff::Timestamp;
-use proto::v1::{BackupSource, RestoreRequest};
+use proto::v1::{BackupSource, RestoreTableRequest};
 use rand::RngExt as _;
 use trilith_client::{PutOptions, Table};
 
@@ -73,14 +73,14 @@ async fn every_time_up_to_the_reported_one_is_restored_after_all_nodes_are_lost(
     let times: Vec<_> = times.iter().zip(0..).map(|(time, number)| (format!("at-{number}"), *time)).collect();
     for times in times.chunks(CONCURRENT_RESTORES) {
         for (name, time) in times {
-            let request = RestoreRequest {
+            let request = RestoreTableRequest {
                 name: name.clone(),
                 source: Some(BackupSource { store: store.url(), ..BackupSource::default() }),
                 table: TABLE.to_owned(),
                 to: Timestamp::from_millisecond(*time)?.to_string(),
-                ..RestoreRequest::default()
+                ..RestoreTableRequest::default()
             };
-            admin.restore(request).await?;
+            admin.restore_table(request).await?;
         }
         for (name, time) in times {
             await_table(&admin, name).await?;

@@ -6,7 +6,7 @@ use e2e::curl::curl;
 use e2e::files::flip_in_the_middle;
 use e2e::{Scenario, until};
 use proto::v1::problem::Kind;
-use proto::v1::{BackupSource, ListTablesRequest, RestoreRequest};
+use proto::v1::{BackupSource, ListTablesRequest, TestBackupRequest};
 use trilith_client::Admin;
 
 use super::kills::restart_metadata_leader;
@@ -88,6 +88,5 @@ async fn a_restore_test_passes_only_for_an_intact_backup() -> anyhow::Result<()>
 
 async fn start_test(admin: &Admin, backup: &str) -> anyhow::Result<String> {
     let source = Some(BackupSource { backup: backup.to_owned(), ..BackupSource::default() });
-    let request = RestoreRequest { source, is_test: true, ..RestoreRequest::default() };
-    Ok(admin.restore(request).await?.job.context("the response has no job")?.id)
+    Ok(admin.test_backup(TestBackupRequest { source }).await?.id)
 }

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use e2e::disk::Disk;
 use e2e::reshape::{await_partition_count, set_partition_count};
 use e2e::{Scenario, TIMEOUT, replicas};
-use proto::v1::NodeRequest;
+use proto::v1::DrainNodeRequest;
 use trilith_client::PutOptions;
 
 use super::{
@@ -31,7 +31,7 @@ async fn a_restore_continues_while_partitions_and_nodes_change() -> anyhow::Resu
         await_partition_count(&cluster, "default", partitions).await?;
     }
     cluster.add_node().await?;
-    admin.drain_node(NodeRequest { node: "node-1".to_owned() }).await?;
+    admin.drain_node(DrainNodeRequest { node: "node-1".to_owned() }).await?;
     ensure!(restore_progress(&admin, "copy").await?.is_some(), "the restore has ended too early");
     scenario.log("partitions were split and merged, a node has joined, and another one is being drained");
     limit_rate(&admin, "0").await?;

@@ -9,7 +9,7 @@ use e2e::index_model::index;
 use e2e::{Scenario, TIMEOUT, key_count};
 use proto::v1::value_settings::Constraint;
 use proto::v1::{
-    CreateTableRequest, DescribeTableRequest, DropTableRequest, IndexType, RestoreRequest, ValueSettings,
+    CreateTableRequest, DescribeTableRequest, DropTableRequest, IndexType, RestoreTableRequest, ValueSettings,
 };
 use trilith_client::{ContentKind, Error, Item, PutOptions, QueryFilter, QueryOptions, ScanOptions, Table};
 
@@ -88,14 +88,14 @@ async fn a_dropped_table_returns_completely() -> anyhow::Result<()> {
     ensure!(written.version > newest, "version {} was given out again", written.version);
 
     // A part of a table.
-    let request = RestoreRequest {
+    let request = RestoreTableRequest {
         name: "part".to_owned(),
         table: PEOPLE.to_owned(),
         start: Bytes::from_static(b"person-1"),
         end: Bytes::from_static(b"person-2"),
-        ..RestoreRequest::default()
+        ..RestoreTableRequest::default()
     };
-    admin.restore(request).await?;
+    admin.restore_table(request).await?;
     await_table(&admin, "part").await?;
     let part = items(&client.table("part").with_deadline(TIMEOUT)).await?;
     ensure!(part.len() == 11 && part.keys().all(|key| key.starts_with(b"person-1")), "{:?}", part.keys());

@@ -8,9 +8,10 @@ use e2e::{Cluster, ClusterOptions, Scenario, limit};
 use proto::ResultKind;
 use proto::v1::kv_client::KvClient;
 use proto::v1::{
-    BatchRequest, CreateTableRequest, DeleteRequest, ExistsRequest, GetRequest, GroupStatusRequest,
-    MetaCallRequest, NodeRequest, Operation, PutRequest, RegisterRequest, Retry, ScanRequest, ScanResponse,
-    SnapshotChunk, SnapshotEnd, StreamRequest, TxnRequest, snapshot_chunk::Chunk,
+    BatchRequest, CreateTableRequest, DeleteRequest, DrainNodeRequest, ExistsRequest, GetRequest,
+    GroupStatusRequest, MetaCallRequest, Operation, PutRequest, RegisterRequest, Retry, ScanRequest,
+    ScanResponse, SnapshotChunk, SnapshotEnd, StreamRequest, TransferLeadersRequest, TxnRequest,
+    snapshot_chunk::Chunk,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -216,17 +217,16 @@ async fn streams(mut kv: KvClient<Channel>) -> anyhow::Result<()> {
 
 async fn admin(cluster: &Cluster) -> anyhow::Result<()> {
     let mut admin = cluster.admin_at(0)?;
-    let node = NodeRequest { node: "unknown".to_owned() };
     expect_error(
         "draining an unknown node",
-        admin.drain_node(node.clone()),
+        admin.drain_node(DrainNodeRequest { node: "unknown".to_owned() }),
         Code::NotFound,
         "there is no node",
     )
     .await?;
     expect_error(
         "moving the leaders of an unknown node",
-        admin.transfer_leaders(node),
+        admin.transfer_leaders(TransferLeadersRequest { node: "unknown".to_owned() }),
         Code::NotFound,
         "there is no node",
     )

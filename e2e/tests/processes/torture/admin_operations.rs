@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use e2e::until::until_every;
 use e2e::{Scenario, reshape};
-use proto::v1::{DescribeTableRequest, NodeRequest, StatusRequest};
+use proto::v1::{DescribeTableRequest, DrainNodeRequest, StatusRequest, UndrainNodeRequest};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::time::sleep;
@@ -47,7 +47,7 @@ impl AdminOperations<'_> {
     pub async fn settle(&self) -> anyhow::Result<()> {
         until_every("all operations are done", POLL_INTERVAL, async || {
             for node in 0..self.nodes {
-                self.admin.undrain_node(request(node)).await?;
+                self.admin.undrain_node(UndrainNodeRequest { node: name(node) }).await?;
             }
             reshape::set_partition_count(self.admin, self.table, PARTITIONS).await?;
             let status = self.admin.status(StatusRequest::default()).await?;
@@ -65,15 +65,15 @@ impl AdminOperations<'_> {
 
     async fn drain_temporarily(&self, random: &mut StdRng) -> anyhow::Result<String> {
         let node = random.random_range(0..self.nodes);
-        self.admin.drain_node(request(node)).await?;
+        self.admin.drain_node(DrainNodeRequest { node: name(node) }).await?;
         self.scenario.log(format_args!("node {node} is being drained"));
         sleep(Duration::from_millis(random.random_range(500..10_000))).await;
-        let response = self.admin.drain_node(request(node)).await?;
-        self.admin.undrain_node(request(node)).await?;
+        let response = self.admin.drain_node(DrainNodeRequest { node: name(node) }).await?;
+        self.admin.undrain_node(UndrainNodeRequest { node: name(node) }).await?;
         Ok(format!("node {node} is undrained; {} replicas were left", response.replicas_left))
     }
 }
 
-fn request(node: usize) -> NodeRequest {
-    NodeRequest { node: format!("node-{}", node + 1) }
+fn name(node: usize) -> String {
+    format!("node-{}", node + 1)
 }

@@ -14,7 +14,7 @@
 
 use placement::ClusterId;
 use proto::restore::job_summary;
-use proto::v1::{BackupJob, BackupSource, RestoreRequest, StartBackupResponse};
+use proto::v1::{BackupJob, BackupSource, JobStatus, RestoreClusterRequest, backup_job};
 
 use super::{OPERATION_REQUEUE_SECONDS, PROBLEM_REQUEUE_SECONDS, Step};
 use crate::cluster::intent::Intent;
@@ -33,9 +33,9 @@ pub enum Restore<'a> {
     /// The decision needs the predecessor among these backups.
     Searching(BackupSource),
     /// The restore can start.
-    Due(RestoreRequest),
+    Due(RestoreClusterRequest),
     /// The nodes restore the data.
-    Running(&'a StartBackupResponse),
+    Running(&'a JobStatus),
     /// The restore has failed or cannot start, for this reason.
     Blocked(String),
     /// Nothing is left to restore. The text is the result. None: the cluster had its data before.
@@ -116,7 +116,7 @@ fn decide(sources: &RestoreSources, view: &ClusterView, observed: &Observed) -> 
             let remark =
                 choice.map_or("", |_| "; spec.restore was ignored, because it has another clusterId");
             progress(
-                RestoreRequest { source: Some(source), ..RestoreRequest::default() },
+                RestoreClusterRequest { source: Some(source), ..RestoreClusterRequest::default() },
                 view,
                 observed.now,
                 remark,
@@ -131,7 +131,7 @@ fn decide(sources: &RestoreSources, view: &ClusterView, observed: &Observed) -> 
 }
 
 /// How far the nodes are with a request. The remark is added to the result.
-fn progress(request: RestoreRequest, view: &ClusterView, now: i64, remark: &str) -> Restore<'static> {
+fn progress(request: RestoreClusterRequest, view: &ClusterView, now: i64, remark: &str) -> Restore<'static> {
     let has_tables = !view.tables.is_empty();
     match last_restore(view) {
         // A repeated request continues with the missing tables.
@@ -153,7 +153,7 @@ fn progress(request: RestoreRequest, view: &ClusterView, now: i64, remark: &str)
 }
 
 /// Whether a job has everything that a request names.
-fn fulfils(job: &BackupJob, request: &RestoreRequest) -> bool {
+fn fulfils(job: &BackupJob, request: &RestoreClusterRequest) -> bool {
     job.source.as_ref().zip(request.source.as_ref()).is_some_and(|(done, wanted)| {
         (wanted.cluster.is_empty() || wanted.cluster == done.cluster)
             && (wanted.backup.is_empty() || wanted.backup == done.backup)
@@ -186,5 +186,5 @@ fn writes_own_backups(sources: &RestoreSources, view: &ClusterView) -> bool {
 }
 
 fn last_restore(view: &ClusterView) -> Option<&BackupJob> {
-    view.job.as_ref()?.job.as_ref().filter(|job| job.is_restore)
+    view.job.as_ref()?.job.as_ref().filter(|job| job.kind() == backup_job::Kind::ClusterRestore)
 }

@@ -6,7 +6,7 @@ use std::fmt;
 
 use crds::ByteQuantity;
 use placement::{Move, NodeId};
-use proto::v1::RestoreRequest;
+use proto::v1::RestoreClusterRequest;
 
 use crate::cluster::observed::Seat;
 use crate::dataplane::restore_target;
@@ -146,7 +146,7 @@ pub enum Step {
         pod: String,
     },
     /// Starts to restore all data of a backup.
-    Restore(Box<RestoreRequest>),
+    Restore(Box<RestoreClusterRequest>),
     /// Drains a node.
     Drain {
         /// The node.

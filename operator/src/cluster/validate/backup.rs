@@ -8,7 +8,7 @@ use crds::Switch;
 use crds::cluster::{Backup, Restore};
 use placement::ClusterId;
 use proto::restore::LATEST;
-use proto::v1::{BackupSource, RestoreRequest};
+use proto::v1::{BackupSource, RestoreClusterRequest};
 use serde_json::json;
 
 use super::{Problems, Setting};
@@ -33,7 +33,7 @@ pub struct RestoreSources {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreChoice {
     /// None: nothing is restored.
-    pub request: Option<RestoreRequest>,
+    pub request: Option<RestoreClusterRequest>,
     /// The cluster for which the choice is confirmed.
     pub cluster: Option<ClusterId>,
 }
@@ -108,7 +108,7 @@ impl Problems {
         source.backup = given.backup.clone().unwrap_or_default();
         let to = given.to.clone().unwrap_or_default();
         let is_default = Some(&source) == own && (to.is_empty() || to == LATEST);
-        let request = RestoreRequest { source: Some(source), to, ..RestoreRequest::default() };
+        let request = RestoreClusterRequest { source: Some(source), to };
         (!is_default).then_some(RestoreChoice { request: Some(request), cluster })
     }
 

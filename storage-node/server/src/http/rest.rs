@@ -24,13 +24,12 @@ use axum::extract::{FromRequestParts, OriginalUri, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use prost::Message;
 use proto::TypedOperation;
 use proto::failure;
 use proto::v1::{QueryRequest, QueryResponse, ScanRequest, ScanResponse};
 use serde::Serialize;
 use storage_node::config::Limits;
-use storage_node::node::Member;
+use storage_node::node::{Member, ReceivedCall};
 use storage_node::observability::traces::Trace;
 use storage_node::router::Context;
 use storage_node::security::access::Caller;
@@ -157,15 +156,10 @@ impl Api {
         Ok(operations.query(&self.context(), request).await?)
     }
 
-    /// Calls a method of the `Admin` service on the metadata leader.
-    pub async fn admin<Q: Message, A: Message + Default>(
-        &self,
-        method: &'static str,
-        request: &Q,
-    ) -> Result<A, Problem> {
+    /// Executes an admin call.
+    pub async fn admin<C: ReceivedCall>(&self, call: C) -> Result<C::Response, Problem> {
         self.member()?;
-        let operations = &self.shared.operations;
-        Ok(operations.admin(&self.context(), method, request).await?)
+        Ok(self.shared.operations.admin(&self.context(), call).await?)
     }
 
     fn context(&self) -> Context {

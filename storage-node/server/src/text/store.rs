@@ -65,10 +65,8 @@ impl Store for ClientStore {
 
     fn status(&self) -> BoxFuture<'static, Result<StatusResponse, Failure>> {
         let operations = self.operations();
-        async move {
-            operations.admin(&operations.context(REQUEST_TIMEOUT), "Status", &StatusRequest::default()).await
-        }
-        .boxed()
+        async move { operations.admin(&operations.context(REQUEST_TIMEOUT), StatusRequest::default()).await }
+            .boxed()
     }
 
     fn check_access(&self) -> Result<(), Failure> {

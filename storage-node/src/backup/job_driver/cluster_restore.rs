@@ -87,7 +87,7 @@ impl JobDriver {
             saved.identities.retain(is_free);
             let existing = existing.iter().find(|user| user.name == saved.name);
             for request in missing_parts(existing, &saved) {
-                self.propose(Command::PutUser(request)).await?;
+                self.meta.propose(Command::PutUser(request)).await?;
             }
         }
         Ok(())
@@ -106,7 +106,7 @@ impl JobDriver {
         }
         let by = format!("restore of backup {}", job.source.clone().unwrap_or_default().backup);
         let change = ChangeSettings { settings, by, at_ms: now_ms, ..ChangeSettings::default() };
-        self.propose(Command::ChangeSettings(change)).await?;
+        self.meta.propose(Command::ChangeSettings(change)).await?;
         Ok(())
     }
 
@@ -182,7 +182,8 @@ impl JobDriver {
         restore: TableRestore,
     ) -> Result<(), Problem> {
         self.meta.wait_for_reports(state, clock::now() + ALIVE_TIMEOUT).await;
-        Ok(self.propose(restore_command(&self.meta, state, name, saved, restore)?).await?)
+        self.meta.propose(restore_command(&self.meta, state, name, saved, restore)?).await?;
+        Ok(())
     }
 }
 

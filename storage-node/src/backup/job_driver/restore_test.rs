@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::saving::has_full_disk;
 use super::schedule::set_ms;
 use super::{JobDriver, MAX_JOB_TIME, Problem, SLOW_STEP, Step};
-use crate::backup::calls::new_test;
+use crate::backup::jobs::new_test;
 use crate::backup::restore_calls::{in_store, restore_command};
 use crate::control::meta_leader::{ALIVE_TIMEOUT, ClusterView};
 use crate::seams::{clock, runtime};
@@ -43,7 +43,7 @@ impl JobDriver {
     /// Starts a restore test if one is due, and records whether a successful one is overdue.
     pub(super) async fn follow_test_schedule(&self, state: &MetaState) {
         let config = self.stores.config();
-        let now_ms = config.test_schedule.as_ref().and_then(|_| self.common_ms(state));
+        let now_ms = config.test_schedule.as_ref().and_then(|_| self.meta.common_ms(state));
         let Some((schedule, now_ms)) = config.test_schedule.zip(now_ms) else {
             self.meta.record_overdue_test(None);
             return;
@@ -72,7 +72,9 @@ impl JobDriver {
     /// Does the next step of the running restore test, and drops hidden tables that are no longer needed.
     pub(super) async fn follow_test(&mut self, state: &MetaState) {
         for name in state.obsolete_test_tables() {
-            if let Err(error) = self.propose(Command::DropTable(DropTable { name: name.to_string() })).await {
+            if let Err(error) =
+                self.meta.propose(Command::DropTable(DropTable { name: name.to_string() })).await
+            {
                 // The next pass tries again.
                 tracing::debug!(why = error.message, "a table of a restore test cannot be dropped yet");
             }
@@ -175,13 +177,13 @@ impl JobDriver {
                 *list = NodeList { nodes: vec![convert::node_bytes(node)] };
             }
         }
-        match self.propose(command).await {
+        match self.meta.propose(command).await {
             // The nodes have no memory for more replicas, or the cluster has too many tables.
             Err(failure) if failure.status_code() == Code::ResourceExhausted => {
                 Ok(Step::End(format!("table {}: {}", saved.name, failure.message)))
             }
             Err(failure) => Err(failure.into()),
-            Ok(()) => Ok(Step::Next),
+            Ok(_) => Ok(Step::Next),
         }
     }
 

@@ -8,14 +8,13 @@ use backup_store::{BackupError, Catalog, Inventory, Store};
 use bytes::Bytes;
 use futures::future::join_all;
 use placement::{NodeId, TableId};
-use proto::v1::{
-    BackupJob, BackupManifest, BackupTable, BucketRun, SaveBucketsRequest, SaveBucketsResponse, TableEntry,
-};
+use proto::v1::{BackupJob, BackupManifest, BackupTable, BucketRun, SaveBucketsRequest, TableEntry};
 use sha2::{Digest, Sha256};
 use state_machine::meta::MetaState;
 use tokio::time::Instant;
 
 use super::{JobDriver, Problem, Step};
+use crate::backup::increments::tables_of;
 use crate::backup::moment;
 use crate::backup::plan::buckets::{self, Collection};
 use crate::control::meta_leader::ClusterView;
@@ -167,12 +166,7 @@ impl JobDriver {
         let requests = backup.requests(job, state, &view);
         let mut calls = Vec::with_capacity(requests.len());
         for (node, request) in &requests {
-            calls.push(self.node_calls.call::<SaveBucketsResponse>(
-                *node,
-                "SaveBuckets",
-                request,
-                REQUEST_TIMEOUT,
-            ));
+            calls.push(self.node_calls.call(*node, request, REQUEST_TIMEOUT));
         }
         let responses = join_all(calls).await;
         let (mut bytes, mut total_bytes, mut problem) = (0, 0, String::new());
@@ -310,12 +304,6 @@ fn moment_id(job: &str, moment_ms: u64) -> Bytes {
     digest.iter().copied().take(16).collect()
 }
 
-/// The tables that a backup has: all that clients can see.
-pub(crate) fn tables_of(state: &MetaState) -> Vec<TableEntry> {
-    let entries = state.map().tables.keys().filter_map(|table| state.table_entry(*table));
-    entries.filter(|entry| entry.restore.is_none()).collect()
-}
-
 fn covers_all(tables: &[TableEntry], held: &[BucketRun]) -> bool {
     let all: Vec<_> = tables.iter().map(buckets::all_buckets).collect();
     buckets::without(&all, held).is_empty()
@@ -327,7 +315,7 @@ fn has_store(state: &MetaState) -> bool {
 }
 
 /// Whether a node rejects writes, because its disk is nearly full.
-pub(crate) fn has_full_disk(view: &ClusterView, node: NodeId) -> bool {
+pub fn has_full_disk(view: &ClusterView, node: NodeId) -> bool {
     let report = view.reports().last_report(node);
     report.and_then(|last| last.report.load).is_some_and(|load| load.disk_nearly_full)
 }

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use backup_store::{Catalog, Inventory, StoreUrl, id};
 use proto::v1::meta_command::Command;
-use proto::v1::{BackupJob, StartJob};
+use proto::v1::{BackupJob, StartJob, backup_job};
 use state_machine::meta::MetaState;
 use state_machine::meta::reports::BackupAge;
 use tokio::time::Instant;
 
 use super::{JobDriver, Problem, SLOW_STEP};
-use crate::backup::calls::{is_tested, new_backup, restored_from};
+use crate::backup::calls::{is_tested, restored_from};
+use crate::backup::jobs::new_backup;
 use crate::seams::clock;
 
 /// How often the store is read again, in addition to the end of each job: backups can be deleted.
@@ -33,7 +34,7 @@ impl JobDriver {
     pub(super) async fn follow_schedule(&mut self, state: &MetaState) {
         let config = self.stores.config();
         let is_used = config.store.is_some() || config.schedule.is_some();
-        let Some(now_ms) = is_used.then(|| self.common_ms(state)).flatten() else {
+        let Some(now_ms) = is_used.then(|| self.meta.common_ms(state)).flatten() else {
             self.meta.record_backups(BackupAge::default());
             return;
         };
@@ -46,7 +47,8 @@ impl JobDriver {
         self.meta.record_backups(BackupAge { newest_ms, overdue_ms });
 
         let (Some(schedule), Some(store)) = (config.schedule, config.store) else { return };
-        let last_job = state.job().filter(|job| !job.is_restore).map(|job| job.started_ms);
+        let last_job =
+            state.job().filter(|job| job.kind() == backup_job::Kind::Backup).map(|job| job.started_ms);
         let known = [newest_ms, set_ms, last_job].into_iter().flatten();
         if state.running_job().is_none()
             && schedule.is_due(known, now_ms)
@@ -64,8 +66,8 @@ impl JobDriver {
         if !is_current {
             return;
         }
-        tracing::info!(job = job.id, is_test = job.is_test, "a scheduled job starts");
-        if let Err(error) = self.propose(Command::StartJob(StartJob { job: Some(job) })).await {
+        tracing::info!(job = job.id, kind = ?job.kind(), "a scheduled job starts");
+        if let Err(error) = self.meta.propose(Command::StartJob(StartJob { job: Some(job) })).await {
             // The next pass tries again.
             tracing::debug!(why = error.message, "a scheduled job cannot start yet");
         }
@@ -91,7 +93,8 @@ impl JobDriver {
             }
             Err(Problem(problem)) => {
                 tracing::warn!(problem, "the backups in the store cannot be listed");
-                let complete = ended.filter(|job| !job.is_restore && job.failure.is_empty());
+                let complete =
+                    ended.filter(|job| job.kind() == backup_job::Kind::Backup && job.failure.is_empty());
                 self.newest.started_ms = self.newest.started_ms.max(complete.map(|job| job.started_ms));
             }
         }

@@ -53,7 +53,7 @@ impl Scheduler {
             configuration: report.configuration,
             map_revision: revision.0,
         };
-        let called = self.node_calls.call(replica.node, "BecomeOnlyVoter", &request, REQUEST_TIMEOUT).await;
+        let called = self.node_calls.call(replica.node, &request, REQUEST_TIMEOUT).await;
         match called {
             Ok(BecomeOnlyVoterResponse { group: Some(group) }) if leads_alone(&group, survivor) => {
                 tracing::info!(partition = %id, replica = %survivor, "a partition continues from its surviving replica");

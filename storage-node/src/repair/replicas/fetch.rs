@@ -3,6 +3,7 @@
 //! The sources are, in this order: another replica, a state that this node has set aside, and the log alone.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
@@ -13,7 +14,6 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::{BUSY_INTERVAL, IDLE_INTERVAL, MAJORITY_TIMEOUT, Repair};
-use crate::node::databases::blocking;
 use crate::raft::groups::{DamagedReplica, RepairError, StateCopy};
 use crate::repair::quarantine::Quarantine;
 use crate::seams::{clock, runtime, threads};
@@ -47,8 +47,8 @@ impl Repair {
         let retries = LocalRetries::default();
         loop {
             // In this order: a checkpoint is created after its replicas were stopped.
-            let quarantined = Quarantine::list(&self.node.folder);
-            let damaged = self.member.groups.damaged();
+            let quarantined = Quarantine::list(&self.folder);
+            let damaged = self.groups.damaged();
             let erased = damaged.iter().filter(|damaged| damaged.is_erased).copied();
             let repairs =
                 stream::iter(erased.collect::<Vec<_>>()).map(|damaged| self.repair(damaged, &retries));
@@ -79,7 +79,7 @@ impl Repair {
         damaged: &DamagedReplica,
         retries: &LocalRetries,
     ) -> Result<bool, RepairError> {
-        let (groups, damage, map) = (&self.member.groups, &self.node.damage, self.member.router.map());
+        let (groups, damage, map) = (&self.groups, &self.damage, self.router.map());
         let Some(others) = self.other_nodes(damaged.group, &map) else { return Ok(false) };
         // A failing disk only gets the replicas that a majority needs.
         if damage.is_disk_failing() && !others.is_empty() {
@@ -116,7 +116,7 @@ impl Repair {
         };
         groups.install(damaged, copy).await?;
         damage.set_has_source(damaged.group.0, true);
-        self.node.metrics.replicas_repaired.inc();
+        self.metrics.replicas_repaired.inc();
         tracing::info!(partition = %damaged.group, after = ?damaged.since.elapsed(), "a damaged replica was repaired");
         Ok(true)
     }
@@ -128,15 +128,15 @@ impl Repair {
             listed.replicas.iter().map(|replica| replica.node).collect()
         } else {
             // There may be no map until the meta group is repaired.
-            let identity = self.node.folder.identity().ok()?.filter(|_| group == PartitionId::META)?;
+            let identity = self.folder.identity().ok()?.filter(|_| group == PartitionId::META)?;
             identity.known_nodes.iter().map(|known| NodeId(known.node)).collect()
         };
-        Some(nodes.into_iter().filter(|node| *node != self.member.node).collect())
+        Some(nodes.into_iter().filter(|node| *node != self.node).collect())
     }
 
     async fn has_leader(&self, group: PartitionId, others: &[NodeId]) -> bool {
         for node in others.iter().filter(|node| self.is_other_responsive_node(**node)) {
-            if self.member.meta_client.observe(*node, group).await.is_some() {
+            if self.meta_client.observe(*node, group).await.is_some() {
                 return true;
             }
         }
@@ -149,7 +149,7 @@ impl Repair {
         map: &MapCache,
         others: &[NodeId],
     ) -> Result<Fetched, RepairError> {
-        let request = self.member.groups.copy_request(damaged, map)?;
+        let request = self.groups.copy_request(damaged, map)?;
         let (mut reasons, mut is_busy) = (Vec::new(), false);
         // The same source may fail again and again.
         let first = runtime::random_u64() as usize % others.len().max(1);
@@ -158,10 +158,10 @@ impl Repair {
                 reasons.push(format!("{}: it does not respond", map.name_of(*node)));
                 continue;
             }
-            match self.member.router.peers().fetch_snapshot(*node, request.clone()).await {
+            match self.router.peers().fetch_snapshot(*node, request.clone()).await {
                 Ok(snapshot) => {
-                    self.node.damage.set_has_source(damaged.group.0, true);
-                    if !self.node.disk.has_room_for_replica(snapshot.head.bytes) {
+                    self.damage.set_has_source(damaged.group.0, true);
+                    if !self.disk.has_room_for_replica(snapshot.head.bytes) {
                         return Ok(Fetched::Later);
                     }
                     return StateCopy::receive(snapshot).await.map(Fetched::Copy);
@@ -179,17 +179,14 @@ impl Repair {
         map: &MapCache,
         reasons: &mut Vec<String>,
     ) -> Option<StateCopy> {
-        let groups = &self.member.groups;
-        let states = Quarantine::list(&self.node.folder)
+        let groups = &self.groups;
+        let states = Quarantine::list(&self.folder)
             .into_iter()
             .filter(|quarantined| matches!(quarantined, Quarantine::State(_)));
-        for path in states.map(|quarantined| quarantined.path(&self.node.folder)).collect::<Vec<_>>() {
+        for path in states.map(|quarantined| quarantined.path(&self.folder)).collect::<Vec<_>>() {
             let name = path.display().to_string();
-            let copy = match blocking(&self.node, move |node| {
-                node.storage.open_quarantined_state(node, &path)
-            })
-            .await
-            {
+            let open = Arc::clone(&self.open_quarantined);
+            let copy = match threads::blocking(move || open(&path)).await {
                 Ok(quarantined) => groups.copy_from_quarantine(damaged, map, quarantined).await,
                 Err(error) => Err(error.into()),
             };
@@ -204,7 +201,7 @@ impl Repair {
     /// Deletes damaged data whose replicas are all repaired. If the disk has no room for both, it is enough
     /// that they all have healthy replicas on other nodes.
     async fn delete_if_unused(&self, quarantined: Quarantine, is_repaired: bool, has_sources: bool) {
-        let map = self.member.router.map();
+        let map = self.router.map();
         let (is_unused, is_redundant) = match quarantined {
             Quarantine::State(_) => (is_repaired, has_sources),
             Quarantine::Node(node) => {
@@ -216,7 +213,7 @@ impl Repair {
                 )
             }
         };
-        let (path, spare_bytes) = (quarantined.path(&self.node.folder), self.node.disk.spare_bytes());
+        let (path, spare_bytes) = (quarantined.path(&self.folder), self.disk.spare_bytes());
         threads::blocking(move || {
             if is_unused || is_redundant && folder_size(&path) > spare_bytes {
                 match std::fs::remove_dir_all(&path) {

@@ -84,7 +84,7 @@ impl Scrubber {
         agreement: &mut Agreement,
         min_nodes: usize,
     ) -> Result<bool, Failure> {
-        if self.node_calls.call::<()>(leader, "StartDigest", &digest, RETRY_DELAY).await.is_err() {
+        if self.node_calls.call(leader, &digest, RETRY_DELAY).await.is_err() {
             return Ok(false);
         }
         let (mut start, mut kept_ranges) = (Bytes::new(), 0);
@@ -120,7 +120,7 @@ impl Scrubber {
     }
 
     async fn digest_range(&self, node: NodeId, request: &DigestRangeRequest) -> Option<DigestRangeResponse> {
-        let response = self.node_calls.call(node, "DigestRange", request, STEP_TIMEOUT).await;
+        let response = self.node_calls.call(node, request, STEP_TIMEOUT).await;
         response
             .inspect_err(|failure| tracing::debug!(%node, why = failure.message, "a replica has no digest"))
             .ok()
@@ -133,9 +133,7 @@ impl Scrubber {
         let request =
             KeepDifferencesRequest { digest: range.digest, start: range.start, majority: Some(majority) };
         for node in nodes {
-            if let Err(failure) =
-                self.node_calls.call::<()>(*node, "KeepDifferences", &request, STEP_TIMEOUT).await
-            {
+            if let Err(failure) = self.node_calls.call(*node, &request, STEP_TIMEOUT).await {
                 tracing::warn!(%node, why = failure.message, "a node has not kept the keys in which it differs");
             }
         }
@@ -145,7 +143,7 @@ impl Scrubber {
         // A node that misses this releases its pin later, and the next attempt finds the same difference.
         join_all(nodes.iter().map(async |node| {
             let request = EndDigestRequest { digest: Some(digest), repair: divergent.contains(node) };
-            self.node_calls.call::<()>(*node, "EndDigest", &request, RETRY_DELAY).await
+            self.node_calls.call(*node, &request, RETRY_DELAY).await
         }))
         .await;
     }

@@ -4,7 +4,7 @@
 use proto::restore::job_summary;
 use proto::v1::cluster_event::Kind;
 use proto::v1::meta_result::Outcome;
-use proto::v1::{BackupJob, EndJob, MetaDone, StartJob, TableRestore};
+use proto::v1::{BackupJob, EndJob, MetaDone, StartJob, TableRestore, backup_job};
 
 use super::records::RecordKey;
 use super::rejection::Rejection;
@@ -24,7 +24,9 @@ impl MetaState {
 
     /// The last job, if it was a backup that has failed.
     pub fn failed_backup(&self) -> Option<&BackupJob> {
-        self.job.as_ref().filter(|job| !job.is_restore && job.ended_ms != 0 && !job.failure.is_empty())
+        self.job.as_ref().filter(|job| {
+            job.kind() == backup_job::Kind::Backup && job.ended_ms != 0 && !job.failure.is_empty()
+        })
     }
 
     /// Starts a job, unless one is running. A repeated command has no effect. The restore of a cluster can
@@ -32,7 +34,7 @@ impl MetaState {
     pub(super) fn start_job(&mut self, start: StartJob) -> Result<CommandOutcome, Rejection> {
         let job = start.job.filter(|job| !job.id.is_empty());
         let job = job.ok_or_else(|| Rejection::Invalid("the job has no id".to_owned()))?;
-        if job.is_test {
+        if job.kind() == backup_job::Kind::RestoreTest {
             return self.start_test(job);
         }
         if self.job.as_ref().is_some_and(|known| known.id == job.id) {
@@ -70,7 +72,9 @@ impl MetaState {
         job.ended_ms = end.ended_ms.max(1);
         job.failure = end.failure;
         let message = match job.failure.as_str() {
-            "" if job.is_restore => format!("the cluster was restored: {}", job_summary(job)),
+            "" if job.kind() == backup_job::Kind::ClusterRestore => {
+                format!("the cluster was restored: {}", job_summary(job))
+            }
             "" => format!("{} was completed", description(job)),
             why => format!("{} has failed: {why}", description(job)),
         };
@@ -82,10 +86,10 @@ impl MetaState {
 
 /// What a job does, for its event.
 pub(super) fn description(job: &BackupJob) -> &'static str {
-    match (job.is_test, job.is_restore) {
-        (true, _) => "a restore test",
-        (false, true) => "a restore of the cluster",
-        (false, false) => "a backup",
+    match job.kind() {
+        backup_job::Kind::RestoreTest => "a restore test",
+        backup_job::Kind::ClusterRestore => "a restore of the cluster",
+        backup_job::Kind::Backup => "a backup",
     }
 }
 

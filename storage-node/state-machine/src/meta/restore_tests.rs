@@ -98,13 +98,19 @@ impl MetaState {
 #[cfg(test)]
 mod tests {
     use proto::v1::meta_command::Command;
-    use proto::v1::{BackupSource, DropTable, EndJob, RejectionKind, RestoreTable, StartJob, TableRestore};
+    use proto::v1::{
+        BackupSource, DropTable, EndJob, RejectionKind, RestoreTable, StartJob, TableRestore, backup_job,
+    };
 
     use super::*;
     use crate::meta::testing::{apply, cluster, must, rejected, table};
 
     fn start(id: &str) -> Command {
-        let job = BackupJob { id: id.to_owned(), is_test: true, ..BackupJob::default() };
+        let job = BackupJob {
+            id: id.to_owned(),
+            kind: backup_job::Kind::RestoreTest.into(),
+            ..BackupJob::default()
+        };
         Command::StartJob(StartJob { job: Some(job) })
     }
 

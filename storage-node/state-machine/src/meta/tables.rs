@@ -11,7 +11,7 @@ use proto::v1::history_settings::Keep;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
     AlterTable, CreateTable, DropTable, HistorySettings, MetaDone, MoveStage, TableEntry, TableRestore,
-    TableSettings,
+    TableSettings, backup_job,
 };
 
 use super::indexes::{has_same_indexes, with_indexes};
@@ -139,7 +139,8 @@ impl MetaState {
 
     /// The restore of a whole cluster has one event for all tables. Tables of restore tests are hidden.
     fn add_creation_event(&mut self, name: &str, restore: Option<&TableRestore>) {
-        let restores_cluster = self.running_job().is_some_and(|job| job.is_restore);
+        let restores_cluster =
+            self.running_job().is_some_and(|job| job.kind() == backup_job::Kind::ClusterRestore);
         match restore {
             None => self.count_event(Kind::Table, name, format!("table {name} was created")),
             Some(restore) if restore.test.is_empty() && !restores_cluster => {

@@ -10,10 +10,10 @@ use prost::Message;
 use prost_types::FileDescriptorSet;
 use proto::v1::{
     AlterTableRequest, BatchRequest, BeginWatch, CancelMoveRequest, ChangeSettingsRequest, CopyRequest,
-    CreateTableRequest, CurrentUserRequest, DeleteRequest, DescribeTableRequest, DropTableRequest,
-    DropUserRequest, ExistsRequest, GetRequest, InitRequest, Interest, JoinRequest, ListEventsRequest,
-    ListMovesRequest, ListNodesRequest, ListPartitionsRequest, ListSettingsRequest,
-    ListSlowOperationsRequest, ListTablesRequest, ListUsersRequest, MapRequest, ModifyRequest, NodeRequest,
+    CreateTableRequest, CurrentUserRequest, DeleteRequest, DescribeTableRequest, DrainNodeRequest,
+    DropTableRequest, DropUserRequest, ExistsRequest, GetRequest, InitRequest, Interest, JoinRequest,
+    ListEventsRequest, ListMovesRequest, ListNodesRequest, ListPartitionsRequest, ListSettingsRequest,
+    ListSlowOperationsRequest, ListTablesRequest, ListUsersRequest, MapRequest, ModifyRequest,
     PlanRebalanceRequest, PutRequest, PutTokenIssuerRequest, PutUserRequest, QueryRequest, ScanRequest,
     SetClusterVersionRequest, SettingsHistoryRequest, StartMovesRequest, StatusRequest, StreamRequest,
     StreamResponse, TxnRequest, WatchRequest, interest, modify_request, result, watch_request,
@@ -45,7 +45,8 @@ pub(super) fn expectations() -> anyhow::Result<Vec<Expectation<Call>>> {
     let append = Some(modify_request::Change::Append("1".into()));
     let watch = watch_request();
     let spare = || "spare".to_owned();
-    let node = || NodeRequest { node: "missing".to_owned() };
+    // All requests for a node have the same encoding.
+    let node = || DrainNodeRequest { node: "missing".to_owned() };
     let rights = [
         ("KV/Get", Level::Read, encoded(&get())),
         ("KV/Exists", Level::Read, encoded(&ExistsRequest { key: key(), ..Default::default() })),
@@ -106,13 +107,16 @@ pub(super) fn expectations() -> anyhow::Result<Vec<Expectation<Call>>> {
         ("Admin/CancelMove", Level::Admin, encoded(&CancelMoveRequest::default())),
         ("Admin/ChangeSettings", Level::Admin, encoded(&ChangeSettingsRequest::default())),
         ("Admin/ListUsers", Level::Admin, encoded(&ListUsersRequest::default())),
-        ("Admin/StartBackup", Level::Admin, encoded(&proto::v1::StartBackupRequest::default())),
+        ("Admin/StartBackup", Level::Admin, encoded(&proto::v1::StartBackupRequest {})),
         ("Admin/ListBackups", Level::Admin, encoded(&proto::v1::ListBackupsRequest::default())),
         ("Admin/VerifyBackup", Level::Admin, encoded(&proto::v1::VerifyBackupRequest::default())),
         ("Admin/DeleteBackup", Level::Admin, encoded(&proto::v1::DeleteBackupRequest::default())),
         ("Admin/MarkBackup", Level::Admin, encoded(&proto::v1::MarkBackupRequest::default())),
         ("Admin/CheckBackupStore", Level::Admin, encoded(&proto::v1::CheckBackupStoreRequest::default())),
-        ("Admin/Restore", Level::Admin, encoded(&proto::v1::RestoreRequest::default())),
+        ("Admin/GetJob", Level::Admin, encoded(&proto::v1::GetJobRequest::default())),
+        ("Admin/TestBackup", Level::Admin, encoded(&proto::v1::TestBackupRequest::default())),
+        ("Admin/RestoreTable", Level::Admin, encoded(&proto::v1::RestoreTableRequest::default())),
+        ("Admin/RestoreCluster", Level::Admin, encoded(&proto::v1::RestoreClusterRequest::default())),
         ("Admin/Recover", Level::Admin, encoded(&proto::v1::RecoverRequest::default())),
         ("Admin/RecoverMetadata", Level::Admin, encoded(&proto::v1::RecoverMetadataRequest::default())),
         ("Admin/DrainNode", Level::Admin, encoded(&node())),

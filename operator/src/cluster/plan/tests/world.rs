@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use crds::cluster::{RebalanceMode, Retention, SecurityMode};
 use placement::{ClusterId, Move, NodeId, NodeState, PartitionId};
-use proto::v1::{BackupJob, StartBackupResponse};
+use proto::v1::{BackupJob, JobStatus, backup_job};
 use uuid::Uuid;
 
 use crate::cluster::intent::{Intent, PoolIntent, RebalanceIntent, RepairIntent, UpdateIntent};
@@ -443,13 +443,12 @@ impl World {
             }
             Step::Restore(request) => {
                 let job = BackupJob {
-                    is_restore: true,
+                    kind: backup_job::Kind::ClusterRestore.into(),
                     source: request.source.clone(),
                     to: request.to.clone(),
                     ..BackupJob::default()
                 };
-                self.view_mut().job =
-                    Some(StartBackupResponse { job: Some(job), ..StartBackupResponse::default() });
+                self.view_mut().job = Some(JobStatus { job: Some(job), ..JobStatus::default() });
             }
             Step::Drain { node, .. } => self.state(*node, NodeState::Draining),
             Step::Undrain { node, .. } => self.state(*node, NodeState::Serving),

@@ -2,7 +2,7 @@
 
 use axum::extract::Request;
 use axum::http::StatusCode;
-use proto::v1::{self, StatusRequest, StatusResponse, StatusSource};
+use proto::v1::{self, StatusRequest, StatusSource};
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -163,7 +163,7 @@ async fn status(api: Api, request: Request) -> ApiResult {
     };
     let names = NodeNames::load(&api)?;
     let request = StatusRequest { source: StatusSource::AnyNode.into() };
-    let status = member.status(&api.context(), &request).await?;
+    let status = api.admin(request).await?;
     let shown = StatusView {
         cluster: Some(member.cluster.to_string()),
         summary: status.summary,
@@ -193,7 +193,7 @@ async fn status(api: Api, request: Request) -> ApiResult {
 )]
 async fn leader(api: Api, request: Request) -> ApiResult {
     Query::parse(&request.into_parts().0, &[])?;
-    let status: StatusResponse = api.admin("Status", &StatusRequest::default()).await?;
+    let status = api.admin(StatusRequest::default()).await?;
     let is_leader = |node: &proto::v1::NodeStatus| {
         node.entry.as_ref().is_some_and(|entry| entry.node == status.meta_leader)
     };

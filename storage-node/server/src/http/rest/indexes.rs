@@ -6,8 +6,8 @@ use axum::response::IntoResponse as _;
 use base64::Engine as _;
 use proto::v1::query_request::Which;
 use proto::v1::{
-    AlterTableRequest, AlterTableResponse, DescribeTableRequest, DescribeTableResponse, IndexRange,
-    IndexSettings, IndexStatus, IndexType, IndexValues, QueryPlan, QueryRequest, index_status,
+    AlterTableRequest, DescribeTableRequest, DescribeTableResponse, IndexRange, IndexSettings, IndexStatus,
+    IndexType, IndexValues, QueryPlan, QueryRequest, index_status,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -327,7 +327,7 @@ async fn declare(api: Api, request: Request) -> ApiResult {
         add_indexes: vec![settings],
         ..AlterTableRequest::default()
     };
-    let _: AlterTableResponse = api.admin("AlterTable", &alter).await?;
+    api.admin(alter).await?;
     json(StatusCode::OK, &find_index(&api, table, &name).await.map_err(Problem::after_change)?)
 }
 
@@ -344,7 +344,7 @@ async fn drop_index(api: Api, request: Request) -> ApiResult {
     let (table, name) = (url::table_in(path)?, index_in(path)?);
     find_index(&api, table.clone(), &name).await?;
     let alter = AlterTableRequest { name: table, drop_indexes: vec![name], ..AlterTableRequest::default() };
-    let _: AlterTableResponse = api.admin("AlterTable", &alter).await?;
+    api.admin(alter).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -415,10 +415,8 @@ fn index_in(path: &str) -> Result<String, Problem> {
 }
 
 async fn list_indexes(api: &Api, name: String) -> Result<Vec<IndexView>, Problem> {
-    let described: DescribeTableResponse = api
-        .member()?
-        .describe_table(&api.context(), &DescribeTableRequest { name, ..DescribeTableRequest::default() })
-        .await?;
+    let described: DescribeTableResponse =
+        api.admin(DescribeTableRequest { name, ..DescribeTableRequest::default() }).await?;
     Ok(described.indexes.into_iter().map(IndexView::from).collect())
 }
 

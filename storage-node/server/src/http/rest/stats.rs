@@ -231,7 +231,7 @@ async fn stats(api: Api, request: Request) -> ApiResult {
 pub async fn describe(api: &Api, name: String, counting: KeyCounting, query: &Query) -> ApiResult {
     let with_partitions = query.parsed("partitions", "true or false")?.unwrap_or(true);
     let request = DescribeTableRequest { name, count_keys: counting.into() };
-    let described = api.member()?.describe_table(&api.context(), &request).await?;
+    let described = api.admin(request).await?;
     let names = NodeNames::load(api)?;
     let partitions: Vec<_> =
         described.partitions.iter().map(|status| partition_view(status, &names)).collect();

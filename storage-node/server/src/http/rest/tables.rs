@@ -3,10 +3,8 @@
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse as _;
-use placement::TableId;
 use proto::v1::{
-    AlterTableRequest, AlterTableResponse, CreateTableRequest, CreateTableResponse, DropTableRequest,
-    DropTableResponse, KeyCounting, ListTablesRequest, ListTablesResponse, TableEntry,
+    AlterTableRequest, CreateTableRequest, DropTableRequest, KeyCounting, ListTablesRequest, TableEntry,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -191,7 +189,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 )]
 async fn list(api: Api, request: Request) -> ApiResult {
     Query::parse(&request.into_parts().0, &[])?;
-    let listed: ListTablesResponse = api.admin("ListTables", &ListTablesRequest {}).await?;
+    let listed = api.admin(ListTablesRequest {}).await?;
     json(StatusCode::OK, &Tables { tables: listed.tables.into_iter().map(TableView::from).collect() })
 }
 
@@ -233,10 +231,8 @@ async fn create(api: Api, request: Request) -> ApiResult {
         indexes: given.indexes.into_iter().map(NamedIndexInput::settings).collect(),
         max_partitions: given.max_partitions.unwrap_or(0),
     };
-    let created: CreateTableResponse = api.admin("CreateTable", &request).await?;
+    let created = api.admin(request).await?;
     let table = created.table.unwrap_or_default();
-    // Wait until this node knows the table, so that the client can use it at once.
-    api.member()?.wait_for_table(TableId(table.table)).await;
     let location = HeaderValue::from_str(&format!("/api/v1/tables/{}", table.name));
     let mut response = json(StatusCode::CREATED, &TableView::from(table))?;
     if let Ok(location) = location {
@@ -286,7 +282,7 @@ async fn alter(api: Api, request: Request) -> ApiResult {
         touch_on_read_ms,
         ..AlterTableRequest::default()
     };
-    let altered: AlterTableResponse = api.admin("AlterTable", &request).await?;
+    let altered = api.admin(request).await?;
     json(StatusCode::OK, &TableView::from(altered.table.unwrap_or_default()))
 }
 
@@ -300,6 +296,6 @@ async fn drop_table(api: Api, request: Request) -> ApiResult {
     let (parts, _) = request.into_parts();
     Query::parse(&parts, &[])?;
     let name = url::table_in(url::full_path(&parts))?;
-    let DropTableResponse {} = api.admin("DropTable", &DropTableRequest { name }).await?;
+    api.admin(DropTableRequest { name }).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

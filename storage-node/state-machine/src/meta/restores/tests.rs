@@ -2,7 +2,7 @@ use placement::{PartitionId, Revision};
 use proto::v1::meta_command::Command;
 use proto::v1::{
     AlterTable, BackupJob, BackupSource, DropTable, GroupReport, IndexReport, IndexSettings, RejectionKind,
-    ReportRequest, RestoreReport, StartJob,
+    ReportRequest, RestoreReport, StartJob, backup_job,
 };
 
 use super::*;
@@ -124,7 +124,12 @@ fn the_restore_of_a_cluster_records_its_tables() {
     let mut state = cluster(3);
     let Command::RestoreTable(planned) = restore(7, 0) else { unreachable!() };
     let tables = planned.restore.into_iter().collect();
-    let job = BackupJob { id: "a".to_owned(), is_restore: true, tables, ..BackupJob::default() };
+    let job = BackupJob {
+        id: "a".to_owned(),
+        kind: backup_job::Kind::ClusterRestore.into(),
+        tables,
+        ..BackupJob::default()
+    };
     must(&mut state, Command::StartJob(StartJob { job: Some(job) }));
     must(&mut state, restore(7, STARTED_MS));
     must(&mut state, show());

@@ -3,8 +3,8 @@
 use axum::extract::Request;
 use axum::http::StatusCode;
 use proto::v1::{
-    BackupJob, BackupSource, BackupSummary, BackupTableSummary, ListBackupsRequest, ListBackupsResponse,
-    RestoreRequest, RestoreResponse, StartBackupRequest, StartBackupResponse,
+    BackupJob, BackupSource, BackupSummary, BackupTableSummary, JobStatus, ListBackupsRequest,
+    RestoreTableRequest, StartBackupRequest, TestBackupRequest, backup_job,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -147,15 +147,15 @@ fn non_empty(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-impl From<StartBackupResponse> for JobView {
-    fn from(progress: StartBackupResponse) -> Self {
+impl From<JobStatus> for JobView {
+    fn from(progress: JobStatus) -> Self {
         let job = progress.job.unwrap_or_default();
         Self {
-            id: job.id,
-            kind: match (job.is_test, job.is_restore) {
-                (true, _) => JobKind::Test,
-                (false, true) => JobKind::Restore,
-                (false, false) => JobKind::Backup,
+            id: job.id.clone(),
+            kind: match job.kind() {
+                backup_job::Kind::RestoreTest => JobKind::Test,
+                backup_job::Kind::ClusterRestore => JobKind::Restore,
+                backup_job::Kind::Backup => JobKind::Backup,
             },
             started: job.started_ms,
             ended: Some(job.ended_ms).filter(|ended_ms| *ended_ms > 0),
@@ -169,7 +169,7 @@ impl From<StartBackupResponse> for JobView {
 
 impl From<BackupJob> for JobView {
     fn from(job: BackupJob) -> Self {
-        StartBackupResponse { job: Some(job), ..StartBackupResponse::default() }.into()
+        JobStatus { job: Some(job), ..JobStatus::default() }.into()
     }
 }
 
@@ -212,7 +212,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 )]
 async fn list(api: Api, request: Request) -> ApiResult {
     Query::parse(&request.into_parts().0, &[])?;
-    let listed: ListBackupsResponse = api.admin("ListBackups", &ListBackupsRequest::default()).await?;
+    let listed = api.admin(ListBackupsRequest::default()).await?;
     let backups = listed.backups.into_iter().map(Into::into).collect();
     let (job, test) = (listed.job.map(Into::into), listed.test.map(Into::into));
     json(StatusCode::OK, &Backups { backups, job, test })
@@ -227,8 +227,8 @@ async fn list(api: Api, request: Request) -> ApiResult {
 )]
 async fn start(api: Api, request: Request) -> ApiResult {
     Query::parse(&request.into_parts().0, &[])?;
-    let started: StartBackupResponse = api.admin("StartBackup", &StartBackupRequest::default()).await?;
-    json(StatusCode::ACCEPTED, &JobView::from(started))
+    let started = api.admin(StartBackupRequest {}).await?;
+    json(StatusCode::ACCEPTED, &JobView::from(started.job.unwrap_or_default()))
 }
 
 /// Describe a backup
@@ -241,7 +241,7 @@ async fn describe(api: Api, request: Request) -> ApiResult {
     let (parts, _) = request.into_parts();
     Query::parse(&parts, &[])?;
     let request = ListBackupsRequest { source: Some(source_in(url::full_path(&parts))?) };
-    let listed: ListBackupsResponse = api.admin("ListBackups", &request).await?;
+    let listed = api.admin(request).await?;
     let missing = || Problem::new(Kind::NotFound, "there is no such backup");
     let mut backup = listed.backups.into_iter().next().ok_or_else(missing)?;
     let tables = std::mem::take(&mut backup.tables).into_iter().map(Into::into).collect();
@@ -263,23 +263,19 @@ async fn restore(api: Api, request: Request) -> ApiResult {
     let body = body::read(&parts, body, MAX_ADMIN_BODY_BYTES).await?;
     let RestoreInput { table, name, to, backup } = values::read_json(&body)?;
     let name = name.unwrap_or_else(|| table.clone());
-    // Without a name, the request would restore the whole cluster.
     if table.is_empty() || name.is_empty() {
         return Err(Problem::invalid("a table needs a name"));
     }
     let source = Some(BackupSource { backup: backup.unwrap_or_default(), ..BackupSource::default() });
-    let request = RestoreRequest {
+    let request = RestoreTableRequest {
         name: name.clone(),
         source,
         table,
         to: to.unwrap_or_default(),
-        ..RestoreRequest::default()
+        ..RestoreTableRequest::default()
     };
-    let started: RestoreResponse = api.admin("Restore", &request).await?;
-    json(
-        StatusCode::ACCEPTED,
-        &StartedRestore { table: name, state: started.table.unwrap_or_default().into() },
-    )
+    let started = api.admin(request).await?;
+    json(StatusCode::ACCEPTED, &StartedRestore { table: name, state: started.into() })
 }
 
 /// Test a backup
@@ -294,9 +290,9 @@ async fn test(api: Api, request: Request) -> ApiResult {
     let (parts, _) = request.into_parts();
     Query::parse(&parts, &[])?;
     let source = Some(source_in(url::full_path(&parts))?);
-    let request = RestoreRequest { source, is_test: true, ..RestoreRequest::default() };
-    let started: RestoreResponse = api.admin("Restore", &request).await?;
-    json(StatusCode::ACCEPTED, &JobView::from(started.job.unwrap_or_default()))
+    let request = TestBackupRequest { source };
+    let started = api.admin(request).await?;
+    json(StatusCode::ACCEPTED, &JobView::from(started))
 }
 
 /// The backup in a path.

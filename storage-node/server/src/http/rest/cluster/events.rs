@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::http::StatusCode;
 use proto::v1::cluster_event::Kind;
-use proto::v1::{ClusterEvent, ListEventsRequest, ListEventsResponse};
+use proto::v1::{ClusterEvent, ListEventsRequest};
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -104,7 +104,7 @@ async fn events(api: Api, request: Request) -> ApiResult {
         after_ms: query.parsed::<u64>("after", "a time in milliseconds since 1970")?.unwrap_or(0),
         limit: limit.unwrap_or(0),
     };
-    let listed: ListEventsResponse = api.admin("ListEvents", &request).await?;
+    let listed = api.admin(request).await?;
     json(StatusCode::OK, &EventsView { events: listed.events.into_iter().map(EventView::from).collect() })
 }
 

@@ -216,7 +216,7 @@ async fn cluster_metrics(api: Api, request: Request) -> ApiResult {
     let member = api.member()?;
     let is_divided = by.as_ref().is_some_and(|by| by != "cluster");
     let series = if is_divided { limit + 1 } else { 1 };
-    let period = Period::parse(&query, STEP_MS, series, member.service.clocks.wall_ms())?;
+    let period = Period::parse(&query, STEP_MS, series, member.clocks.wall_ms())?;
     let limit = limit as usize;
     let shown = match by.as_deref() {
         None | Some("cluster") => {
@@ -283,7 +283,7 @@ async fn node_metrics(api: Api, request: Request) -> ApiResult {
     let name = node_name_in(&parts)?;
     let member = api.member()?;
     let (node, _) = member.find_node(&name).ok_or_else(|| failure::unknown_node(&name))?;
-    let period = Period::parse(&query, STEP_MS, 1, member.service.clocks.wall_ms())?;
+    let period = Period::parse(&query, STEP_MS, 1, member.clocks.wall_ms())?;
     let sums = Sums::of(&member, period, vec![node], period.request(Detail::Node)).await;
     let usage = || sums.steps.iter().map(|step| step.sum.usage.as_ref());
     let processor_percent = usage().map(|usage| {
@@ -316,7 +316,7 @@ async fn table_metrics(api: Api, request: Request) -> ApiResult {
     let query = Query::parse(&parts, &["step", "after", "until"])?;
     let member = api.member()?;
     let table = member.router.find_table(&url::table_in(url::full_path(&parts))?)?.name.to_string();
-    let period = Period::parse(&query, STEP_MS, 1, member.service.clocks.wall_ms())?;
+    let period = Period::parse(&query, STEP_MS, 1, member.clocks.wall_ms())?;
     let request = MetricsRequest { tables: vec![table.clone()], ..period.request(Detail::Tables) };
     let sums = Sums::of(&member, period, member.node_ids(), request).await;
     json(StatusCode::OK, &TableMetrics { axis: sums.axis(), operations: sums.operations(&table) })
@@ -335,7 +335,7 @@ async fn hot_partitions(api: Api, request: Request) -> ApiResult {
     let limit = limit(&query, 50, 256)?;
     let member = api.member()?;
     let table = query.text("table")?.map(|name| member.router.find_table(&name)).transpose()?;
-    let period = Period::parse(&query, MINUTE_MS, limit, member.service.clocks.wall_ms())?;
+    let period = Period::parse(&query, MINUTE_MS, limit, member.clocks.wall_ms())?;
 
     let mut found = partition_totals(&member, period).await;
     found.sort_by_key(|partition| Reverse(partition.reads + partition.writes));
@@ -370,7 +370,7 @@ async fn hot_partitions(api: Api, request: Request) -> ApiResult {
 
 /// The number of operations on the busiest partitions in the last complete minute, by their IDs.
 pub async fn operations_in_last_minute(member: &Member) -> HashMap<u64, u64> {
-    let totals = partition_totals(member, Period::last_minute(member.service.clocks.wall_ms())).await;
+    let totals = partition_totals(member, Period::last_minute(member.clocks.wall_ms())).await;
     totals.into_iter().map(|total| (total.partition, total.reads + total.writes)).collect()
 }
 

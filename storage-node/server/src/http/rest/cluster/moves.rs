@@ -6,9 +6,8 @@ use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use proto::v1::r#move::Kind as MoveKind;
 use proto::v1::{
-    AddReplica, CancelMoveRequest, CancelMoveResponse, ListMovesRequest, ListMovesResponse, Move, MoveStage,
-    MoveStatus, PlanRebalanceRequest, PlanRebalanceResponse, RemoveReplica, ReplaceReplica,
-    StartMovesRequest, StartMovesResponse, TransferLeader,
+    AddReplica, CancelMoveRequest, ListMovesRequest, Move, MoveStage, MoveStatus, PlanRebalanceRequest,
+    RemoveReplica, ReplaceReplica, StartMovesRequest, TransferLeader,
 };
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
@@ -203,7 +202,7 @@ impl From<MoveStatus> for MoveView {
 )]
 async fn list(api: Api, request: Request) -> ApiResult {
     Query::parse(&request.into_parts().0, &[])?;
-    let listed: ListMovesResponse = api.admin("ListMoves", &ListMovesRequest {}).await?;
+    let listed = api.admin(ListMovesRequest {}).await?;
     json(StatusCode::OK, &Moves { moves: listed.moves.into_iter().map(MoveView::from).collect() })
 }
 
@@ -219,7 +218,7 @@ async fn cancel(api: Api, request: Request) -> ApiResult {
     let segment = url::full_path(&parts).rsplit('/').next().unwrap_or_default();
     let id = url::segment_text(segment, "move")?;
     let id = id.parse().map_err(|_| Problem::invalid(format!("{id:?} is not the ID of a move")))?;
-    let CancelMoveResponse {} = api.admin("CancelMove", &CancelMoveRequest { id }).await?;
+    api.admin(CancelMoveRequest { id }).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -232,7 +231,7 @@ async fn cancel(api: Api, request: Request) -> ApiResult {
 )]
 async fn plan(api: Api, request: Request) -> ApiResult {
     Query::parse(&request.into_parts().0, &[])?;
-    let plan: PlanRebalanceResponse = api.admin("PlanRebalance", &PlanRebalanceRequest {}).await?;
+    let plan = api.admin(PlanRebalanceRequest {}).await?;
     let names = NodeNames::load(&api)?;
     let changes = plan.moves.iter().filter_map(|order| Change::of(order, &names)).collect();
     let balanced = plan.moves.is_empty();
@@ -259,7 +258,7 @@ pub struct ApplyParams {
 async fn apply(api: Api, request: Request) -> ApiResult {
     let query = Query::parse(&request.into_parts().0, &["mapRevision"])?;
     let expected = query.parsed::<u64>("mapRevision", "a revision of the partition map")?;
-    let plan: PlanRebalanceResponse = api.admin("PlanRebalance", &PlanRebalanceRequest {}).await?;
+    let plan = api.admin(PlanRebalanceRequest {}).await?;
     if let Some(expected) = expected.filter(|expected| *expected != plan.map_revision) {
         let detail = format!(
             "the partition map has changed from revision {expected} to {}: review the new plan and try again",
@@ -271,7 +270,7 @@ async fn apply(api: Api, request: Request) -> ApiResult {
         StartedRebalance { map_revision: plan.map_revision, moves: plan.lines, started: Vec::new() };
     if !plan.moves.is_empty() {
         let start = StartMovesRequest { moves: plan.moves, map_revision: plan.map_revision };
-        let started: StartMovesResponse = api.admin("StartMoves", &start).await?;
+        let started = api.admin(start).await?;
         applied.started = started.moves;
     }
     json(StatusCode::ACCEPTED, &applied)

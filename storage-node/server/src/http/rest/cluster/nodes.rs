@@ -4,7 +4,8 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use proto::v1::{
-    CanRestartResponse, ListNodesRequest, ListNodesResponse, NodeRequest, NodeResponse, NodeState, NodeStatus,
+    CanRestartRequest, DrainNodeRequest, ListNodesRequest, NodeResponse, NodeState, NodeStatus,
+    RemoveNodeRequest, UndrainNodeRequest,
 };
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
@@ -220,7 +221,7 @@ async fn list(api: Api, request: Request) -> ApiResult {
 }
 
 async fn fetch_nodes(api: &Api) -> Result<Vec<NodeView>, Problem> {
-    let listed: ListNodesResponse = api.admin("ListNodes", &ListNodesRequest {}).await?;
+    let listed = api.admin(ListNodesRequest {}).await?;
     Ok(listed.nodes.into_iter().map(NodeView::from).collect())
 }
 
@@ -231,7 +232,7 @@ async fn fetch_nodes(api: &Api) -> Result<Vec<NodeView>, Problem> {
     responses((status = 200, body = NodeView, description = "The node"), ClusterReadProblems)
 )]
 async fn one(api: Api, request: Request) -> ApiResult {
-    let wanted = node_in(&request.into_parts().0)?.node;
+    let wanted = node_in(&request.into_parts().0)?;
     let found = fetch_nodes(&api).await?.into_iter().find(|node| node.id == wanted || node.name == wanted);
     let found = found.ok_or_else(|| {
         Problem::new(
@@ -250,7 +251,7 @@ async fn one(api: Api, request: Request) -> ApiResult {
 )]
 async fn can_restart(api: Api, request: Request) -> ApiResult {
     let node = node_in(&request.into_parts().0)?;
-    let response: CanRestartResponse = api.admin("CanRestart", &node).await?;
+    let response = api.admin(CanRestartRequest { node }).await?;
     let shown = CanRestart {
         can_restart: response.can_restart,
         reason: response.reason,
@@ -268,7 +269,7 @@ async fn can_restart(api: Api, request: Request) -> ApiResult {
     responses((status = 200, body = DrainProgress, description = "The drain has started"), ClusterChangeProblems)
 )]
 async fn drain(api: Api, request: Request) -> ApiResult {
-    change(&api, request, "DrainNode").await
+    progress(api.admin(DrainNodeRequest { node: node_in(&request.into_parts().0)? }).await?)
 }
 
 /// Undrain a node
@@ -280,7 +281,7 @@ async fn drain(api: Api, request: Request) -> ApiResult {
     responses((status = 200, body = DrainProgress, description = "The node is in service again"), ClusterChangeProblems)
 )]
 async fn undrain(api: Api, request: Request) -> ApiResult {
-    change(&api, request, "UndrainNode").await
+    progress(api.admin(UndrainNodeRequest { node: node_in(&request.into_parts().0)? }).await?)
 }
 
 /// Remove a drained node
@@ -292,12 +293,10 @@ async fn undrain(api: Api, request: Request) -> ApiResult {
     responses((status = 200, body = DrainProgress, description = "The node is removed"), ClusterChangeProblems)
 )]
 async fn remove(api: Api, request: Request) -> ApiResult {
-    change(&api, request, "RemoveNode").await
+    progress(api.admin(RemoveNodeRequest { node: node_in(&request.into_parts().0)? }).await?)
 }
 
-async fn change(api: &Api, request: Request, method: &'static str) -> ApiResult {
-    let node = node_in(&request.into_parts().0)?;
-    let changed: NodeResponse = api.admin(method, &node).await?;
+fn progress(changed: NodeResponse) -> ApiResult {
     let entry = changed.node.unwrap_or_default();
     let left = DrainProgress {
         id: id_of(&entry.node),
@@ -310,9 +309,9 @@ async fn change(api: &Api, request: Request, method: &'static str) -> ApiResult 
 }
 
 /// Parses the node in the path of a request without parameters.
-fn node_in(parts: &Parts) -> Result<NodeRequest, Problem> {
+fn node_in(parts: &Parts) -> Result<String, Problem> {
     Query::parse(parts, &[])?;
-    Ok(NodeRequest { node: node_name_in(parts)? })
+    node_name_in(parts)
 }
 
 /// Parses the node in the path.

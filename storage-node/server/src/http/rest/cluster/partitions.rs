@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use axum::extract::Request;
 use axum::http::StatusCode;
-use proto::v1::{ListPartitionsRequest, ListPartitionsResponse};
+use proto::v1::ListPartitionsRequest;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -91,8 +91,7 @@ async fn partitions(api: Api, request: Request) -> ApiResult {
     let query = Query::parse(&request.into_parts().0, &["table", "filter", "sort", "offset", "limit"])?;
     let selection = Selection::parse(&query)?;
     let table = query.text("table")?.unwrap_or_default();
-    let listed: ListPartitionsResponse =
-        api.admin("ListPartitions", &ListPartitionsRequest { table }).await?;
+    let listed = api.admin(ListPartitionsRequest { table }).await?;
     // Only this order waits for all nodes, so a node that hangs delays no other one.
     let loads = match selection.column {
         Some(Column::Load) => operations_in_last_minute(&*api.member()?).await,

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use proto::v1::{
-    ChangeSettingsRequest, ChangeSettingsResponse, ListSettingsRequest, ListSettingsResponse, SettingChange,
-    SettingStatus, SettingUpdate, SettingsHistoryRequest, SettingsHistoryResponse,
+    ChangeSettingsRequest, ListSettingsRequest, SettingChange, SettingStatus, SettingUpdate,
+    SettingsHistoryRequest,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -140,7 +140,7 @@ pub fn routes() -> OpenApiRouter<Api> {
 }
 
 async fn fetch_settings(api: &Api) -> Result<SettingsView, Problem> {
-    let listed: ListSettingsResponse = api.admin("ListSettings", &ListSettingsRequest {}).await?;
+    let listed = api.admin(ListSettingsRequest {}).await?;
     let settings = listed.settings.into_iter().map(SettingView::from).collect();
     Ok(SettingsView { version: listed.version, settings })
 }
@@ -176,7 +176,7 @@ async fn change(api: Api, request: Request) -> ApiResult {
         declared_in: String::new(),
         expected_version: given.version,
     };
-    let _: ChangeSettingsResponse = api.admin("ChangeSettings", &request).await?;
+    api.admin(request).await?;
     json(StatusCode::OK, &fetch_settings(&api).await.map_err(Problem::after_change)?)
 }
 
@@ -187,6 +187,6 @@ async fn change(api: Api, request: Request) -> ApiResult {
 )]
 async fn history(api: Api, request: Request) -> ApiResult {
     Query::parse(&request.into_parts().0, &[])?;
-    let found: SettingsHistoryResponse = api.admin("SettingsHistory", &SettingsHistoryRequest {}).await?;
+    let found = api.admin(SettingsHistoryRequest {}).await?;
     json(StatusCode::OK, &SettingsHistory { changes: found.changes.into_iter().map(Into::into).collect() })
 }

@@ -118,7 +118,7 @@ async fn slow_operations(api: Api, request: Request) -> ApiResult {
         node: query.text("node")?.unwrap_or_default(),
         limit,
     };
-    let listed = api.member()?.list_slow_operations(&api.context(), request).await?;
+    let listed = api.admin(request).await?;
     let operations = listed.operations.into_iter().map(SlowOperationView::from).collect();
     json(StatusCode::OK, &SlowOperationsView { missing_nodes: listed.missing_nodes, operations })
 }

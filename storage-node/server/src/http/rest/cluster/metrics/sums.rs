@@ -123,7 +123,7 @@ impl Sums {
             if response.is_err() {
                 sums.missing_nodes.push(member.router.map().name_of(node));
             }
-            sums.add(response, member.service.clocks.wall_ms());
+            sums.add(response, member.clocks.wall_ms());
         }
         sums.missing_nodes.sort_unstable();
         sums

@@ -1,0 +1,58 @@
+//! The admin calls for the cluster as a whole: its status, events and version.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use placement::NodeId;
+use proto::convert;
+use proto::v1::meta_command::Command;
+use proto::v1::{
+    Failure, ListEventsRequest, ListEventsResponse, RecordEvents, SetClusterVersion,
+    SetClusterVersionRequest, SetClusterVersionResponse, StatusRequest, StatusResponse,
+};
+use state_machine::meta::status::{self, Responder};
+
+use crate::backup::Backups;
+use crate::control::meta_leader::{MetaLeader, not_leader};
+
+pub struct Cluster {
+    pub meta: Arc<MetaLeader>,
+    pub node: NodeId,
+    pub backups: Arc<Backups>,
+    /// Whether the cluster was balanced at the last request for its status.
+    pub balance: Mutex<status::BalanceCache>,
+}
+
+impl Cluster {
+    pub async fn status(&self, _: StatusRequest) -> Result<StatusResponse, Failure> {
+        let state = self.meta.state().await?;
+        let answering = Responder { node: self.node, version: env!("CARGO_PKG_VERSION").to_owned() };
+        let problems = self.meta.problems().ok_or_else(not_leader)?;
+        let mut status = status::status(
+            &state,
+            &self.meta.view().observed(),
+            problems,
+            &answering,
+            &mut self.balance.lock(),
+        );
+        status.meta_leader = convert::node_bytes(self.node);
+        status.job = state.job().map(|job| self.backups.progress.of(job.clone()));
+        Ok(status)
+    }
+
+    pub async fn list_events(&self, request: ListEventsRequest) -> Result<ListEventsResponse, Failure> {
+        Ok(ListEventsResponse { events: self.meta.state().await?.events().list(&request) })
+    }
+
+    pub async fn record_events(&self, request: RecordEvents) -> Result<(), Failure> {
+        self.meta.propose(Command::RecordEvents(request)).await.map(drop)
+    }
+
+    pub async fn set_cluster_version(
+        &self,
+        request: SetClusterVersionRequest,
+    ) -> Result<SetClusterVersionResponse, Failure> {
+        self.meta.propose(Command::SetClusterVersion(SetClusterVersion { version: request.version })).await?;
+        Ok(SetClusterVersionResponse { version: request.version })
+    }
+}

@@ -1,0 +1,58 @@
+//! The admin calls that move replicas and leaders.
+
+use std::sync::Arc;
+
+use placement::{describe, plan};
+use proto::failure;
+use proto::v1::meta_command::Command;
+use proto::v1::meta_result::Outcome;
+use proto::v1::{
+    CancelMove, CancelMoveRequest, CancelMoveResponse, Failure, ListMovesRequest, ListMovesResponse,
+    PlanRebalanceRequest, PlanRebalanceResponse, StartMoves, StartMovesRequest, StartMovesResponse,
+};
+use state_machine::meta::status::{self};
+
+use crate::control::meta_leader::{MetaLeader, REPORT_TIMEOUT};
+use crate::seams::clock;
+
+pub struct Moves {
+    pub meta: Arc<MetaLeader>,
+}
+
+impl Moves {
+    pub async fn plan_rebalance(&self, _: PlanRebalanceRequest) -> Result<PlanRebalanceResponse, Failure> {
+        let state = self.meta.state().await?;
+        let deadline = clock::now() + REPORT_TIMEOUT;
+        self.meta.wait_for_reports(&state, deadline).await;
+        self.meta.wait_for_leaders(&state, deadline).await;
+        let view = self.meta.view();
+        let alive = view.alive();
+        let policy = view.observed().policy(state.map());
+        let busy = state.busy_partitions();
+        let mut moves = plan(&state.map_without_tests(), &view.reports().groups(&alive).leaders(), &policy);
+        moves.retain(|order| !busy.contains(&order.partition()));
+        Ok(PlanRebalanceResponse {
+            map_revision: state.map().revision.0,
+            lines: moves.iter().map(|order| describe(state.map(), order)).collect(),
+            moves: moves.iter().map(Into::into).collect(),
+        })
+    }
+
+    pub async fn start_moves(&self, request: StartMovesRequest) -> Result<StartMovesResponse, Failure> {
+        let start = StartMoves { moves: request.moves, expected_revision: request.map_revision };
+        match self.meta.propose(Command::StartMoves(start)).await?.outcome {
+            Some(Outcome::Started(started)) => Ok(StartMovesResponse { moves: started.moves }),
+            _ => Err(failure::internal("the response to the start of moves has no moves")),
+        }
+    }
+
+    pub async fn list_moves(&self, _: ListMovesRequest) -> Result<ListMovesResponse, Failure> {
+        let state = self.meta.state().await?;
+        Ok(ListMovesResponse { moves: status::moves(&state, &self.meta.view().observed()) })
+    }
+
+    pub async fn cancel_move(&self, request: CancelMoveRequest) -> Result<CancelMoveResponse, Failure> {
+        self.meta.propose(Command::CancelMove(CancelMove { id: request.id })).await?;
+        Ok(CancelMoveResponse {})
+    }
+}

@@ -1,0 +1,204 @@
+//! The admin calls for tables.
+
+use std::sync::Arc;
+
+use placement::{BucketCount, TableName};
+use proto::Code;
+use proto::failure;
+use proto::v1::meta_command::Command;
+use proto::v1::meta_result::Outcome;
+use proto::v1::{
+    AlterTable, AlterTableRequest, AlterTableResponse, CreateTable, CreateTableRequest, CreateTableResponse,
+    DescribeTableRequest, DescribeTableResponse, DropTable, DropTableRequest, DropTableResponse, Failure,
+    IndexStatus, ListPartitionsRequest, ListPartitionsResponse, ListTablesRequest, ListTablesResponse,
+    NodeList, TableEntry, ValueSettings, index_status,
+};
+use state_machine::json::schema::Schema;
+use state_machine::meta::status::{self};
+use state_machine::meta::{MetaState, restores};
+
+use crate::backup::Backups;
+use crate::control::meta_leader::{ALIVE_TIMEOUT, MetaLeader, not_leader};
+use crate::control::new_table::new_table;
+use crate::seams::clock;
+
+pub struct Tables {
+    pub meta: Arc<MetaLeader>,
+    pub backups: Arc<Backups>,
+}
+
+impl Tables {
+    pub async fn list_tables(&self, _: ListTablesRequest) -> Result<ListTablesResponse, Failure> {
+        let state = self.meta.state().await?;
+        Ok(ListTablesResponse { tables: state.table_statuses().collect() })
+    }
+
+    pub async fn describe_table(
+        &self,
+        request: DescribeTableRequest,
+    ) -> Result<DescribeTableResponse, Failure> {
+        let state = self.meta.state().await?;
+        let (name, table) = find_table(&state, &request.name)?;
+        let partitions = status::partitions(&state, &self.meta.view().observed(), Some(&name));
+        let indexes = status::indexes(&state, &self.meta.view().observed(), &name);
+        let restore = restores::restore_progress(&state, &self.meta.view().observed(), &name);
+        let operations = status::operations(&state, &self.meta.view().observed(), &name);
+        // The node that received the request counts the keys.
+        let (table, keys) = (Some(table), None);
+        Ok(DescribeTableResponse { table, partitions, indexes, restore, keys, operations })
+    }
+
+    pub async fn list_partitions(
+        &self,
+        request: ListPartitionsRequest,
+    ) -> Result<ListPartitionsResponse, Failure> {
+        let state = self.meta.state().await?;
+        let name = match request.table.as_str() {
+            "" => None,
+            table => Some(find_table(&state, table)?.0),
+        };
+        Ok(ListPartitionsResponse {
+            partitions: status::partitions(&state, &self.meta.view().observed(), name.as_ref()),
+        })
+    }
+
+    pub async fn create_table(&self, request: CreateTableRequest) -> Result<CreateTableResponse, Failure> {
+        let state = self.meta.state().await?;
+        check_values(request.values.as_ref())?;
+        let name = TableName::parse(&request.name).map_err(|error| failure::invalid(error.to_string()))?;
+        let table = match state.map().table_named(&name) {
+            Some(table) => {
+                // Fields that are not set in the request match any existing value.
+                let known = state.table_entry(table.id).ok_or_else(not_leader)?;
+                let same = CreateTable {
+                    name: name.to_string(),
+                    buckets: if request.buckets == 0 { known.buckets } else { request.buckets },
+                    replicas: if request.replicas == 0 { known.replicas } else { request.replicas },
+                    default_ttl_ms: request.default_ttl_ms,
+                    owner: request.owner.clone(),
+                    history: request.history.or_else(|| known.settings.clone()?.history),
+                    values: request.values.clone().or_else(|| known.settings.clone()?.values),
+                    touch_on_read_ms: match request.touch_on_read_ms {
+                        0 => known.settings.as_ref().map_or(0, |settings| settings.touch_on_read_ms),
+                        touch_ms => touch_ms,
+                    },
+                    indexes: match request.indexes.is_empty() {
+                        true => known.settings.clone().unwrap_or_default().indexes,
+                        false => request.indexes.clone(),
+                    },
+                    max_partitions: match request.max_partitions {
+                        0 => known.max_partitions,
+                        max => max,
+                    },
+                    min_partitions: 0,
+                    partitions: empty_lists(if request.partitions == 0 {
+                        known.min_partitions
+                    } else {
+                        request.partitions
+                    }),
+                };
+                self.meta.propose(Command::CreateTable(same)).await?
+            }
+            None => {
+                self.meta.wait_for_reports(&state, clock::now() + ALIVE_TIMEOUT).await;
+                self.meta
+                    .propose(Command::CreateTable(new_table(&self.meta, &state, &name, &request)?))
+                    .await?
+            }
+        };
+        let Some(Outcome::Table(table)) = table.outcome else {
+            return Err(failure::internal("the response to the creation of a table has no table"));
+        };
+        Ok(CreateTableResponse { table: Some(table) })
+    }
+
+    pub async fn alter_table(&self, request: AlterTableRequest) -> Result<AlterTableResponse, Failure> {
+        let state = self.meta.state().await?;
+        check_values(request.values.as_ref())?;
+        if !request.add_indexes.is_empty() {
+            self.reject_while_building(&state, &request)?;
+        }
+        if request.history.is_some_and(|history| !history.backup) {
+            self.backups.increments.save_last_changes(&request.name).await;
+        }
+        let AlterTableRequest {
+            name,
+            default_ttl_ms,
+            replicas,
+            history,
+            values,
+            touch_on_read_ms,
+            drop_indexes,
+            add_indexes,
+            partitions,
+            max_partitions,
+        } = request;
+        let alter = AlterTable {
+            name,
+            default_ttl_ms,
+            replicas,
+            history,
+            values,
+            touch_on_read_ms,
+            drop_indexes,
+            add_indexes,
+            partitions,
+            max_partitions,
+        };
+        match self.meta.propose(Command::AlterTable(alter)).await?.outcome {
+            Some(Outcome::Table(table)) => Ok(AlterTableResponse { table: Some(table) }),
+            _ => Err(failure::internal("the response to the change of a table has no table")),
+        }
+    }
+
+    pub async fn drop_table(&self, request: DropTableRequest) -> Result<DropTableResponse, Failure> {
+        self.backups.increments.save_last_changes(&request.name).await;
+        self.meta.propose(Command::DropTable(DropTable { name: request.name })).await?;
+        Ok(DropTableResponse {})
+    }
+
+    /// Rejects a new index while another one is being built: each build reads the whole table.
+    fn reject_while_building(&self, state: &MetaState, request: &AlterTableRequest) -> Result<(), Failure> {
+        let (name, _) = find_table(state, &request.name)?;
+        let known = status::indexes(state, &self.meta.view().observed(), &name);
+        let stays = |status: &&IndexStatus| {
+            let index = status.index.as_ref();
+            index.is_some_and(|index| !request.drop_indexes.contains(&index.name))
+        };
+        let is_requested = |status: &IndexStatus| {
+            let index = status.index.as_ref();
+            request.add_indexes.iter().all(|wanted| index.is_some_and(|index| index.name == wanted.name))
+        };
+        let building = known
+            .iter()
+            .filter(stays)
+            .find(|status| status.state() == index_status::State::Building && !is_requested(status));
+        let Some(status) = building else { return Ok(()) };
+        let index = status.index.as_ref().map(|index| index.name.as_str()).unwrap_or_default();
+        let message = format!(
+            "index {index} of table {name} is being built ({} %): wait until it is ready, or drop it",
+            status.percent
+        );
+        Err(Failure::new(Code::FailedPrecondition, message, None))
+    }
+}
+
+pub fn find_table(state: &MetaState, name: &str) -> Result<(TableName, TableEntry), Failure> {
+    let name = TableName::parse(name).map_err(|error| failure::invalid(error.to_string()))?;
+    let table = state.map().table_named(&name).and_then(|table| state.table_status(table.id));
+    let table = table.ok_or_else(|| failure::unknown_table(name.as_str()))?;
+    Ok((name, table))
+}
+
+/// Rejects an invalid schema before it is stored.
+fn check_values(values: Option<&ValueSettings>) -> Result<(), Failure> {
+    match values.filter(|values| !values.schema.is_empty()) {
+        Some(values) => Schema::parse(&values.schema).map(drop).map_err(failure::invalid),
+        None => Ok(()),
+    }
+}
+
+/// An empty list for each partition. Only their number is compared with the existing table.
+fn empty_lists(partitions: u32) -> Vec<NodeList> {
+    vec![NodeList::default(); partitions.min(BucketCount::MAX + 1) as usize]
+}

@@ -1,0 +1,97 @@
+//! Places the partitions of a table that is created or restored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use placement::{BucketCount, Leaders, NodeId, NodeState, PartitionMap, TableName, place_table};
+use proto::v1::{CreateTable, CreateTableRequest, Failure, NodeList};
+use proto::{Code, convert, failure};
+use state_machine::meta::MetaState;
+
+use super::meta_leader::MetaLeader;
+
+/// The cluster splits partitions by load: see docs/internals/decisions/0046.
+const DEFAULT_PARTITIONS: u32 = 1;
+const DEFAULT_REPLICAS: u32 = 3;
+
+/// Places the partitions of a new table on the nodes.
+pub fn new_table(
+    meta: &MetaLeader,
+    state: &MetaState,
+    name: &TableName,
+    request: &CreateTableRequest,
+) -> Result<CreateTable, Failure> {
+    let partitions = if request.partitions == 0 { DEFAULT_PARTITIONS } else { request.partitions };
+    let buckets = match request.buckets {
+        0 => partitions.next_power_of_two().max(BucketCount::DEFAULT.get().into()),
+        buckets => buckets,
+    };
+    let count = BucketCount::new(buckets).map_err(|error| failure::invalid(error.to_string()))?;
+    if partitions > u32::from(count.get()) {
+        return Err(failure::invalid(format!(
+            "a table of {buckets} buckets has at most {buckets} partitions, not {partitions}"
+        )));
+    }
+    let alive = meta.view().alive();
+    let map = without_unreachable(state.map(), &alive);
+    let serving = map.nodes.values().filter(|node| node.state == NodeState::Serving).count() as u32;
+    let replicas = match request.replicas {
+        0 => DEFAULT_REPLICAS
+            .min(if serving.is_multiple_of(2) { serving.saturating_sub(1) } else { serving })
+            .max(1),
+        replicas => replicas,
+    };
+    let full = meta.view().observed().policy(&map).full;
+    let with_room = without_unreachable(&map, &(&alive - &full));
+    let count = with_room.nodes.values().filter(|node| node.state == NodeState::Serving).count() as u32;
+    let map = if count >= replicas { with_room } else { map };
+    let places = u8::try_from(replicas)
+        .map_err(|_| failure::invalid(format!("{replicas} replicas are not supported: use 1, 3, 5 or 7")))
+        .and_then(|replicas| {
+            place_table(&map, partitions as u16, replicas)
+                .map_err(|error| Failure::new(Code::FailedPrecondition, error.to_string(), None))
+        })?;
+    let places = balance_leaders(places, &meta.leaders());
+    let list = |nodes: Vec<NodeId>| NodeList { nodes: nodes.into_iter().map(convert::node_bytes).collect() };
+    Ok(CreateTable {
+        name: name.to_string(),
+        buckets,
+        replicas,
+        default_ttl_ms: request.default_ttl_ms,
+        owner: request.owner.clone(),
+        history: request.history,
+        values: request.values.clone(),
+        touch_on_read_ms: request.touch_on_read_ms,
+        indexes: request.indexes.clone(),
+        max_partitions: request.max_partitions,
+        min_partitions: 0,
+        partitions: places.into_iter().map(list).collect(),
+    })
+}
+
+/// Moves the preferred first leader of each partition to the front: the node with the fewest
+/// leaders.
+fn balance_leaders(mut places: Vec<Vec<NodeId>>, leaders: &Leaders) -> Vec<Vec<NodeId>> {
+    let mut leads: BTreeMap<NodeId, usize> = BTreeMap::new();
+    leaders.values().for_each(|node| *leads.entry(*node).or_default() += 1);
+    for nodes in &mut places {
+        let least =
+            nodes.iter().enumerate().min_by_key(|(at, node)| (leads.get(node).copied().unwrap_or(0), *at));
+        if let Some((at, first)) = least.map(|(at, node)| (at, *node)) {
+            nodes.swap(0, at);
+            *leads.entry(first).or_default() += 1;
+        }
+    }
+    places
+}
+
+/// The map with unreachable nodes marked as draining, so that they get no replicas if there are
+/// enough others.
+fn without_unreachable(map: &PartitionMap, alive: &BTreeSet<NodeId>) -> PartitionMap {
+    let mut map = map.clone();
+    for node in map.nodes.values_mut().filter(|node| !alive.contains(&node.id)) {
+        if node.state == NodeState::Serving {
+            node.state = NodeState::Draining;
+        }
+    }
+    map
+}

@@ -1,0 +1,77 @@
+//! The table of the requests that concern a single node, with their handlers.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use proto::v1::{self, ClockResponse, ListSlowOperationsResponse, TransferLeadersResponse};
+
+use super::LEADER_TRANSFER_TIMEOUT;
+use crate::admin::compaction::Compactor;
+use crate::backup::Saver;
+use crate::control::node_calls::{Dispatch, NodeCall, RunningCall, handle};
+use crate::control::node_clock::NodeClock;
+use crate::observability::history::History;
+use crate::observability::slow::SlowOperations;
+use crate::raft::Groups;
+use crate::repair::scrub::NodeScrub;
+
+/// The parts of this node that execute such requests.
+pub struct Handlers {
+    pub groups: Arc<Groups>,
+    pub saver: Arc<Saver>,
+    pub compactor: Compactor,
+    pub scrub: NodeScrub,
+    pub history: Arc<History>,
+    pub slow: Arc<SlowOperations>,
+    pub clocks: NodeClock,
+}
+
+macro_rules! node_calls {
+    ($($request:ident -> $response:ty: |$node:ident, $call:pat_param| $handler:expr;)*) => {
+        $(impl NodeCall for v1::$request {
+            type Response = $response;
+            const NAME: &'static str = concat!("Node/", stringify!($request));
+        })*
+
+        impl Dispatch for Handlers {
+            fn dispatch(&self, name: &str, request: Bytes) -> Option<RunningCall<'_>> {
+                match name {
+                    $(v1::$request::NAME => {
+                        let $node = self;
+                        Some(handle::<v1::$request, $response, _>(request, |$call| async move { $handler }))
+                    })*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+node_calls! {
+    HoldWritesRequest -> v1::HoldWritesResponse: |node, call| node.saver.hold_writes(call).await;
+    PinStateRequest -> v1::PinStateResponse: |node, call| node.saver.pin_state(call).await;
+    SaveBucketsRequest -> v1::SaveBucketsResponse: |node, call| node.saver.save_buckets(call).await;
+    SaveChangesRequest -> v1::SaveChangesResponse: |node, call| node.saver.save_changes(call).await;
+    CheckBackupStoreRequest -> v1::CheckBackupStoreResponse: |node, call| node.saver.check_store(call).await;
+    CompactRangeRequest -> v1::CompactNodeResponse: |node, call| node.compactor.compact(call).await;
+    VerifyFileRequest -> v1::VerifyFileResponse: |node, call| node.scrub.verify_file(call).await;
+    DigestRef -> (): |node, call| node.scrub.start_digest(call).await;
+    DigestRangeRequest -> v1::DigestRangeResponse: |node, call| node.scrub.digest_range(call).await;
+    KeepDifferencesRequest -> (): |node, call| node.scrub.keep_differences(call).await;
+    EndDigestRequest -> (): |node, call| {
+        node.scrub.end_digest(call);
+        Ok(())
+    };
+    BecomeOnlyVoterRequest -> v1::BecomeOnlyVoterResponse: |node, call| node.groups.become_only_voter(call).await;
+    MetricsRequest -> v1::MetricsResponse: |node, call| Ok(node.history.read(call).await);
+    ListSlowOperationsRequest -> ListSlowOperationsResponse:
+        |node, _| Ok(ListSlowOperationsResponse { operations: node.slow.recent(), missing_nodes: Vec::new() });
+    ClockRequest -> ClockResponse: |node, _| {
+        Ok(ClockResponse { wall_ms: node.clocks.wall_ms(), agreed_ms: node.clocks.agreed_ms().unwrap_or(0) })
+    };
+    TransferLeadersRequest -> TransferLeadersResponse: |node, _| {
+        let (transferred, left) = node.groups.hand_over_all(&HashSet::new(), LEADER_TRANSFER_TIMEOUT).await;
+        Ok(TransferLeadersResponse { transferred: transferred as u64, left: left as u64 })
+    };
+}
