@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use crate::quantity::show_bytes;
+use units::show_bytes;
 
 /// Escapes control characters other than newlines and tabs as JSON does, such as `\u001b`. Bytes
 /// that are not UTF-8 become `\xff`.

@@ -12,9 +12,10 @@ use proto::json::is_too_deep;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use trilith_client::{ContentKind, Item};
+use units::milliseconds;
 use uuid::Uuid;
 
-use crate::duration::{milliseconds, parse_duration};
+use crate::duration::parse_duration;
 
 /// The encoding of keys that are not UTF-8, as in REST.
 const BASE64_URL: GeneralPurpose = GeneralPurpose::new(

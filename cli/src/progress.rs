@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use units::{show_bytes, show_duration};
 
-use crate::duration::show_duration;
-use crate::quantity::{show_bytes, show_count};
+use crate::quantity::show_count;
 
 /// How often the progress line of a terminal is updated.
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);

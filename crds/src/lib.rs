@@ -45,7 +45,7 @@ pub use byte_quantity::{BadByteQuantity, ByteQuantity};
 pub use cluster::{KVCluster, KVClusterSpec, KVClusterStatus};
 pub use switch::Switch;
 pub use table::{KVTable, KVTableSpec, KVTableStatus};
-pub use time_span::{BadTimeSpan, TimeSpan};
+pub use time_span::TimeSpan;
 pub use user::{KVUser, KVUserSpec, KVUserStatus};
 
 /// The API group of all resources.

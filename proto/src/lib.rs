@@ -23,6 +23,7 @@ pub mod latencies;
 pub mod operation;
 pub mod redact;
 pub mod restore;
+pub mod settings;
 
 pub use code::Code;
 pub use operation::{OperationKind, ResultKind, Right, TypedOperation};

@@ -16,14 +16,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::backup::{OpenStore, RealStores, Stores};
-use crate::config::{NodeConfig, Observability};
+use crate::config::NodeConfig;
 use crate::control::identity::{DataFolder, DefaultTable, FolderError, Identity, KnownNode};
 use crate::control::node_clock::NodeClock;
 use crate::control::node_settings::{SharedSettings, StartupSettings};
 use crate::control::{SUPPORTED_CLUSTER_VERSION, join};
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
-use crate::observability::traces::{Traces, TracesError};
+use crate::observability::traces::{Traces, TracesError, Tracing};
 use crate::seams::clock::WallClock;
 use crate::seams::tasks::Tasks;
 use crate::seams::{clock, runtime};
@@ -168,11 +168,14 @@ impl Node {
         Box::pin(async move {
             let folder = Arc::new(DataFolder::open(&config.data)?);
             let cipher = folder.open_cipher(config.encryption_key.as_deref())?;
-            let disk = Arc::new(DiskMonitor::new(&config.data, config.storage.min_free_disk_percent)?);
+            let disk = Arc::new(DiskMonitor::new(&config.data, config.min_free_disk_percent)?);
             let metrics = Arc::new(Metrics::new());
             memory_metrics::export_budgets(metrics.registry(), &config);
-            let Observability { slow_operation, tracing } = &config.observability;
-            let slow = SlowOperations::new(*slow_operation, metrics.registry(), environment.clock.clone());
+            let settings = Arc::new(SharedSettings::new(environment.startup_settings, &config));
+            let sampling = config.otlp_sampling_ratio;
+            let tracing = config.otlp_endpoint.clone().map(|endpoint| Tracing { endpoint, sampling });
+            let slow =
+                SlowOperations::new(config.slow_operation, metrics.registry(), environment.clock.clone());
             let traces = Traces::start(tracing.as_ref(), &config.name, metrics.registry())?;
             let access = AccessControl::new(config.security);
             let tls = Tls::start(&config.certificates, Arc::clone(&access));
@@ -183,7 +186,7 @@ impl Node {
                 &[],
                 move || certificates.report().certificate_expires_ms / 1_000,
             );
-            let stores = Stores::new(environment.stores, config.backup.clone());
+            let stores = Stores::new(environment.stores, settings.live.clone());
             let damage = Arc::new(Damage::open(&config.data, environment.clock.clone()));
             let counted = Arc::clone(&damage);
             metrics.registry().counter_fn(
@@ -192,7 +195,6 @@ impl Node {
                 &[],
                 move || counted.incidents(),
             );
-            let settings = Arc::new(SharedSettings::new(environment.startup_settings, &config));
             let node = Arc::new(Self {
                 damage,
                 unusable_data: Mutex::default(),
@@ -267,7 +269,7 @@ impl Node {
             host: self.config.host.clone(),
             supports_version: SUPPORTED_CLUSTER_VERSION,
             max_replicas: self.config.max_replicas().unwrap_or(0),
-            memory_limit_bytes: self.config.storage.memory.unwrap_or(0) as u64,
+            memory_limit_bytes: self.config.memory.unwrap_or(0) as u64,
         }
     }
 
@@ -325,7 +327,7 @@ impl Node {
         let folder_failed = |error: FolderError| failure::internal(error.to_string());
         let known = self.folder.identity().map_err(folder_failed)?;
         let node = known.map_or_else(|| NodeId(runtime::random_uuid()), |identity| identity.node);
-        let lease_ms = self.config.timing.election_timeout_max.as_millis() as u64;
+        let lease_ms = self.config.election_timeout_max.as_millis() as u64;
         let founding = cluster.is_some();
         let identity = Identity {
             node,

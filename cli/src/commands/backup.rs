@@ -14,18 +14,19 @@ use proto::v1::{
 };
 use serde_json::{Value, json};
 use trilith_client::{Admin, Error, Item};
+use units::{show_bytes, show_ms};
 
 use super::{bytes, config};
 use crate::arguments::Global;
 use crate::columns::Columns;
-use crate::duration::{now_ms, show_age, show_ms};
+use crate::duration::{now_ms, show_age};
 use crate::exit::{Exit, UsageError};
 use crate::interrupt::Interrupt;
 use crate::item_file::{FileFormat, FileItem};
 use crate::json::id;
 use crate::output::{Output, note};
 use crate::progress::{Progress, ShowProgress, WorkDone};
-use crate::quantity::{show_bytes, show_count};
+use crate::quantity::show_count;
 
 /// The deadline of a call without --timeout. The nodes repeat requests to a store for 20 s.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);

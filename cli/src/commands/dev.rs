@@ -14,6 +14,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
+use units::show_duration;
 
 use self::folder::Folder;
 use self::layout::Layout;
@@ -22,7 +23,6 @@ use crate::arguments::Global;
 use crate::cluster_selection::{CERTIFICATES, DEV_FOLDER};
 use crate::columns::Columns;
 use crate::commands::cert;
-use crate::duration::show_duration;
 use crate::exit::Exit;
 use crate::output::{Output, note};
 

@@ -15,6 +15,7 @@ use clap::Args;
 use serde_json::json;
 use tokio::sync::mpsc;
 use trilith_client::{Error, Page, Scan, ScanOptions};
+use units::show_bytes;
 
 use self::exporter::Exporter;
 use self::target::{ExportPosition, Target};
@@ -26,7 +27,7 @@ use crate::interrupt::Interrupt;
 use crate::item_file::FileFormat;
 use crate::output::{Output, note};
 use crate::progress::{Progress, ShowProgress};
-use crate::quantity::{show_bytes, show_count};
+use crate::quantity::show_count;
 
 mod exporter;
 mod target;

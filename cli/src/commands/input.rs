@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use tokio::io::{AsyncBufRead, AsyncReadExt as _, BufReader};
+use units::show_bytes;
 
 use super::bytes;
 use crate::output::note;
-use crate::quantity::show_bytes;
 
 /// The file name of standard input.
 const STANDARD_INPUT: &str = "-";

@@ -12,15 +12,14 @@ use proto::v1::{
 };
 use serde_json::json;
 use trilith_client::Admin;
+use units::{show_bytes, show_duration};
 
 use super::cluster::nodes::state_name;
 use crate::arguments::Global;
-use crate::duration::show_duration;
 use crate::exit::Exit;
 use crate::json::id;
 use crate::output::{Output, note};
 use crate::progress::{Progress, ShowProgress, WorkDone};
-use crate::quantity::show_bytes;
 
 /// How often the progress of a drain is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -7,12 +7,11 @@ use clap::Args;
 use proto::v1::{ListMovesRequest, MoveStage, MoveStatus, PlanRebalanceRequest, StartMovesRequest};
 use serde_json::json;
 use trilith_client::Admin;
+use units::{show_bytes, show_duration, show_ms};
 
 use crate::arguments::Global;
-use crate::duration::{show_duration, show_ms};
 use crate::exit::Exit;
 use crate::output::{Output, note};
-use crate::quantity::show_bytes;
 
 /// How often active moves are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);

@@ -9,6 +9,7 @@ use proto::v1::{
 };
 use serde_json::{Value, json};
 use trilith_client::Error;
+use units::{milliseconds, show_ms};
 
 use self::dropping::Drop;
 use self::history::HistoryFlags;
@@ -17,7 +18,7 @@ use self::values::ValueFlags;
 use super::cluster::partitions::{partition_columns, partition_json};
 use crate::arguments::Global;
 use crate::columns::Columns;
-use crate::duration::{milliseconds, parse_duration, show_ms};
+use crate::duration::parse_duration;
 use crate::exit::{Exit, UsageError};
 use crate::output::Output;
 use crate::quantity::show_count;

@@ -230,17 +230,17 @@ impl Site {
             ..Settings::default()
         };
         let mut config = config::validate(settings, &UnknownMachine).context("invalid settings of a node")?;
-        config.storage.raft_log_buffer_bytes = LOG_BUFFER_BYTES;
-        config.storage.scrub_interval = self.scrub_interval.get();
+        config.raft_log_buffer_bytes = LOG_BUFFER_BYTES;
+        config.scrub_interval = self.scrub_interval.get();
         if self.backup_store.is_some() {
-            config.backup.store = Some("s3://simulation".parse()?);
-            config.backup.name = Some(BACKUP_NAME.to_owned());
-            config.backup.keep = self.backup_keep.get();
+            config.backup_store = Some("s3://simulation".parse()?);
+            config.backup_name = Some(BACKUP_NAME.to_owned());
+            config.backup_keep = self.backup_keep.get();
         }
-        config.timing.election_timeout_max = self.election_timeout;
-        config.timing.hibernate_after = HIBERNATE_AFTER.max(self.election_timeout * 2);
+        config.election_timeout_max = self.election_timeout;
+        config.hibernate_after = HIBERNATE_AFTER.max(self.election_timeout * 2);
         if self.first && self.bug == Some(Bug::LeaseTooLong) {
-            config.timing.election_timeout_max = Duration::from_secs(5);
+            config.election_timeout_max = Duration::from_secs(5);
         }
         Ok(config)
     }

@@ -55,7 +55,7 @@ async fn history(stage: &Stage) -> anyhow::Result<()> {
     stage.patch::<KVTable>("default", &longer).await?;
     let has_history = |table: &KVTable| {
         let history = table.status.as_ref().and_then(|status| status.history.clone());
-        ensure!(history.as_deref() == Some("60 min, 8.0 MiB"), "its history is {history:?}");
+        ensure!(history.as_deref() == Some("1h, 8.0 MiB"), "its history is {history:?}");
         Ok(())
     };
     stage.await_check("the history has the new limits", "default", has_history).await?;

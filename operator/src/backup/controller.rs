@@ -20,7 +20,6 @@ use crate::cluster::controller::{Error, RESYNC_INTERVAL};
 use crate::cluster::validate::{is_being_restored, is_paused};
 use crate::dataplane::{Member, NamespacedName, percent, stable_message};
 use crate::runtime::{caches, objects};
-use crate::table::status::format_bytes;
 
 /// How often the progress is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -152,7 +151,7 @@ fn complete(status: &mut KVBackupStatus, summary: &BackupSummary) -> Progress {
     status.percent = Some(100);
     status.moment = time(summary.moment_ms);
     status.bytes = i64::try_from(summary.bytes).ok();
-    status.size = Some(format_bytes(summary.bytes));
+    status.size = Some(units::show_bytes(summary.bytes));
     let message = match summary.has_one_moment {
         true => "the backup is complete",
         false => "the backup is complete; some partitions were saved at another moment",

@@ -21,6 +21,7 @@ use k8s_openapi::api::core::v1::LocalObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::Resource;
 use placement::ClusterId;
+use proto::settings::{Scope, scope_of};
 
 use super::windows::{Window, Windows};
 
@@ -205,17 +206,6 @@ const RESERVED_SETTINGS: [&str; 12] = [
     "security",
     "snapshot_bytes_per_second",
 ];
-/// Settings that nodes apply at runtime. If one is missing here, a change restarts the nodes.
-const RUNTIME_SETTINGS: [&str; 8] = [
-    "backup_keep",
-    "backup_schedule",
-    BACKUP_STORE,
-    "backup_test_schedule",
-    "min_free_disk_percent",
-    "log_level",
-    "scrub_interval",
-    "slow_operation",
-];
 /// The minimum update timeout. A node needs time to transfer leaders and to catch up.
 const MIN_UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -240,7 +230,7 @@ pub fn validate(
     let (live, config): (BTreeMap<_, _>, BTreeMap<_, _>) = problems
         .engine(&spec.engine, &spec.pools, config)
         .into_iter()
-        .partition(|(name, _)| RUNTIME_SETTINGS.contains(&name.as_str()));
+        .partition(|(name, _)| scope_of(name) == Some(Scope::Live));
     let updates = problems.updates(&spec.updates);
     let rebalance = problems.rebalance(&spec.rebalance, annotation(cluster, APPROVED_PLAN));
     let repair_after = problems.repair(&spec.repair);

@@ -76,7 +76,7 @@ pub fn status(
             before.indexes.clone()
         },
         bytes: bytes_shown,
-        size: if fresh { Some(format_bytes(bytes)) } else { before.size.clone() },
+        size: if fresh { Some(units::show_bytes(bytes)) } else { before.size.clone() },
         keys,
         key_count,
         operations,
@@ -99,11 +99,13 @@ pub fn invalid_status(before: &KVTableStatus, why: &str, generation: i64, now: T
 fn history(settings: &HistorySettings) -> String {
     let limits = match settings.keep() {
         Keep::Off => return "none".to_owned(),
-        Keep::Default => "10 min, 64.0 MiB".to_owned(),
+        Keep::Default => "10m, 64 MiB".to_owned(),
         Keep::Bounded if settings.keep_ms.is_multiple_of(60_000) => {
-            format!("{} min, {}", settings.keep_ms / 60_000, format_bytes(settings.keep_bytes))
+            format!("{}, {}", units::show_ms(settings.keep_ms), units::show_bytes(settings.keep_bytes))
         }
-        Keep::Bounded => format!("{} s, {}", settings.keep_ms / 1_000, format_bytes(settings.keep_bytes)),
+        Keep::Bounded => {
+            format!("{} s, {}", settings.keep_ms / 1_000, units::show_bytes(settings.keep_bytes))
+        }
     };
     let before = if settings.before { ", with previous values" } else { "" };
     format!("{limits}{before}")
@@ -240,31 +242,4 @@ fn unhealthy_partition(partition: &PartitionStatus, alive: &BTreeSet<NodeId>) ->
         live_replicas: i32::try_from(live).unwrap_or(i32::MAX),
         problem: partition.problem.clone(),
     })
-}
-
-/// Formats a number of bytes for humans.
-pub fn format_bytes(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let mut value = bytes as f64;
-    let mut unit = UNITS[0];
-    for next in UNITS.iter().skip(1) {
-        if value < 1024.0 {
-            break;
-        }
-        value /= 1024.0;
-        unit = next;
-    }
-    if unit == "B" { format!("{bytes} B") } else { format!("{value:.1} {unit}") }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_are_formatted_with_binary_units() {
-        assert_eq!(format_bytes(0), "0 B");
-        assert_eq!(format_bytes(1536), "1.5 KiB");
-        assert_eq!(format_bytes(5 << 30), "5.0 GiB");
-    }
 }

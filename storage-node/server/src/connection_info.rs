@@ -23,7 +23,7 @@ pub fn connection_info(config: &NodeConfig, addresses: &Addresses) -> String {
         )
     };
     let is_reachable = |address: std::net::SocketAddr| !address.ip().is_loopback();
-    let join = if is_reachable(config.listen.grpc) && is_reachable(config.listen.peer) {
+    let join = if is_reachable(config.listen_grpc) && is_reachable(config.listen_peer) {
         format!("Other nodes join with --join {}.", addresses.grpc)
     } else {
         let port = |address| host_and_port(address).map_or("", |(_, port)| port);

@@ -18,8 +18,7 @@ use server::resp::{self, RespServer};
 use server::text::connection::Limits;
 use server::{Operations, grpc, http, text};
 use storage_node::config::{
-    ADMIN_SOCKET, Action, Address, Advertised, ByteSize, CommandLine, Configured, Machine, MemoryBudget,
-    NodeConfig, ThisMachine,
+    ADMIN_SOCKET, Action, Address, CommandLine, Configured, Machine, MemoryBudget, NodeConfig, ThisMachine,
 };
 use storage_node::control::identity;
 use storage_node::control::node_settings::StartupSettings;
@@ -33,6 +32,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
+use units::ByteSize;
 
 mod connection_info;
 mod console;
@@ -69,8 +69,9 @@ fn start() -> anyhow::Result<()> {
     if create {
         identity::check_before_creation(&config.data)?;
     }
-    allocator::adapt_to_limit(config.storage.memory);
-    let levels = logging::start(&config.logging)?;
+    allocator::adapt_to_limit(config.memory);
+    let levels =
+        logging::start(&logging::Logging { format: config.log_format, filter: config.log_level.clone() })?;
     if let Some(error) = cluster_settings_error {
         tracing::error!(%error, "the cluster settings are ignored: they conflict with this node's own settings");
     }
@@ -144,27 +145,26 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
     // Install the handlers first: a signal without a handler does not stop the first process of a
     // container.
     let signals = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
-    let grpc = bind(config.listen.grpc, "gRPC", "--listen-grpc").await?;
-    let peer = bind(config.listen.peer, "peer", "--listen-peer").await?;
-    let http = bind(config.listen.http, "HTTP", "--listen-http").await?;
-    let redis = bind_optional(config.listen.redis, "Redis", "--listen-redis").await?;
+    let grpc = bind(config.listen_grpc, "gRPC", "--listen-grpc").await?;
+    let peer = bind(config.listen_peer, "peer", "--listen-peer").await?;
+    let http = bind(config.listen_http, "HTTP", "--listen-http").await?;
+    let redis = bind_optional(config.listen_redis, "Redis", "--listen-redis").await?;
     let redis_cluster =
-        bind_optional(config.listen.redis_cluster, "Redis cluster", "--listen-redis-cluster").await?;
+        bind_optional(config.listen_redis_cluster, "Redis cluster", "--listen-redis-cluster").await?;
     let bound_address = |listener: &Option<TcpListener>| {
         listener.as_ref().and_then(|listener| listener.local_addr().ok()).map(|at| at.to_string())
     };
-    let text = bind_optional(config.listen.text, "text", "--listen-text").await?;
-    let advertised = &config.advertise;
+    let text = bind_optional(config.listen_text, "text", "--listen-text").await?;
     let addresses = Addresses {
-        grpc: advertised.grpc.bound_to(grpc.local_addr()?).to_string(),
-        peer: advertised.peer.bound_to(peer.local_addr()?).to_string(),
-        http: advertised.http.bound_to(http.local_addr()?).to_string(),
+        grpc: config.advertise_grpc.bound_to(grpc.local_addr()?).to_string(),
+        peer: config.advertise_peer.bound_to(peer.local_addr()?).to_string(),
+        http: config.advertise_http.bound_to(http.local_addr()?).to_string(),
         redis: bound_address(&redis).unwrap_or_default(),
-        redis_cluster: match (&advertised.redis_cluster, &redis_cluster) {
+        redis_cluster: match (&config.advertise_redis_cluster, &redis_cluster) {
             (Some(address), Some(listener)) => address.bound_to(listener.local_addr()?).to_string(),
             _ => String::new(),
         },
-        text: advertised_text(advertised, text.as_ref())?,
+        text: advertised_text(&config, text.as_ref())?,
     };
     tracing::info!(
         name = config.name,
@@ -195,8 +195,8 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()
         .context("cannot serve reflection")?;
-    let limits = node.config.connections;
-    let connections = || Connections::new(limits.max_connections, limits.max_connection_bytes);
+    let config = &node.config;
+    let connections = || Connections::new(config.max_connections, config.max_connection_bytes);
     let grpc_connections = connections();
     grpc_connections.register(node.metrics.registry(), &[("protocols", "grpc")]);
     let tls = Arc::clone(&node.tls);
@@ -208,7 +208,7 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
             stop.clone().cancelled_owned(),
         );
     let admin_socket = open_socket(&node.config.data.join(ADMIN_SOCKET));
-    let redis_socket = open_socket(&node.config.listen.redis_socket);
+    let redis_socket = open_socket(&node.config.redis_socket);
     let sockets = [&admin_socket, &redis_socket].into_iter().flatten();
     let sockets: Vec<PathBuf> =
         sockets.filter_map(|socket| Some(socket.local_addr().ok()?.as_pathname()?.to_owned())).collect();
@@ -355,12 +355,12 @@ fn bind_socket(path: &Path) -> anyhow::Result<UnixListener> {
 
 /// The advertised address of the text protocol; empty if it is off. It has no setting: if the node
 /// listens on all addresses, the host of the gRPC address is used.
-fn advertised_text(advertised: &Advertised, text: Option<&TcpListener>) -> anyhow::Result<String> {
+fn advertised_text(config: &NodeConfig, text: Option<&TcpListener>) -> anyhow::Result<String> {
     let Some(listening) = text.map(TcpListener::local_addr).transpose()? else { return Ok(String::new()) };
     if !listening.ip().is_unspecified() {
         return Ok(listening.to_string());
     }
-    Ok(Address::new(advertised.grpc.host(), listening.port())?.to_string())
+    Ok(Address::new(config.advertise_grpc.host(), listening.port())?.to_string())
 }
 
 fn incoming(listener: TcpListener) -> TcpIncoming {

@@ -50,12 +50,12 @@ const LINE_OVERHEAD_BYTES: usize = 4 << 10;
 impl Limits {
     /// The limits from the node's configuration.
     pub fn from_config(config: &NodeConfig) -> Self {
-        let timeout = config.connections.connection_idle_timeout;
+        let timeout = config.connection_idle_timeout;
         Self {
             // The largest batch fits. A single key or value that is too long is rejected later,
             // with an error that names its own limit.
-            line_bytes: config.limits.max_batch_bytes + LINE_OVERHEAD_BYTES,
-            line_fields: 1 + 2 * config.limits.max_batch_operations,
+            line_bytes: config.max_batch_bytes + LINE_OVERHEAD_BYTES,
+            line_fields: 1 + 2 * config.max_batch_operations,
             idle_timeout: (timeout > Duration::ZERO).then_some(timeout),
         }
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use placement::{NodeId, NodeState};
 use proto::Code;
 use proto::failure;
+use proto::settings::Scope;
 use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
@@ -16,6 +17,7 @@ use proto::v1::{
 use state_machine::access::SecurityMode;
 use state_machine::meta::{MetaState, status};
 
+use crate::config::DECLARATIONS;
 use crate::config::cluster_settings::{self, ClusterSettingError, SECURITY, SettingValues};
 use crate::control::meta_leader::MetaLeader;
 use crate::control::node_clock::NodeClock;
@@ -29,23 +31,26 @@ impl Settings {
     pub async fn list_settings(&self, _: ListSettingsRequest) -> Result<ListSettingsResponse, Failure> {
         let state = self.meta.state().await?;
         let reports = self.settings_reports(&state);
-        let named = |of: fn(&SettingsReport) -> &Vec<String>, name: &String| {
-            let nodes = reports.iter().filter(|(_, report)| of(report).contains(name));
+        let named = |of: fn(&SettingsReport) -> &Vec<String>, name: &str| {
+            let nodes = reports.iter().filter(|(_, report)| of(report).iter().any(|other| other == name));
             let mut names: Vec<_> = nodes.map(|(node, _)| state.name_of(*node)).collect();
             names.sort();
             names
         };
         let current: BTreeMap<&str, &ClusterSetting> =
             state.settings().settings.iter().map(|set| (set.name.as_str(), set)).collect();
-        let settings = cluster_settings::descriptions().into_iter().map(|setting| SettingStatus {
-            set: current.get(setting.name.as_str()).map(|set| (*set).clone()),
-            overridden_on: named(|report| &report.overridden, &setting.name),
-            pending_restart_on: named(|report| &report.pending_restart, &setting.name),
-            name: setting.name,
-            description: setting.description,
-            value_format: setting.value_format,
-            default_value: setting.default,
-            applies_immediately: setting.applies_immediately,
+        let mut declared: Vec<_> =
+            DECLARATIONS.iter().filter(|setting| setting.scope != Scope::Node).collect();
+        declared.sort_by_key(|setting| setting.name);
+        let settings = declared.into_iter().map(|setting| SettingStatus {
+            set: current.get(setting.name).map(|set| (*set).clone()),
+            overridden_on: named(|report| &report.overridden, setting.name),
+            pending_restart_on: named(|report| &report.pending_restart, setting.name),
+            name: setting.name.to_owned(),
+            description: setting.description().to_owned(),
+            value_format: (setting.format)(),
+            default_value: setting.default.unwrap_or_default().to_owned(),
+            applies_immediately: setting.scope == Scope::Live,
         });
         Ok(ListSettingsResponse { version: state.settings().version, settings: settings.collect() })
     }
@@ -194,7 +199,7 @@ fn merged(state: &MetaState, wanted: &[SettingUpdate]) -> SettingValues {
 
 fn to_failure(errors: &[ClusterSettingError]) -> Failure {
     let message = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-    if errors.iter().all(|error| matches!(error, ClusterSettingError::Unknown { .. })) {
+    if errors.iter().all(|error| matches!(error, ClusterSettingError::Unknown(_))) {
         let message = format!("{message}: `trilith config list` lists all settings");
         return Failure::new(Code::NotFound, message, None);
     }

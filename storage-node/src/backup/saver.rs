@@ -200,7 +200,7 @@ impl Saver {
     ) -> Result<CheckBackupStoreResponse, Failure> {
         let url = self.store_url(&request.store)?;
         let store = Store::create_folder(&url, None).and_then(|()| self.stores.open(&url));
-        let lacks_encryption = self.stores.config().is_data_encrypted
+        let lacks_encryption = self.stores.config().encryption_key.is_some()
             && store.as_ref().is_ok_and(|store| store.key_id().is_empty());
         let checked = match store {
             Ok(store) => store.check(&self.groups.node().to_string()).await,

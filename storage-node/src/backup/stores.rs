@@ -4,9 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use backup_store::{BackupError, Store, StoreUrl};
-use parking_lot::Mutex;
 
-use crate::config::Backup;
+use crate::config::{LiveConfig, NodeConfig};
 
 /// Opens stores.
 pub trait OpenStore: Send + Sync {
@@ -27,34 +26,28 @@ impl OpenStore for RealStores {
 /// The stores that this node can use, and the current settings of backups.
 pub struct Stores {
     opener: Arc<dyn OpenStore>,
-    config: Mutex<Backup>,
+    config: LiveConfig,
 }
 
 impl Stores {
     /// Creates the stores of a node.
-    pub fn new(opener: Arc<dyn OpenStore>, config: Backup) -> Arc<Self> {
-        Arc::new(Self { opener, config: Mutex::new(config) })
+    pub fn new(opener: Arc<dyn OpenStore>, config: LiveConfig) -> Arc<Self> {
+        Arc::new(Self { opener, config })
     }
 
     /// The current settings of backups.
-    pub fn config(&self) -> Backup {
-        self.config.lock().clone()
+    pub fn config(&self) -> Arc<NodeConfig> {
+        self.config.get()
     }
 
     /// The store of the cluster's backups, which is the setting `backup_store`.
     pub fn url(&self) -> Option<StoreUrl> {
-        self.config.lock().store.clone()
-    }
-
-    /// Changes the settings of backups.
-    pub fn set_config(&self, config: Backup) {
-        *self.config.lock() = config;
+        self.config.get().backup_store.clone()
     }
 
     /// Opens a store. The credentials are read each time, so that changed ones apply without a
     /// restart.
     pub fn open(&self, url: &StoreUrl) -> Result<Store, BackupError> {
-        let credentials = self.config.lock().credentials.clone();
-        self.opener.open(url, credentials.as_deref())
+        self.opener.open(url, self.config().backup_credentials.as_deref())
     }
 }

@@ -4,8 +4,6 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-
 /// A host and a port that others can connect to. The host is a name or an IP address, but never an
 /// unspecified address such as 0.0.0.0.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,18 +80,6 @@ impl FromStr for Address {
             return Err(bad());
         }
         Self::new(bare.unwrap_or(host), port)
-    }
-}
-
-impl Serialize for Address {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Address {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
     }
 }
 

@@ -1,55 +1,56 @@
-//! Settings from a YAML file.
+//! Settings in a YAML file.
 
 use std::path::Path;
 
 use serde_yaml::{Mapping, Value};
 
-use super::{ConfigError, Settings, known_names};
+use super::{ConfigError, DECLARATIONS, Declaration, Settings};
 
-/// The minimum similarity, from 0 to 1, for a name to be suggested instead of an unknown one.
-const MIN_SIMILARITY: f64 = 0.7;
+const NOT_SETTINGS: &str =
+    "it is not a list of settings: write one `name: value` per line, such as `name: node-1`";
 
-/// Reads a configuration file.
 pub fn read(path: &Path) -> Result<Settings, ConfigError> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|source| ConfigError::Unreadable { path: path.to_owned(), source })?;
-    parse(path, &text)
+    let text =
+        std::fs::read_to_string(path).map_err(|error| format!("cannot read the configuration file: {error}"));
+    text.and_then(|text| parse(&text)).map_err(|reason| ConfigError::File { path: path.to_owned(), reason })
 }
 
-/// Parses the text of a configuration file. An unknown name is an error, because otherwise a
-/// misspelled setting would be ignored silently. Each value is parsed separately, so that an error
-/// can name its setting.
-pub fn parse(path: &Path, text: &str) -> Result<Settings, ConfigError> {
-    let path = || path.to_owned();
-    let entries = match serde_yaml::from_str(text) {
-        Ok(Value::Null) => return Ok(Settings::default()),
-        Ok(Value::Mapping(entries)) => entries,
-        Ok(_) => return Err(ConfigError::NotSettings { path: path() }),
-        Err(source) => return Err(ConfigError::Malformed { path: path(), source }),
+/// An unknown name is an error, because otherwise a misspelled setting would be ignored silently.
+pub fn parse(text: &str) -> Result<Settings, String> {
+    let entries = match serde_yaml::from_str(text).map_err(|error| error.to_string())? {
+        Value::Null => Mapping::new(),
+        Value::Mapping(entries) => entries,
+        _ => return Err(NOT_SETTINGS.to_owned()),
     };
-    let known = known_names();
     let mut settings = Settings::default();
     for (name, value) in entries {
-        let Value::String(name) = name else {
-            return Err(ConfigError::NotSettings { path: path() });
-        };
-        if !known.contains(&name) {
-            let nearest = nearest(&name, &known);
-            return Err(ConfigError::UnknownName { path: path(), name, nearest });
-        }
-        let alone = Mapping::from_iter([(Value::String(name.clone()), value)]);
-        match serde_yaml::from_value::<Settings>(Value::Mapping(alone)) {
-            Ok(one) => settings = settings.or(one),
-            Err(source) => return Err(ConfigError::BadValue { path: path(), name, source }),
+        let setting =
+            Declaration::find(name.as_str().ok_or(NOT_SETTINGS)?).map_err(|error| error.to_string())?;
+        if !value.is_null() {
+            let set = text_of(&value).and_then(|text| (setting.set)(&mut settings, &text));
+            set.map_err(|why| format!("{}: {why}", setting.name))?;
         }
     }
     Ok(settings)
 }
 
-/// The most similar known name.
-pub fn nearest(name: &str, known: &[String]) -> Option<String> {
-    let name = name.replace('-', "_");
-    let likeness = |candidate: &String| strsim::jaro_winkler(&name, candidate);
-    let best = known.iter().max_by(|a, b| likeness(a).total_cmp(&likeness(b)))?;
-    (likeness(best) >= MIN_SIMILARITY).then(|| best.clone())
+/// The text of a file with these settings.
+pub fn print(settings: &Settings) -> String {
+    let entries = DECLARATIONS.iter().filter_map(|setting| {
+        let text = (setting.get)(settings)?;
+        let number = text.parse::<u64>().ok().filter(|number| number.to_string() == text);
+        Some((setting.name.into(), number.map_or(Value::String(text), Value::from)))
+    });
+    serde_yaml::to_string(&entries.collect::<Mapping>()).expect("texts and numbers are valid YAML")
+}
+
+/// A value as it is written on the command line. Some YAML parsers read a bare `off` as false.
+fn text_of(value: &Value) -> Result<String, String> {
+    match value {
+        Value::Bool(on) => Ok(if *on { "on" } else { "off" }.to_owned()),
+        Value::Number(number) => Ok(number.to_string()),
+        Value::String(text) => Ok(text.clone()),
+        Value::Sequence(list) => Ok(list.iter().map(text_of).collect::<Result<Vec<_>, _>>()?.join(",")),
+        _ => Err("the value must be a text, a number or a list".to_owned()),
+    }
 }

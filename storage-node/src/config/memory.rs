@@ -17,7 +17,7 @@
 //!
 //! The part for replicas determines how many of them the node can hold.
 
-use super::ByteSize;
+use units::ByteSize;
 
 /// The memtables of each database: one is active, three may wait to be flushed.
 pub const MEMTABLE_COUNT: u64 = 4;

@@ -3,8 +3,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::yaml_scalar;
-
 const WHOLE: u32 = 1_000_000;
 
 /// A ratio from 0 to 1, stored in millionths.
@@ -51,8 +49,6 @@ impl fmt::Display for Ratio {
     }
 }
 
-yaml_scalar::as_text!(Ratio);
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -61,8 +57,6 @@ mod tests {
     fn a_ratio_is_between_0_and_1() {
         for text in ["0", "0.000001", "0.01", "0.5", "1"] {
             assert_eq!(text.parse::<Ratio>().unwrap().to_string(), text);
-            let ratio: Ratio = serde_yaml::from_str(text).unwrap();
-            assert_eq!(ratio.to_string(), text);
         }
         for text in ["", "-0.1", "1.1", "0.0000001", "NaN", "1%"] {
             assert!(text.parse::<Ratio>().is_err(), "{text}");

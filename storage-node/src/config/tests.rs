@@ -1,4 +1,5 @@
 use std::path::Path;
+use std::time::Duration;
 
 use super::*;
 
@@ -34,7 +35,7 @@ const CONTAINER: Somewhere =
 
 fn flags(line: &str) -> CommandLine {
     let words = std::iter::once("trilith-node").chain(line.split_whitespace());
-    let matches = command().try_get_matches_from(words).unwrap();
+    let matches = CommandLine::command().try_get_matches_from(words).unwrap();
     CommandLine::from_arg_matches(&matches).unwrap()
 }
 
@@ -43,7 +44,7 @@ fn configured(line: &str) -> Result<NodeConfig, ConfigError> {
 }
 
 fn in_file(text: &str) -> Result<Settings, ConfigError> {
-    file::parse(Path::new("node.yaml"), text)
+    file::parse(text).map_err(|reason| ConfigError::File { path: "node.yaml".into(), reason })
 }
 
 fn error_text<T: std::fmt::Debug>(result: Result<T, ConfigError>) -> String {
@@ -54,26 +55,26 @@ fn error_text<T: std::fmt::Debug>(result: Result<T, ConfigError>) -> String {
 fn only_the_data_folder_is_required() {
     let config = configured("--data /data").unwrap();
     assert_eq!(config.name, "here");
-    assert_eq!(config.listen.grpc.to_string(), "127.0.0.1:7400");
-    assert_eq!(config.advertise.peer.to_string(), "127.0.0.1:7401");
-    assert_eq!(config.listen.redis_socket, Path::new("/data/redis.sock"));
-    assert_eq!(config.limits.max_value_bytes, 8 << 20);
-    assert_eq!(config.timing.election_timeout_min, Duration::from_millis(250));
+    assert_eq!(config.listen_grpc.to_string(), "127.0.0.1:7400");
+    assert_eq!(config.advertise_peer.to_string(), "127.0.0.1:7401");
+    assert_eq!(config.redis_socket, Path::new("/data/redis.sock"));
+    assert_eq!(config.max_value_bytes, 8 << 20);
+    assert_eq!(config.election_timeout_min, Duration::from_millis(250));
     assert!(error_text(configured("")).contains("--data"));
 }
 
 #[test]
 fn the_command_line_is_well_formed() {
-    command().debug_assert();
+    CommandLine::command().debug_assert();
 }
 
 #[test]
 fn help_shows_every_default() {
     // Lines are wrapped at the width of the terminal.
-    let help = command().render_help().to_string().split_whitespace().collect::<Vec<_>>().join(" ");
-    let defaults = serde_yaml::to_value(Settings::defaults()).unwrap();
-    for name in known_names() {
-        if let Some(default) = defaults.get(&name).and_then(display_value) {
+    let help =
+        CommandLine::command().render_help().to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+    for Declaration { name, default, .. } in DECLARATIONS {
+        if let Some(default) = default.filter(|default| !default.is_empty()) {
             assert!(help.contains(&format!("[default: {default}]")), "{name}");
         }
     }
@@ -89,20 +90,29 @@ fn a_flag_overrides_the_file_and_the_file_overrides_the_default() {
 }
 
 #[test]
-fn every_setting_has_a_flag_a_variable_and_a_name_in_the_file() {
-    let everything = Settings::from(
-        &configured("--data /data --redis-socket /socket --encryption-key /key --backup-credentials /folder")
-            .unwrap(),
-    );
-    let yaml = serde_yaml::to_value(&everything).unwrap();
-    let settings = Settings::augment_args(clap::Command::new("settings"));
-    assert_eq!(yaml.as_mapping().unwrap().len(), settings.get_arguments().count());
-    for arg in settings.get_arguments() {
-        let name = arg.get_id().as_str();
-        assert!(!yaml[name].is_null(), "{name} is not in the file");
-        assert_eq!(arg.get_long(), Some(name.replace('_', "-").as_str()));
-        assert_eq!(arg.get_env(), Some(format!("TRILITH_{}", name.to_uppercase()).as_ref()));
-        assert!(arg.get_help().is_some(), "{name} has no help");
+fn every_default_is_printed_as_it_is_declared() {
+    let defaults = Settings::defaults();
+    for setting in DECLARATIONS {
+        assert_eq!((setting.get)(&defaults).as_deref(), setting.default, "{}", setting.name);
+    }
+}
+
+#[test]
+fn flags_and_files_accept_the_same_values() {
+    let given =
+        flags("--scrub-interval 1d12h --join a:1 --join b:2,c:3 --listen-text OFF --otlp-sampling-ratio 0.5");
+    let file =
+        "scrub_interval: 36h\njoin: [a:1, b:2, c:3]\nlisten_text: false\notlp_sampling_ratio: 0.5\nzone:";
+    assert_eq!(given.settings, in_file(file).unwrap());
+    for (name, value, advice) in [
+        ("allowed_hosts", "kv.example.com:7402", "kv.example.com:7402"),
+        ("listen_text", "7403", "for all addresses, or `off`"),
+        ("memory_mapped_reads", "maybe", "neither `on` nor `off`"),
+    ] {
+        let message = error_text(in_file(&format!("{name}: {value}")));
+        assert!(message.contains(name) && message.contains(advice), "{message}");
+        let error = CommandLine::try_parse_from(["node", &format!("--{}", name.replace('_', "-")), value]);
+        assert!(error.unwrap_err().to_string().contains(advice), "{name}");
     }
 }
 
@@ -125,8 +135,8 @@ fn a_file_is_read_from_disk() {
     std::fs::write(&path, "data: /data\nmax_key_bytes: 1024\nmax_value_bytes: 1MiB\n").unwrap();
     let start = flags(&format!("--config {}", path.display())).resolve(&HERE).unwrap();
     let Action::Serve(configured) = start else { panic!("the text must not be printed") };
-    assert_eq!(configured.config.limits.max_key_bytes, 1024);
-    assert_eq!(configured.config.limits.max_value_bytes, 1 << 20);
+    assert_eq!(configured.config.max_key_bytes, 1024);
+    assert_eq!(configured.config.max_value_bytes, 1 << 20);
 
     let missing = flags("--config /nowhere/node.yaml").resolve(&HERE);
     assert!(error_text(missing).contains("/nowhere/node.yaml"));
@@ -137,9 +147,8 @@ fn the_packaged_settings_are_valid() {
     let text = include_str!("../../packaging/trilith.yaml");
     let packaged = in_file(text).unwrap();
     assert_eq!(packaged, Settings { data: Some("/var/lib/trilith".into()), ..Settings::default() });
-    let known = known_names();
     let is_setting =
-        |line: &&str| line.split_once(": ").is_some_and(|(name, _)| known.contains(&name.to_owned()));
+        |line: &&str| line.split_once(": ").is_some_and(|(name, _)| Declaration::find(name).is_ok());
     let commented: Vec<_> =
         text.lines().filter_map(|line| line.strip_prefix("# ")).filter(is_setting).collect();
     assert!(commented.len() > 10, "{commented:?}");
@@ -173,9 +182,9 @@ fn an_unknown_name_in_the_file_is_rejected_with_a_suggestion() {
 #[test]
 fn a_list_in_the_file_may_be_a_text_with_commas() {
     let listed = in_file("cors_origins: [https://a.example, https://b.example]").unwrap().cors_origins;
-    assert_eq!(listed.as_ref().map(Vec::len), Some(2));
+    assert_eq!(listed.as_ref().map(|origins| origins.names().len()), Some(2));
     assert_eq!(in_file("cors_origins: https://a.example, https://b.example").unwrap().cors_origins, listed);
-    assert_eq!(in_file("cors_origins: ''").unwrap().cors_origins, Some(Vec::new()));
+    assert_eq!(in_file("cors_origins: ''").unwrap().cors_origins, Settings::defaults().cors_origins);
 }
 
 #[test]
@@ -188,28 +197,28 @@ fn an_invalid_value_in_the_file_is_rejected_with_its_name() {
     assert!(message.contains("max_key_bytes"), "{message}");
     let message = error_text(in_file("name: a\nname: b"));
     assert!(message.contains("duplicate"), "{message}");
-    assert!(matches!(in_file("- a\n- b"), Err(ConfigError::NotSettings { .. })));
+    assert!(error_text(in_file("- a\n- b")).contains("not a list of settings"));
     assert_eq!(in_file("# nothing yet\n").unwrap(), Settings::default());
 }
 
 #[test]
 fn listening_on_all_addresses_needs_an_advertised_address() {
     let everywhere = "--data /data --listen-peer 0.0.0.0:7401";
-    assert_eq!(configured(everywhere).unwrap().advertise.peer.to_string(), "here:7401");
+    assert_eq!(configured(everywhere).unwrap().advertise_peer.to_string(), "here:7401");
 
     let message = error_text(validate(flags(everywhere).settings, &CONTAINER));
     assert!(message.starts_with("advertise_peer: "), "{message}");
 
     let advertised = flags(&format!("{everywhere} --advertise-peer node-1.example:9000")).settings;
-    assert_eq!(validate(advertised, &CONTAINER).unwrap().advertise.peer.to_string(), "node-1.example:9000");
+    assert_eq!(validate(advertised, &CONTAINER).unwrap().advertise_peer.to_string(), "node-1.example:9000");
 }
 
 #[test]
 fn the_offset_is_added_to_every_port_except_0() {
     let config = configured("--data /data --port-offset 20 --listen-http 127.0.0.1:0").unwrap();
-    assert_eq!(config.listen.grpc.port(), 7420);
-    assert_eq!(config.advertise.grpc.port(), 7420);
-    assert_eq!(config.listen.http.port(), 0);
+    assert_eq!(config.listen_grpc.port(), 7420);
+    assert_eq!(config.advertise_grpc.port(), 7420);
+    assert_eq!(config.listen_http.port(), 0);
     assert!(error_text(configured("--data /data --port-offset 65000")).starts_with("port_offset: "));
 }
 
@@ -245,7 +254,6 @@ fn invalid_settings_are_rejected_with_their_names() {
         ("--max-connections 0", "max_connections"),
         ("--max-connection-bytes 1MiB", "max_connection_bytes"),
         ("--slow-operation 0ms", "slow_operation"),
-        ("--allowed-hosts kv.example.com:7402", "allowed_hosts"),
     ];
     for (line, name) in cases {
         let message = error_text(configured(&format!("--data /data {line}")));
@@ -256,26 +264,26 @@ fn invalid_settings_are_rejected_with_their_names() {
 #[test]
 fn without_any_memory_limit_the_sizes_are_fixed() {
     let config = configured("--data /data").unwrap();
-    assert_eq!(config.storage.memory, None);
-    assert_eq!(config.storage.block_cache_bytes, 256 << 20);
-    assert_eq!(config.storage.write_buffer_bytes, 128 << 20);
-    assert_eq!(config.storage.raft_log_buffer_bytes, 64 << 20);
-    assert_eq!(config.storage.raft_entry_cache_bytes, 256 << 20);
-    assert_eq!(config.limits.max_pending_write_bytes, 64 << 20);
-    assert_eq!(config.connections.max_connection_bytes, 256 << 20);
+    assert_eq!(config.memory, None);
+    assert_eq!(config.block_cache_bytes, 256 << 20);
+    assert_eq!(config.write_buffer_bytes, 128 << 20);
+    assert_eq!(config.raft_log_buffer_bytes, 64 << 20);
+    assert_eq!(config.raft_entry_cache_bytes, 256 << 20);
+    assert_eq!(config.max_pending_write_bytes, 64 << 20);
+    assert_eq!(config.max_connection_bytes, 256 << 20);
 }
 
 #[test]
 fn sizes_are_parts_of_the_memory_setting_or_of_the_container_limit() {
     let given = configured("--data /data --memory 512Mi").unwrap();
-    assert_eq!(given.storage.memory, Some(512 << 20));
+    assert_eq!(given.memory, Some(512 << 20));
     let headroom = 115;
     assert_eq!(
         MemoryBudget::from(&given).total_with_other(ByteSize::mib(512)),
         ByteSize::mib(512 - headroom)
     );
     let found = validate(flags("--data /data").settings, &CONTAINER).unwrap();
-    assert_eq!(found.storage, given.storage);
+    assert_eq!(found, given);
     let off = validate(flags("--data /data --memory off").settings, &CONTAINER).unwrap();
     assert_eq!(off, configured("--data /data").unwrap());
 }
@@ -288,7 +296,7 @@ fn without_a_limit_sizes_are_parts_of_the_memory_that_the_node_should_use() {
     };
     assert_eq!(config(512 << 20), configured("--data /data --memory 512MiB").unwrap());
     assert_eq!(config(512 << 20).max_replicas(), Some(286));
-    assert_eq!(config(64 << 20).storage.memory, Some(240 << 20), "the node needs at least that");
+    assert_eq!(config(64 << 20).memory, Some(240 << 20), "the node needs at least that");
     assert_eq!(configured("--data /data --memory off").unwrap().max_replicas(), None);
 }
 
@@ -296,13 +304,13 @@ fn without_a_limit_sizes_are_parts_of_the_memory_that_the_node_should_use() {
 fn a_container_limit_that_is_too_small_does_not_prevent_the_start() {
     let line = "--data /data --block-cache-bytes 1GiB";
     let config = validate(flags(line).settings, &CONTAINER).unwrap();
-    assert_eq!(config.storage.memory, None);
-    assert_eq!(config.storage.block_cache_bytes, 1 << 30);
-    assert_eq!(config.storage.write_buffer_bytes, 20 << 20);
+    assert_eq!(config.memory, None);
+    assert_eq!(config.block_cache_bytes, 1 << 30);
+    assert_eq!(config.write_buffer_bytes, 20 << 20);
     let tiny = Somewhere { reachable: true, memory: Some(64 << 20), default_memory: None };
     let config = validate(flags("--data /data").settings, &tiny).unwrap();
-    assert_eq!(config.storage.block_cache_bytes, 8 << 20);
-    assert_eq!(config.limits.max_pending_write_bytes, config.limits.max_batch_bytes);
+    assert_eq!(config.block_cache_bytes, 8 << 20);
+    assert_eq!(config.max_pending_write_bytes, config.max_batch_bytes);
     let Action::Print(printed) = flags("--data /data --print-config").resolve(&tiny).unwrap() else {
         panic!("the configuration must be printed")
     };
@@ -320,9 +328,9 @@ fn too_little_memory_is_rejected_with_the_minimum() {
 fn a_file_may_write_switches_as_booleans() {
     let file = in_file("memory: off\nmemory_mapped_reads: true\ncompression: none\nbloom_bits: 0\n").unwrap();
     let config = validate(flags("--data /data").settings.or(file), &CONTAINER).unwrap();
-    assert!(config.storage.memory_mapped_reads);
-    assert_eq!((config.storage.compression, config.storage.bloom_bits), (Compression::None, 0));
-    assert_eq!(config.storage.block_cache_bytes, 256 << 20);
+    assert!(config.memory_mapped_reads);
+    assert_eq!((config.compression, config.bloom_bits), (Compression::None, 0));
+    assert_eq!(config.block_cache_bytes, 256 << 20);
     let message = error_text(in_file("compression: gzip"));
     assert!(message.contains("compression: ") && message.contains("lz4"), "{message}");
 }

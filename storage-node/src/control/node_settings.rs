@@ -1,15 +1,13 @@
 //! The state of the cluster settings on this node.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use proto::v1::SettingsReport;
 use state_machine::access::SecurityMode;
 
 use crate::config::cluster_settings::{self, CachedSettings};
-use crate::config::{NodeConfig, Settings, ThisMachine};
+use crate::config::{LiveConfig, NodeConfig, Settings, ThisMachine};
 use crate::observability::logging::Levels;
 
 /// The settings at the start of the node, for comparison with the cluster settings.
@@ -28,8 +26,7 @@ pub struct StartupSettings {
 pub struct SharedSettings {
     at_start: StartupSettings,
     report: Mutex<SettingsReport>,
-    /// The current time between two scrubs; none: they only run on request.
-    pub scrub_interval: Arc<Mutex<Option<Duration>>>,
+    pub live: LiveConfig,
 }
 
 impl SharedSettings {
@@ -37,11 +34,7 @@ impl SharedSettings {
     pub fn new(at_start: StartupSettings, config: &NodeConfig) -> Self {
         let overridden = cluster_settings::overridden(&at_start.node_settings).into_iter().collect();
         let report = SettingsReport { overridden, pending_restart: Vec::new() };
-        Self {
-            at_start,
-            report: Mutex::new(report),
-            scrub_interval: Arc::new(Mutex::new(config.storage.scrub_interval)),
-        }
+        Self { at_start, report: Mutex::new(report), live: LiveConfig::new(config.clone()) }
     }
 
     /// Which cluster settings the node overrides, and which need a restart.

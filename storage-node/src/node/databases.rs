@@ -7,7 +7,7 @@ use std::sync::Arc;
 use state_machine::engine::{PinnedState, StateEngine, StateResult};
 
 use super::{MemberError, Node};
-use crate::config;
+use crate::config::NodeConfig;
 use crate::node::{compaction_metrics, memory_metrics};
 use crate::raft::groups::mark_all_damaged;
 use crate::raft::log::error::LogError;
@@ -69,13 +69,13 @@ pub(super) fn blocking<T: Send + 'static, W: FnOnce(&Node) -> T + Send + 'static
 }
 
 /// The size of the read cache for single items. It is one eighth of the block cache setting.
-fn read_cache_bytes(storage: &config::Storage) -> usize {
-    storage.block_cache_bytes / 8
+fn read_cache_bytes(config: &NodeConfig) -> usize {
+    config.block_cache_bytes / 8
 }
 
 /// Adds a read cache for single items to a state engine.
 pub fn with_read_cache(state: Arc<dyn StateEngine>, node: &Node) -> Arc<dyn StateEngine> {
-    let items = ReadCache::of(state, read_cache_bytes(&node.config.storage));
+    let items = ReadCache::of(state, read_cache_bytes(&node.config));
     memory_metrics::export_read_cache(node.metrics.registry(), &items);
     items
 }
@@ -104,12 +104,12 @@ pub struct OnDisk;
 
 impl Storage for OnDisk {
     fn open_log(&self, node: &Node) -> Result<Arc<Log>, LogError> {
-        let storage = node.config.storage;
-        let buffer_bytes = node.disk.log_buffer_bytes(storage.raft_log_buffer_bytes);
+        let config = &node.config;
+        let buffer_bytes = node.disk.log_buffer_bytes(config.raft_log_buffer_bytes);
         let options = LogOptions {
             cipher: node.cipher.clone(),
             damage: Arc::clone(&node.damage),
-            ..LogOptions::of(buffer_bytes, storage.raft_entry_cache_bytes)
+            ..LogOptions::of(buffer_bytes, config.raft_entry_cache_bytes)
         };
         Log::open(&node.folder.log(), &options)
     }
@@ -138,16 +138,16 @@ impl Storage for OnDisk {
 }
 
 fn state_options(node: &Node) -> RocksStateOptions {
-    let storage = node.config.storage;
+    let config = &node.config;
     RocksStateOptions {
-        block_cache_bytes: storage.block_cache_bytes - read_cache_bytes(&storage),
-        write_buffer_bytes: storage.write_buffer_bytes,
+        block_cache_bytes: config.block_cache_bytes - read_cache_bytes(config),
+        write_buffer_bytes: config.write_buffer_bytes,
         // Memtables and block cache can share memory only if there is a total limit.
-        shares_write_buffers: storage.memory.is_some(),
-        compression: storage.compression,
-        bloom_bits: storage.bloom_bits,
-        memory_mapped_reads: storage.memory_mapped_reads && node.cipher.is_none(),
-        background_bytes_per_second: storage.background_bytes_per_second,
+        shares_write_buffers: config.memory.is_some(),
+        compression: config.compression,
+        bloom_bits: config.bloom_bits,
+        memory_mapped_reads: config.memory_mapped_reads && node.cipher.is_none(),
+        background_bytes_per_second: config.background_bytes_per_second,
         disk_bytes: Some(node.disk.total_bytes()),
         cipher: node.cipher.clone(),
         damage: Arc::clone(&node.damage),

@@ -161,7 +161,7 @@ impl ForwardHandler for Forwarding {
 /// By how much the lease that this node may have granted before its start exceeds the current one.
 /// The current lease is stored before the node grants it.
 fn extra_granted_lease(node: &Arc<Node>, identity: &Identity) -> Result<Duration, FolderError> {
-    let now_ms = node.config.timing.election_timeout_max.as_millis() as u64;
+    let now_ms = node.config.election_timeout_max.as_millis() as u64;
     let store = move |node: &Node| node.folder.change_identity(|identity| identity.granted_lease_ms = now_ms);
     if identity.granted_lease_ms <= now_ms {
         store(node)?;
@@ -192,10 +192,10 @@ impl Member {
         let scratch = Scratch::open(node.folder.scratch(), Arc::clone(&node.disk))?;
         let scratch = Arc::new(scratch.encrypted(node.cipher.clone()));
         let counters = Arc::new(Counters::default());
-        let throttle = Arc::new(SnapshotThrottle::new(node.config.storage.snapshot_bytes_per_second));
+        let throttle = Arc::new(SnapshotThrottle::new(node.config.snapshot_bytes_per_second));
         let own_identity = peers::Identity { cluster, node: id };
-        let timing = node.config.timing;
-        let bounds = PeerSettings { lease_duration: timing.election_timeout_max, ..PeerSettings::default() };
+        let config = &node.config;
+        let bounds = PeerSettings { lease_duration: config.election_timeout_max, ..PeerSettings::default() };
         let peers = Peers::new(
             own_identity,
             addresses,
@@ -212,17 +212,16 @@ impl Member {
             engine: Arc::clone(&engine),
             peers: Arc::clone(&peers),
             timing: Timing {
-                heartbeat_interval: timing.heartbeat_interval,
-                election_timeout_min: timing.election_timeout_min,
-                election_timeout_max: timing.election_timeout_max,
-                hibernate_after: timing.hibernate_after,
+                heartbeat_interval: config.heartbeat_interval,
+                election_timeout_min: config.election_timeout_min,
+                election_timeout_max: config.election_timeout_max,
+                hibernate_after: config.hibernate_after,
             },
             stamp: Arc::new(move || clocks.now_ms()),
             process_began: node.started_at + extra_granted_lease(node, identity)?,
             metrics: Arc::clone(&node.metrics),
         })
         .await?;
-        let limits = node.config.limits;
         let map_refresh = Arc::new(MapRefresh::default());
         let router = Router::new(Parts {
             cluster,
@@ -232,16 +231,16 @@ impl Member {
             peers: Arc::clone(&peers),
             access: Arc::clone(&node.access),
             limits: Limits {
-                key_bytes: limits.max_key_bytes,
-                value_bytes: limits.max_value_bytes,
-                batch_operations: limits.max_batch_operations,
-                batch_bytes: limits.max_batch_bytes,
-                page_items: limits.scan_page_items as u64,
-                page_bytes: limits.scan_page_bytes as u64,
+                key_bytes: config.max_key_bytes,
+                value_bytes: config.max_value_bytes,
+                batch_operations: config.max_batch_operations,
+                batch_bytes: config.max_batch_bytes,
+                page_items: config.scan_page_items as u64,
+                page_bytes: config.scan_page_bytes as u64,
             },
             map_refresh: Arc::clone(&map_refresh),
-            max_pending_write_bytes: limits.max_pending_write_bytes,
-            max_read_bytes: node.config.connections.max_connection_bytes,
+            max_pending_write_bytes: config.max_pending_write_bytes,
+            max_read_bytes: node.config.max_connection_bytes,
             disk: Arc::clone(&node.disk),
             metrics: Arc::clone(&node.metrics),
             slow: Arc::clone(&node.slow),
@@ -291,7 +290,7 @@ impl Member {
             Arc::clone(&meta),
             Arc::clone(&node_calls),
             clocks.clone(),
-            Arc::clone(&node.settings.scrub_interval),
+            node.settings.live.clone(),
         );
         let admin = ClusterAdmin::new(&meta, &node_calls, clocks.clone(), &backups, Arc::clone(&scrubber));
         let member = Arc::new(Self {
@@ -408,7 +407,7 @@ impl Member {
         tasks.spawn("sessions", maintenance::trim_sessions(groups(), MemoryBudget::from(&*node.config)));
         tasks.spawn("read snapshots", maintenance::release_expired_snapshots(router()));
         let (log, buffer_bytes) =
-            (Arc::clone(&self.log), node.disk.log_buffer_bytes(node.config.storage.raft_log_buffer_bytes));
+            (Arc::clone(&self.log), node.disk.log_buffer_bytes(node.config.raft_log_buffer_bytes));
         tasks.spawn("log purge", maintenance::purge_logs(groups(), log, disk(), buffer_bytes));
         tasks.spawn("compaction", maintenance::compact_deleted(Arc::clone(self.groups.engine()), disk()));
         tasks.spawn("disk usage", watch_disk(Arc::clone(node)));
@@ -416,10 +415,10 @@ impl Member {
         tasks.spawn("metrics history", async move { history.write(|| !disk.is_nearly_full()).await });
         let (replicas, recoveries) = (groups(), self.peers.liveness().recoveries());
         tasks.spawn("resumed replication", monitor::resume_replication(recoveries, move || replicas.all()));
-        let (peers, timing) = (Arc::clone(&self.peers), node.config.timing);
+        let (peers, config) = (Arc::clone(&self.peers), &node.config);
         tasks.spawn(
             "pings",
-            liveness::ping_peers(peers, timing.heartbeat_interval, timing.election_timeout_max),
+            liveness::ping_peers(peers, config.heartbeat_interval, config.election_timeout_max),
         );
         tasks.spawn("hibernation", monitor::run(groups()));
     }

@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, Weak};
 
-use crate::config::{ByteSize, MemoryBudget, NodeConfig};
+use units::ByteSize;
+
+use crate::config::{Compression, Format as _, MemoryBudget, NodeConfig};
 use crate::observability::metrics::{Gauge, Registry};
 use crate::raft::log::Log;
 use crate::storage::{ReadCache, RocksState};
@@ -20,18 +22,17 @@ pub fn export_budgets(registry: &Registry, config: &NodeConfig) {
             .set(bytes);
     };
     parts.max_sizes().into_iter().for_each(|(part, bytes)| set(part, bytes.0));
-    let storage = &config.storage;
-    if let Some(memory) = storage.memory {
+    if let Some(memory) = config.memory {
         set("other", ByteSize(memory as u64).0.saturating_sub(parts.total().0));
     }
     let help = "Replicas that this node can hold. 0: no limit.";
     let max_replicas = config.max_replicas().unwrap_or(0).into();
     registry.register("trilith_max_replicas", help, &[], Gauge::default()).set(max_replicas);
     let labels = [
-        ("compression", storage.compression.name()),
-        ("bloom_bits", &storage.bloom_bits.to_string()),
-        ("memory_mapped_reads", if storage.memory_mapped_reads { "on" } else { "off" }),
-        ("background_bytes_per_second", &storage.background_bytes_per_second.to_string()),
+        ("compression", &*Compression::show(&config.compression)),
+        ("bloom_bits", &config.bloom_bits.to_string()),
+        ("memory_mapped_reads", if config.memory_mapped_reads { "on" } else { "off" }),
+        ("background_bytes_per_second", &config.background_bytes_per_second.to_string()),
     ];
     let help = "Always 1. The labels have the storage options of the state.";
     registry.register("trilith_storage_info", help, &labels, Gauge::default()).set(1);

@@ -95,13 +95,13 @@ pub async fn apply_changes(
     }
 }
 
+/// Most parts read live settings when they need them. Those on the path of requests keep a copy.
 fn apply(node: &Node, next: &NodeConfig, throttle: &SnapshotThrottle) {
-    node.slow.set_threshold(next.observability.slow_operation);
-    node.disk.set_percent(next.storage.min_free_disk_percent);
-    node.settings.set_log_filter(&next.logging.filter);
-    throttle.set(next.storage.snapshot_bytes_per_second);
-    *node.settings.scrub_interval.lock() = next.storage.scrub_interval;
-    node.stores.set_config(next.backup.clone());
+    node.slow.set_threshold(next.slow_operation);
+    node.disk.set_percent(next.min_free_disk_percent);
+    node.settings.set_log_filter(&next.log_level);
+    throttle.set(next.snapshot_bytes_per_second);
+    node.settings.live.update(next.clone());
     let waiting = node.settings.report().pending_restart;
     tracing::info!(?waiting, "the cluster settings have changed");
 }

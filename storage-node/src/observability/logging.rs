@@ -7,7 +7,16 @@ use proto::redact::redact;
 use tracing::Subscriber;
 use tracing_subscriber::{EnvFilter, reload};
 
-use crate::config::{LogFormat, Logging};
+use crate::config::LogFormat;
+
+/// Logging.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Logging {
+    /// The format of a log line.
+    pub format: LogFormat,
+    /// Levels by module, in the syntax of tracing's `EnvFilter`.
+    pub filter: String,
+}
 
 /// Why logging could not be started.
 #[derive(Debug, thiserror::Error)]

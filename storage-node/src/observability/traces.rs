@@ -29,7 +29,7 @@ use proto::v1::TraceContext;
 
 use self::export::{BoundedProcessor, SpanMetrics};
 use super::metrics::{Operation, Outcome, Registry};
-use crate::config::{Ratio, Tracing};
+use crate::config::{OtlpEndpoint, Ratio};
 use crate::seams::{runtime, threads};
 
 mod export;
@@ -45,6 +45,15 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_TRACESTATE_BYTES: usize = 512;
 /// The protocol in the spans of forwarded operations.
 const PEER_PROTOCOL: &str = "peer";
+
+/// The export of traces.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tracing {
+    /// The collector.
+    pub endpoint: OtlpEndpoint,
+    /// The sampling ratio of operations that do not belong to a trace yet.
+    pub sampling: Ratio,
+}
 
 /// Records spans if tracing is enabled.
 pub struct Traces {

@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use parking_lot::Mutex;
 use placement::{NodeId, NodeState, PartitionId};
 use proto::v1::meta_command::Command;
 use proto::v1::{Failure, ScrubRequest, ScrubResponse, StoredScrub, VerifyFileRequest, VerifyFileResponse};
@@ -25,6 +24,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub use self::node::NodeScrub;
+use crate::config::LiveConfig;
 use crate::control::meta_leader::MetaLeader;
 use crate::control::node_calls::NodeCalls;
 use crate::control::node_clock::NodeClock;
@@ -47,8 +47,7 @@ pub struct Scrubber {
     meta: Arc<MetaLeader>,
     node_calls: Arc<NodeCalls>,
     clocks: NodeClock,
-    /// The time between two scrubs; none: they only run on request.
-    interval: Arc<Mutex<Option<Duration>>>,
+    config: LiveConfig,
     /// Locked while the record is changed.
     recording: tokio::sync::Mutex<()>,
     started: Notify,
@@ -62,10 +61,10 @@ impl Scrubber {
         meta: Arc<MetaLeader>,
         node_calls: Arc<NodeCalls>,
         clocks: NodeClock,
-        interval: Arc<Mutex<Option<Duration>>>,
+        config: LiveConfig,
     ) -> Arc<Self> {
         let (recording, started, bytes) = Default::default();
-        Arc::new(Self { meta, node_calls, clocks, interval, recording, started, bytes })
+        Arc::new(Self { meta, node_calls, clocks, config, recording, started, bytes })
     }
 
     /// Starts a scrub if the request asks for it, and returns the progress.
@@ -108,7 +107,7 @@ impl Scrubber {
             self.change(|_, _| ()).await?;
         } else if !scrub::is_running(known) {
             let waited = Duration::from_millis(now_ms.saturating_sub(known.scheduled_from_ms));
-            if self.interval.lock().is_none_or(|interval| waited < interval) {
+            if self.config.get().scrub_interval.is_none_or(|interval| waited < interval) {
                 return Ok(false);
             }
             self.start(false).await?;

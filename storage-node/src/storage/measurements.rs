@@ -100,7 +100,7 @@ fn measure_compression_and_mapped_reads() {
         state.compact();
         let (took, files) = (began.elapsed().as_secs_f64(), state.file_bytes());
         drop(state);
-        let name = compression.name();
+        let name = format!("{compression:?}");
         let ratio = written as f64 / files as f64;
         println!(
             "{name}: {} MB became {} MB, {ratio:.2} to 1, in {took:.1} s",

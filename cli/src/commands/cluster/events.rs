@@ -7,10 +7,11 @@ use jiff::Timestamp;
 use proto::v1::cluster_event::Kind;
 use proto::v1::{ClusterEvent, ListEventsRequest};
 use serde_json::{Value, json};
+use units::{milliseconds, show_ms};
 
 use crate::arguments::Global;
 use crate::columns::{Columns, bad};
-use crate::duration::{milliseconds, now_ms, parse_duration, show_ms};
+use crate::duration::{now_ms, parse_duration};
 use crate::exit::Exit;
 use crate::output::Output;
 

@@ -3,11 +3,10 @@
 use proto::v1::problem::Severity;
 use proto::v1::{NodeEntry, NodeLoad, NodeStatus, Problem, StatusResponse};
 use serde_json::{Value, json};
+use units::{show_bytes, show_ms};
 
 use crate::columns::{Columns, bad, good};
-use crate::duration::show_ms;
 use crate::json::id;
-use crate::quantity::show_bytes;
 
 /// Formats nodes as a table.
 pub fn node_columns(nodes: &[NodeStatus]) -> Columns {

@@ -3,10 +3,10 @@
 use proto::v1::{MapResponse, NodeEntry, NodeStatus, PartitionEntry, PartitionStatus, ReplicaRole};
 use serde_json::{Value, json};
 use trilith_client::Error;
+use units::show_bytes;
 
 use crate::columns::Columns;
 use crate::json::id;
-use crate::quantity::show_bytes;
 
 /// Formats partitions as a table, with the names of the nodes.
 pub fn partition_columns(partitions: &[PartitionStatus], nodes: &[NodeEntry]) -> Columns {

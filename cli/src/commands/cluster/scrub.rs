@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use proto::v1::{ScrubRequest, ScrubStatus};
 use serde_json::{Value, json};
+use units::show_duration;
 
 use crate::arguments::Global;
-use crate::duration::{now_ms, show_duration};
+use crate::duration::now_ms;
 use crate::exit::Exit;
 use crate::output::{Output, note};
 use crate::progress::{Progress, ShowProgress, WorkDone};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proto::v1::NodeStatus;
+use units::{milliseconds, show_ms};
 
 use crate::columns::bad;
-use crate::duration::{milliseconds, show_ms};
 
 /// Certificates that expire within this time are shown.
 const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 60 * 60);

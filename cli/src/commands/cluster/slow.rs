@@ -3,11 +3,11 @@
 use clap::Args;
 use proto::v1::{ListSlowOperationsRequest, ListSlowOperationsResponse, SlowOperation};
 use serde_json::{Value, json};
+use units::show_ms;
 
 use super::events::show_time;
 use crate::arguments::Global;
 use crate::columns::Columns;
-use crate::duration::show_ms;
 use crate::escape::{escape, escape_field};
 use crate::exit::Exit;
 use crate::output::{Output, note};

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use units::show_bytes;
 
 use super::tracker::{Counts, ImportError, LeftOutKeys, Tracker};
 use crate::exit::Exit;
 use crate::item_file::Location;
 use crate::output::note;
-use crate::quantity::{show_bytes, show_count};
+use crate::quantity::show_count;
 
 /// Prints the summary of a complete import.
 pub fn print_success(counts: Counts, took: Duration) {

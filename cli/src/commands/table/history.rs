@@ -5,10 +5,11 @@ use std::time::Duration;
 use clap::Args;
 use proto::v1::HistorySettings;
 use proto::v1::history_settings::Keep;
+use units::{milliseconds, show_bytes, show_duration};
 
-use crate::duration::{milliseconds, parse_duration, show_duration};
+use crate::duration::parse_duration;
 use crate::exit::UsageError;
-use crate::quantity::{parse_bytes, show_bytes};
+use crate::quantity::parse_bytes;
 
 /// The size limit per partition if only a time is given.
 const DEFAULT_MAX_BYTES: u64 = 64 << 20;

@@ -3,9 +3,7 @@
 use proto::restore::table_summary;
 use proto::v1::{RestoreProgress, TableRestore};
 use serde_json::{Value, json};
-
-use crate::duration::show_ms;
-use crate::quantity::show_bytes;
+use units::{show_bytes, show_ms};
 
 /// Describes the progress, followed by an empty line.
 pub fn text(restore: &RestoreProgress) -> String {

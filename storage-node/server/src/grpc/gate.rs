@@ -72,7 +72,7 @@ pub struct GatedRoutes(Arc<(Gate, Routes)>);
 impl Gate {
     /// Creates the gate of a listener.
     pub fn new(node: &Arc<Node>, audience: Audience) -> Self {
-        let shared = GrpcConnection::shared(node.config.connections.max_connection_bytes);
+        let shared = GrpcConnection::shared(node.config.max_connection_bytes);
         Self { operations: Operations::new(Arc::clone(node), Protocol::Grpc), audience, shared }
     }
 

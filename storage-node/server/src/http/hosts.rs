@@ -23,7 +23,7 @@ const PRIVATE_DOMAINS: [&str; 3] = [".localhost", ".svc", ".svc.cluster.local"];
 
 /// The allowed host names: those of the settings, and the node's own.
 pub fn allowed(config: &NodeConfig, host_name: Option<String>) -> AllowedHosts {
-    let advertised = [&config.advertise.grpc, &config.advertise.peer, &config.advertise.http];
+    let advertised = [&config.advertise_grpc, &config.advertise_peer, &config.advertise_http];
     let advertised = advertised.map(|address| address.host().to_owned());
     let service = advertised.iter().find_map(|host| service_name(host));
     config.allowed_hosts.clone().and(host_name.into_iter().chain(service).chain(advertised))

@@ -28,7 +28,7 @@ use proto::TypedOperation;
 use proto::failure;
 use proto::v1::{QueryRequest, QueryResponse, ScanRequest, ScanResponse};
 use serde::Serialize;
-use storage_node::config::Limits;
+use storage_node::config::NodeConfig;
 use storage_node::node::{Member, ReceivedCall};
 use storage_node::observability::traces::Trace;
 use storage_node::router::Context;
@@ -92,7 +92,6 @@ impl FromRequestParts<Api> for Api {
 
 struct Shared {
     operations: Operations,
-    limits: Limits,
     idempotency_keys: IdempotencyKeys,
 }
 
@@ -100,7 +99,7 @@ struct Shared {
 pub fn router(operations: Operations) -> Router {
     let config = Arc::clone(&operations.node().config);
     let access = Arc::clone(&operations.node().access);
-    let shared = Shared { operations, limits: config.limits, idempotency_keys: IdempotencyKeys::default() };
+    let shared = Shared { operations, idempotency_keys: IdempotencyKeys::default() };
     let (router, document) = openapi::routes().split_for_parts();
     let router = router
         .with_state(Api { shared: Arc::new(shared), caller: Caller::Anonymous, trace: Trace::None })
@@ -114,8 +113,8 @@ pub fn router(operations: Operations) -> Router {
 
 impl Api {
     /// The size limits of requests.
-    pub fn limits(&self) -> &Limits {
-        &self.shared.limits
+    pub fn config(&self) -> &NodeConfig {
+        &self.shared.operations.node().config
     }
 
     /// The recent idempotency keys.

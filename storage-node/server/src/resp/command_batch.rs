@@ -176,8 +176,8 @@ pub async fn run_operations(
         }
         count => {
             // A command may have more operations than fit into one batch.
-            let limits = operations.node().config.limits;
-            let limits = (limits.max_batch_operations, limits.max_batch_bytes);
+            let config = &operations.node().config;
+            let limits = (config.max_batch_operations, config.max_batch_bytes);
             let mut results = Vec::with_capacity(count);
             let mut read = 0;
             let mut all = all.into_iter();

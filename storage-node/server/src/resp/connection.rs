@@ -33,8 +33,8 @@ pub async fn serve(
     slot: ConnectionPermit,
     stop: CancellationToken,
 ) {
-    let limits = server.operations.node().config.limits;
-    let idle = server.operations.node().config.connections.connection_idle_timeout;
+    let config = &server.operations.node().config;
+    let idle = server.operations.node().config.connection_idle_timeout;
     let client = &slot.client;
     let (from, to) = (client.address.clone(), server.listen_address.clone());
     let registration = server.shared.clients.register(slot.id, from, to, super::DEFAULT_TABLE);
@@ -45,7 +45,7 @@ pub async fn serve(
         slot: memory.empty_reservation(),
         request_memory: memory.empty_reservation(),
         deferred: None,
-        parser: Parser::new(limits.max_value_bytes, limits.max_value_bytes + REQUEST_OVERHEAD_BYTES),
+        parser: Parser::new(config.max_value_bytes, config.max_value_bytes + REQUEST_OVERHEAD_BYTES),
         input: BytesMut::with_capacity(READ_BUFFER_BYTES),
         output: BytesMut::new(),
         session: Session::new(server, registration, memory),

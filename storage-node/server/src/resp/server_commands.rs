@@ -164,13 +164,13 @@ pub fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
         ("bind", server.listen_address.clone()),
         ("cluster-enabled", if server.redirects() { "yes" } else { "no" }.to_owned()),
         ("databases", "1".to_owned()),
-        ("maxclients", config.connections.max_connections.to_string()),
+        ("maxclients", config.max_connections.to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-policy", "noeviction".to_owned()),
         ("notify-keyspace-events", "g$xKE".to_owned()),
-        ("proto-max-bulk-len", config.limits.max_value_bytes.to_string()),
+        ("proto-max-bulk-len", config.max_value_bytes.to_string()),
         ("save", String::new()),
-        ("timeout", config.connections.connection_idle_timeout.as_secs().to_string()),
+        ("timeout", config.connection_idle_timeout.as_secs().to_string()),
     ];
     let is_requested = |name: &str| {
         let patterns = words.iter().skip(2);

@@ -43,8 +43,8 @@ impl JobDriver {
     /// Starts a restore test if one is due, and records whether a successful one is overdue.
     pub(super) async fn follow_test_schedule(&self, state: &MetaState) {
         let config = self.stores.config();
-        let now_ms = config.test_schedule.as_ref().and_then(|_| self.meta.common_ms(state));
-        let Some((schedule, now_ms)) = config.test_schedule.zip(now_ms) else {
+        let now_ms = config.backup_test_schedule.as_ref().and_then(|_| self.meta.common_ms(state));
+        let Some((schedule, now_ms)) = config.backup_test_schedule.clone().zip(now_ms) else {
             self.meta.record_overdue_test(None);
             return;
         };
@@ -56,7 +56,7 @@ impl JobDriver {
 
         let last_ms = state.restore_tests().first().map(|test| test.started_ms);
         let is_due = schedule.is_due([set_ms, last_ms].into_iter().flatten(), now_ms);
-        let (Some(store), Some(cluster)) = (config.store, state.cluster()) else { return };
+        let (Some(store), Some(cluster)) = (config.backup_store.clone(), state.cluster()) else { return };
         if is_due && state.running_test().is_none() && !self.newest.id.is_empty() {
             let cluster = cluster.to_bytes().to_vec().into();
             let source = BackupSource {

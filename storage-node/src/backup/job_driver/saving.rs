@@ -145,7 +145,7 @@ impl JobDriver {
                         tables: tables.into_iter().map(table).collect(),
                         settings: Some(state.settings().clone()),
                         users: state.users_message(),
-                        cluster_name: self.stores.config().name.unwrap_or_default(),
+                        cluster_name: self.stores.config().backup_name.clone().unwrap_or_default(),
                         meta_revision: state.map().revision.0,
                     });
                 }

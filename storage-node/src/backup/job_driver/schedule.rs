@@ -33,20 +33,23 @@ impl JobDriver {
     /// Starts a backup if one is due, and records the age of the newest one.
     pub(super) async fn follow_schedule(&mut self, state: &MetaState) {
         let config = self.stores.config();
-        let is_used = config.store.is_some() || config.schedule.is_some();
+        let is_used = config.backup_store.is_some() || config.backup_schedule.is_some();
         let Some(now_ms) = is_used.then(|| self.meta.common_ms(state)).flatten() else {
             self.meta.record_backups(BackupAge::default());
             return;
         };
-        self.find_newest(config.store.as_ref(), state, now_ms).await;
+        self.find_newest(config.backup_store.as_ref(), state, now_ms).await;
         let newest_ms = self.newest.started_ms;
         // Before the first backup, the time since the schedule was set counts.
         let set_ms = set_ms(state, "backup_schedule");
-        let overdue_ms = config.schedule.as_ref().zip(newest_ms.max(set_ms));
+        let overdue_ms = config.backup_schedule.as_ref().zip(newest_ms.max(set_ms));
         let overdue_ms = overdue_ms.and_then(|(schedule, since_ms)| schedule.overdue_ms(since_ms, now_ms));
         self.meta.record_backups(BackupAge { newest_ms, overdue_ms });
 
-        let (Some(schedule), Some(store)) = (config.schedule, config.store) else { return };
+        let (Some(schedule), Some(store)) = (config.backup_schedule.clone(), config.backup_store.clone())
+        else {
+            return;
+        };
         let last_job =
             state.job().filter(|job| job.kind() == backup_job::Kind::Backup).map(|job| job.started_ms);
         let known = [newest_ms, set_ms, last_job].into_iter().flatten();
@@ -114,7 +117,7 @@ impl JobDriver {
     pub(super) async fn delete_expired(&self, job: &BackupJob, catalog: &Catalog) {
         let deletion = async {
             let inventory = Inventory::read(catalog).await?;
-            let mut expired = match self.stores.config().keep {
+            let mut expired = match self.stores.config().backup_keep {
                 Some(keep) => inventory.expired(keep, job.started_ms).await?,
                 None => Vec::new(),
             };

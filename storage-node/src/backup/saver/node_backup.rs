@@ -171,8 +171,8 @@ impl NodeBackup {
         if !progress.plan(partition.table, partition.buckets, &planned) {
             return Vec::new();
         }
-        let must_verify =
-            self.stores.config().keep.is_some() && simulation::is_enabled(Rule::DamagedFilesAreSavedAgain);
+        let must_verify = self.stores.config().backup_keep.is_some()
+            && simulation::is_enabled(Rule::DamagedFilesAreSavedAgain);
         let mut unfinished = Vec::new();
         for (buckets, _) in planned {
             let is_same = |(run, file): &&(BucketRange, &BackupFile)| {

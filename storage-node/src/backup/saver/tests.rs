@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::backup::OpenStore;
-use crate::config::Backup;
+use crate::config::LiveConfig;
 use crate::raft::tests::host::{Host, entry};
 use crate::raft::tests::replica_node::put;
 use crate::raft::tests::{DEADLINE, eventually};
@@ -171,7 +171,8 @@ impl TestNode {
 }
 
 fn new_saver(host: &Host, disk: &Arc<DiskMonitor>, store_failures: usize) -> Arc<Saver> {
-    let stores = Stores::new(Arc::new(FailingStores(Mutex::new(store_failures))), Backup::default());
+    let stores =
+        Stores::new(Arc::new(FailingStores(Mutex::new(store_failures))), LiveConfig::with_defaults());
     Saver::new(Arc::clone(&host.groups), stores, Arc::clone(&host.node.throttle), Arc::clone(disk))
 }
 

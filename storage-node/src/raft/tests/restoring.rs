@@ -24,7 +24,7 @@ use super::host::Host;
 use super::replica_node::dump;
 use super::splitting::TestCluster;
 use crate::backup::{RealStores, Restorer, Stores};
-use crate::config::Backup;
+use crate::config::LiveConfig;
 use crate::raft::network::scratch::Scratch;
 use crate::raft::network::tests::node::{cluster, node_id};
 use crate::raft::network::throttle::SnapshotThrottle;
@@ -155,7 +155,7 @@ impl TestBackup {
         let folder = self.scratch.path().join(host.node.id.to_string());
         let disk = Arc::new(DiskMonitor::new(self.scratch.path(), 0).unwrap());
         let scratch = Arc::new(Scratch::open(folder, disk).unwrap());
-        let stores = Stores::new(Arc::new(RealStores), Backup::default());
+        let stores = Stores::new(Arc::new(RealStores), LiveConfig::with_defaults());
         Restorer::new(Arc::clone(&host.groups), scratch, stores, Arc::new(SnapshotThrottle::new(0)))
     }
 

@@ -43,7 +43,7 @@ impl Session {
                  the table's name instead of 0 if another table is selected"
             )));
         }
-        let max_bytes = self.server.operations.node().config.limits.max_key_bytes + CHANNEL_OVERHEAD_BYTES;
+        let max_bytes = self.server.operations.node().config.max_key_bytes + CHANNEL_OVERHEAD_BYTES;
         if channels.iter().any(|channel| channel.len() > max_bytes) {
             return Err(Reply::err(format!("a channel or pattern can have at most {max_bytes} bytes")));
         }

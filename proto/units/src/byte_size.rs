@@ -3,8 +3,6 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::yaml_scalar;
-
 /// A number of bytes, such as `4096`, `64KiB` or `1GB`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
@@ -70,7 +68,26 @@ impl FromStr for ByteSize {
     }
 }
 
-yaml_scalar::as_text!(ByteSize);
+/// Formats a number of bytes with two to four digits and a unit.
+pub fn show_bytes(bytes: u64) -> String {
+    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+    let mut value = bytes as f64;
+    let mut unit = UNITS[0];
+    for larger in &UNITS[1..] {
+        if value < 1024.0 {
+            break;
+        }
+        value /= 1024.0;
+        unit = larger;
+    }
+    if unit == "B" {
+        format!("{bytes} B")
+    } else if value < 10.0 {
+        format!("{value:.1} {unit}")
+    } else {
+        format!("{value:.0} {unit}")
+    }
+}
 
 #[cfg(test)]
 mod tests {
@@ -95,5 +112,18 @@ mod tests {
         }
         assert_eq!(ByteSize::mib(8).to_string(), "8MiB");
         assert_eq!(ByteSize(1500).to_string(), "1500");
+    }
+
+    #[test]
+    fn sizes_are_formatted() {
+        for (bytes, text) in [
+            (0, "0 B"),
+            (1023, "1023 B"),
+            (1024, "1.0 KiB"),
+            (15 * 1024 * 1024, "15 MiB"),
+            (3 << 40, "3.0 TiB"),
+        ] {
+            assert_eq!(show_bytes(bytes), text);
+        }
     }
 }
