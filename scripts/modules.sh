@@ -13,7 +13,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export LC_ALL=C
 
 # Prints `module imported-module` for the imports between the modules of a crate, and
-# `module module` for each module.
+# `module module` for each module. The second argument is a command of sed for the sources.
 imports() {
     local file module exports
     # A type that lib.rs exports counts as its module: `crate::Operations` as `crate::operations`.
@@ -26,7 +26,7 @@ imports() {
             module=${module%.rs}
             echo "$module $module"
             # The tests of a file are its last module.
-            sed -E "/^#\[cfg\(test\)\]$/{N;/\nmod [a-z_]+ \{$/Q}; s,^ *//.*,," "$file" | tr '\n' ' ' |
+            sed -E "/^#\[cfg\(test\)\]$/{N;/\nmod [a-z_]+ \{$/Q}; s,^ *//.*,,; ${2:-}" "$file" | tr '\n' ' ' |
                 # `crate::{a::A, b}` becomes `crate::a crate::b`.
                 sed -E ":a; s/\bcrate::\{ *(\w+)[^{},]*(\{[^{}]*\})?,? */crate::\1 crate::{/; ta; $exports" |
                 { grep -oE '\bcrate::\w+' || true; } | sed "s/^crate::/$module /"
@@ -35,7 +35,7 @@ imports() {
 
 # Prints the modules of a crate, each one above all modules that it imports.
 modules() {
-    imports "$1" | awk -v folder="$1" '
+    imports "$@" | awk -v folder="$1" '
         { modules[$1] }
         $1 != $2 { imported[$1] = imported[$1] " " $2; importers[$2] = importers[$2] " " $1 }
         function level(module, path,    above, i, own) {
@@ -59,6 +59,8 @@ for manifest in */Cargo.toml */*/Cargo.toml; do
     folder=${manifest%/Cargo.toml}/src
     [ ! -d "$folder" ] || modules "$folder" >/dev/null
 done
+# The same for the parts of the operator's plan.
+modules operator/src/cluster/plan 's,\bcrate::,,g; s,\bsuper::,crate::,g' >/dev/null
 
 graph='```text'
 for crate in server storage-node state-machine; do

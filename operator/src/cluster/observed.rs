@@ -303,6 +303,11 @@ fn is_pull_problem(problem: &str) -> bool {
 }
 
 impl Observed {
+    /// Whether the machine of a pod is not ready.
+    pub fn is_on_lost_machine(&self, pod: &Pod) -> bool {
+        pod.machine.as_ref().and_then(|name| self.machines.get(name)).is_some_and(|machine| !machine.ready)
+    }
+
     /// The pod at a seat.
     pub fn pod(&self, seat: &Seat) -> Option<&Pod> {
         self.pods.iter().find(|pod| pod.seat == *seat)

@@ -11,6 +11,8 @@
 //!   and if there is no operation: raise the cluster version
 //! ```
 //!
+//! An operation uses only parts of simpler ones: heal ▶ temporary ▶ create, spread ▶ roll ▶ moves.
+//!
 //! No state is kept between plans. If a plan was executed only partly, the next plan continues from
 //! there. If the observed state matches the desired state, the plan is empty.
 
@@ -22,6 +24,7 @@ mod drain;
 mod failing_disk;
 mod fence;
 mod heal;
+mod moves;
 mod raise;
 mod rebalance;
 mod restore;

@@ -29,8 +29,7 @@ pub(super) fn steps(observed: &Observed, delete_claims: bool) -> Vec<Step> {
         .collect();
     // Kubernetes keeps each claim until its pod is gone. A pod on a lost machine would never
     // terminate, so it is force-deleted.
-    let stuck =
-        observed.pods.iter().filter(|pod| pod.deleting && super::heal::on_lost_machine(observed, pod));
+    let stuck = observed.pods.iter().filter(|pod| pod.deleting && observed.is_on_lost_machine(pod));
     let force_deleted = stuck.map(|pod| Step::ForceDeletePod {
         pod: pod.name.clone(),
         uid: pod.uid.clone(),

@@ -10,7 +10,6 @@
 use placement::NodeState;
 
 use super::drain::seat_of;
-use super::heal::on_lost_machine;
 use super::{Decision, DrainReason, Gate, Step, temporary};
 use crate::cluster::intent::Intent;
 use crate::cluster::observed::Observed;
@@ -23,7 +22,7 @@ pub(super) fn decide(intent: &Intent, observed: &Observed, view: &ClusterView) -
     let node = failing.next().filter(|_| intent.repair.enabled && failing.next().is_none())?;
     let seat = seat_of(intent, observed, &node.name).filter(|seat| intent.wants(seat))?;
     let claim = observed.claim(&seat).filter(|claim| claim.node == Some(node.id))?;
-    if observed.pod(&seat).is_some_and(|pod| on_lost_machine(observed, pod)) {
+    if observed.pod(&seat).is_some_and(|pod| observed.is_on_lost_machine(pod)) {
         return None;
     }
     Some(match node.state {

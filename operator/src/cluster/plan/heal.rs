@@ -169,7 +169,7 @@ fn classify(intent: &Intent, observed: &Observed, node: &NodeView) -> Unreachabl
     // After a crash, a node may open its data for hours. On a lost machine, a starting or terminating
     // pod stays in that state forever.
     let temporary = pod.deleting || (young && !pod.ready) || pod.is_starting() || brief;
-    if (failed || temporary) && !on_lost_machine(observed, pod) {
+    if (failed || temporary) && !observed.is_on_lost_machine(pod) {
         UnreachableCause::Expected
     } else {
         UnreachableCause::Unexplained
@@ -214,7 +214,7 @@ fn has_replacement(intent: &Intent, observed: &Observed, node: &NodeView) -> boo
 /// Force-deletes a pod that cannot terminate because its machine is lost. The node must have been
 /// removed, so that it cannot return with its old identity, or must never have joined.
 fn force_delete_pod(observed: &Observed, view: &ClusterView) -> Option<Step> {
-    let stuck = observed.pods.iter().filter(|pod| pod.deleting && on_lost_machine(observed, pod));
+    let stuck = observed.pods.iter().filter(|pod| pod.deleting && observed.is_on_lost_machine(pod));
     let mut unnamed = stuck.filter(|pod| view.node_named(&pod.name).is_none());
     unnamed.find_map(|pod| {
         let node = match pod.identity {
@@ -251,10 +251,4 @@ fn unusable_claim<'a>(intent: &Intent, observed: &'a Observed, view: &ClusterVie
 
 fn claimed_node(observed: &Observed, seat: &Seat) -> Option<placement::NodeId> {
     observed.claim(seat).and_then(|claim| claim.node)
-}
-
-/// Whether the machine of a pod is not ready.
-pub(super) fn on_lost_machine(observed: &Observed, pod: &Pod) -> bool {
-    let machine = pod.machine.as_ref().and_then(|name| observed.machines.get(name));
-    machine.is_some_and(|machine| !machine.ready)
 }

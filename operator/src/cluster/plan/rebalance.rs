@@ -4,8 +4,8 @@
 //! Missing replicas are added and surplus ones removed in every mode.
 
 use crds::cluster::RebalanceMode;
-use placement::{Move, NodeState};
 
+use super::moves::{is_for_balance, max_moves, required_moves, start_moves};
 use crate::cluster::intent::Intent;
 use crate::cluster::observed::Observed;
 use crate::dataplane::{ClusterView, ProposedMove};
@@ -54,34 +54,12 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
     }
 }
 
-/// Starts moves that add missing replicas or remove surplus ones. If a node is unreachable, the
-/// replicas may still exist there.
-pub(super) fn required_moves(intent: &Intent, view: &ClusterView) -> Option<Step> {
-    if view.nodes.values().any(|node| !node.alive) {
-        return None;
-    }
-    let required = view.proposal.iter().filter(|proposed| !is_for_balance(view, &proposed.order));
-    let mut required = required.take(max_moves(intent)).peekable();
-    required.peek().is_some().then(|| start_moves(view, required))
-}
-
-/// The maximum number of moves to start at once.
-fn max_moves(intent: &Intent) -> usize {
-    intent.rebalance.concurrent.max(1)
-}
-
 /// The id of a proposal, for its approval. It changes with every move in the proposal, so an
 /// approval never applies to other moves than those that were shown.
 pub fn plan_id(view: &ClusterView) -> Option<String> {
     let lines = view.proposal.iter().map(|proposed| proposed.line.as_str());
     let text = lines.collect::<Vec<_>>().join("\n");
     (!text.is_empty()).then(|| format!("{:08x}", crc32c::crc32c(text.as_bytes())))
-}
-
-/// The step that starts these moves.
-pub(super) fn start_moves<'a>(view: &ClusterView, moves: impl Iterator<Item = &'a ProposedMove>) -> Step {
-    let (orders, lines) = moves.map(|proposed| (proposed.order, proposed.line.clone())).unzip();
-    Step::StartMoves { orders, lines, revision: view.revision }
 }
 
 fn is_approved(intent: &Intent, view: &ClusterView) -> bool {
@@ -92,15 +70,4 @@ fn is_approved(intent: &Intent, view: &ClusterView) -> bool {
 /// Whether partitions are being merged. Their replicas are first moved to the same nodes.
 fn is_merging_partitions(view: &ClusterView) -> bool {
     view.tables.iter().any(|table| (1..table.partitions).contains(&table.target_partitions))
-}
-
-/// Whether the only purpose of a move is a better balance.
-fn is_for_balance(view: &ClusterView, order: &Move) -> bool {
-    let leaves = |node| view.nodes.get(&node).is_none_or(|node| node.state != NodeState::Serving);
-    let is_full = |node| view.nodes.get(&node).is_some_and(|node| node.disk_room == Some(0));
-    match order {
-        Move::Add { .. } | Move::Remove { .. } => false,
-        Move::Replace { from, .. } => !leaves(*from) && !is_full(*from),
-        Move::TransferLeader { from, .. } => !leaves(*from),
-    }
 }

@@ -45,8 +45,7 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
         return restart_with(None, pod);
     }
     // A pod on a lost machine cannot terminate. If it runs no node, it is ignored.
-    let stuck =
-        |pod: &&Pod| is_absent(intent, observed, view, pod) && super::heal::on_lost_machine(observed, pod);
+    let stuck = |pod: &&Pod| is_absent(intent, observed, view, pod) && observed.is_on_lost_machine(pod);
     let mut due: Vec<&Pod> = due_pods(intent, observed).filter(|pod| !stuck(pod)).collect();
     if due.is_empty() {
         return wait_for_last_pod(intent, observed)
@@ -82,7 +81,7 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
         // A pod with the only replica of a partition cannot restart until others are added. If it
         // restarts, the executor skips the moves.
         Decision::Act(steps) => {
-            Decision::Act(steps.into_iter().chain(super::rebalance::required_moves(intent, view)).collect())
+            Decision::Act(steps.into_iter().chain(super::moves::required_moves(intent, view)).collect())
         }
         turn => turn,
     }
@@ -182,9 +181,8 @@ pub(super) fn stuck_gate(pod: &Pod) -> Gate {
 fn unproven_change(intent: &Intent, observed: &Observed, stuck: &Pod) -> Option<String> {
     let pool = &stuck.seat.pool;
     // A pod without a machine says nothing about its template.
-    let can_run = |pod: &&Pod| {
-        pod.seat.pool == *pool && pod.machine.is_some() && !super::heal::on_lost_machine(observed, pod)
-    };
+    let can_run =
+        |pod: &&Pod| pod.seat.pool == *pool && pod.machine.is_some() && !observed.is_on_lost_machine(pod);
     if observed.pods.iter().filter(|pod| pod.seat.pool == *pool).count() < observed.replicas(pool) as usize {
         return Some(format!("a pod of pool {pool} does not exist yet"));
     }
@@ -306,7 +304,7 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     // beginning.
     let has_node = view.is_none_or(|view| view.node_named(&pod.name).is_some());
     let container_fails = pod.is_stuck(now) && pod.machine.is_some() && !pod.problem.is_empty();
-    let is_evidence = (has_node || container_fails) && !super::heal::on_lost_machine(observed, pod);
+    let is_evidence = (has_node || container_fails) && !observed.is_on_lost_machine(pod);
     if pod.deleting || pod.is_starting() || !is_evidence {
         return false;
     }
@@ -390,7 +388,7 @@ fn restore_leaders(intent: &Intent, observed: &Observed, view: &ClusterView) -> 
         .iter()
         .filter(|proposed| !proposed.order.moves_replica() && proposed.order.to() == Some(node.id))
         .collect();
-    (!moves.is_empty()).then(|| vec![super::rebalance::start_moves(view, moves.into_iter())])
+    (!moves.is_empty()).then(|| vec![super::moves::start_moves(view, moves.into_iter())])
 }
 
 /// The sort key of the restart order.

@@ -117,7 +117,7 @@ fn has_place(declared: &Intent, observed: &Observed, seat: &Seat) -> bool {
             let mut others = observed.pods.iter().filter(|other| other.seat != *seat);
             let is_alone = pod.machine.is_none() || others.all(|other| other.machine != pod.machine);
             // A pod that fails on its machine stays and shows the cause. The next one would fail too.
-            let has_machine = pod.machine.is_some() && !super::heal::on_lost_machine(observed, pod);
+            let has_machine = pod.machine.is_some() && !observed.is_on_lost_machine(pod);
             is_alone && (has_machine || !pod.is_overdue(observed.now, declared.update.timeout))
         })
 }
