@@ -16,10 +16,7 @@ use backup_store::increments::{self, is_continuous};
 use backup_store::{BackupError, Catalog, IncrementLog, Store, StoreUrl};
 use bytes::Bytes;
 use futures::future::join_all;
-use proto::v1::{
-    BackupIncrement, BackupManifest, BackupMark, BackupTable, BucketRun, Failure, SaveChangesRequest,
-    TableEntry,
-};
+use proto::v1::{BackupIncrement, BackupMark, BucketRun, Failure, SaveChangesRequest, TableEntry};
 use proto::{Code, failure};
 use state_machine::meta::MetaState;
 use tokio::sync::Mutex;
@@ -28,6 +25,7 @@ use tokio::time::Instant;
 use super::Stores;
 use super::jobs::Problem;
 use super::moment;
+use super::plan::automatic::{has_begun, saved_in};
 use super::plan::buckets::{all_buckets, without};
 use super::plan::saved_history::NewIncrement;
 use crate::control::meta_leader::MetaLeader;
@@ -273,18 +271,6 @@ async fn last_increment(catalog: &Catalog) -> Result<BackupIncrement, BackupErro
     let mut log = IncrementLog::read(catalog).await?;
     let readable = log.newest().await?.unwrap_or_default();
     Ok(BackupIncrement { number: log.newest_number(), ..Arc::unwrap_or_clone(readable) })
-}
-
-/// Whether the changes of all partitions of a table are saved from this increment on.
-pub fn has_begun(increment: &BackupIncrement, table: &TableEntry) -> bool {
-    let mut runs = increment.saved.iter().filter(|run| run.table == table.table).peekable();
-    runs.peek().is_some() && runs.all(|run| run.clock_ms > 0 && run.complete_after <= run.revision)
-}
-
-/// A table in a backup, if it had continuous backup then.
-pub fn saved_in<'a>(backup: &'a BackupManifest, table: &TableEntry) -> Option<&'a BackupTable> {
-    let is_same = |entry: &TableEntry| entry.table == table.table && is_continuous(entry);
-    backup.tables.iter().find(|saved| saved.entry.as_ref().is_some_and(is_same))
 }
 
 /// The tables with continuous backup that clients can see.

@@ -22,12 +22,13 @@ use proto::v1::{BackupJob, BackupSource, EndJob, ShowTable, backup_job};
 use state_machine::meta::{MetaState, restores};
 use tokio::time::Instant;
 
-use self::cluster_restore::{ClusterRestore, LastProgress};
+use self::cluster_restore::ClusterRestore;
 use self::restore_test::TestDriver;
 use self::saving::Backup;
 use self::schedule::NewestBackup;
 use super::increments::Increments;
 use super::jobs::{JobProgress, Problem};
+use super::plan::cluster_restore::LastProgress;
 use super::{Backups, Stores};
 use crate::control::meta_leader::MetaLeader;
 use crate::control::node_calls::NodeCalls;
@@ -114,10 +115,7 @@ impl JobDriver {
     async fn run_once(&mut self) -> bool {
         let applied = self.meta.applied_state();
         match &applied {
-            Some(state) => {
-                self.follow_schedule(state).await;
-                self.follow_test_schedule(state).await;
-            }
+            Some(state) => self.follow_schedules(state).await,
             None => (self.newest, self.test) = (NewestBackup::default(), TestDriver::default()),
         }
         // Most clusters have nothing else to do here most of the time. To see that needs no other node.

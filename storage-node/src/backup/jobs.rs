@@ -72,13 +72,14 @@ pub fn new_job(started_ms: u64) -> BackupJob {
 
 /// A job that backs up the cluster.
 pub fn new_backup(cluster: ClusterId, store: &StoreUrl, started_ms: u64) -> BackupJob {
-    backup_job(cluster, store, new_job(started_ms))
+    let job = new_job(started_ms);
+    BackupJob { source: Some(source(cluster, store, &job.id)), ..job }
 }
 
 /// A backup that the monitor starts. Retention recognises it by its id.
 pub fn new_automatic_backup(cluster: ClusterId, store: &StoreUrl, started_ms: u64) -> BackupJob {
     let id = id::create_automatic(started_ms, runtime::random_u64());
-    backup_job(cluster, store, BackupJob { id, started_ms, ..BackupJob::default() })
+    BackupJob { source: Some(source(cluster, store, &id)), id, started_ms, ..BackupJob::default() }
 }
 
 /// A restore test of a backup.
@@ -86,15 +87,9 @@ pub fn new_test(source: BackupSource, started_ms: u64) -> BackupJob {
     BackupJob { source: Some(source), kind: backup_job::Kind::RestoreTest.into(), ..new_job(started_ms) }
 }
 
-fn backup_job(cluster: ClusterId, store: &StoreUrl, job: BackupJob) -> BackupJob {
+pub fn source(cluster: ClusterId, store: &StoreUrl, backup: &str) -> BackupSource {
     let cluster = cluster.to_bytes().to_vec().into();
-    let source = Some(BackupSource {
-        store: store.to_string(),
-        cluster,
-        backup: job.id.clone(),
-        ..BackupSource::default()
-    });
-    BackupJob { source, ..job }
+    BackupSource { store: store.to_string(), cluster, backup: backup.to_owned(), ..BackupSource::default() }
 }
 
 /// The restore of a cluster can begin with a failure. Callers see it only at the end.

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use backup_store::increments::{continues, follows};
 use backup_store::{BackupError, Catalog, IncrementLog, Inventory, StoreUrl, id};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
@@ -21,8 +20,9 @@ use state_machine::meta::MetaState;
 use tokio::time::Instant;
 
 use super::Stores;
-use super::increments::{Increments, has_begun, saved_in, tables};
+use super::increments::{Increments, tables};
 use super::jobs::{Problem, new_automatic_backup};
+use super::plan::automatic::Coverage;
 use crate::control::meta_leader::MetaLeader;
 use crate::seams::clock;
 
@@ -35,12 +35,6 @@ const MAX_FAILED_CHECKS: u32 = 6;
 /// Each check looks at the newest increments, and at some older ones in turn. Those of a day take three hours.
 const CHECKED_NEW_INCREMENTS: usize = 12;
 const CHECKED_OLD_INCREMENTS: usize = 48;
-/// The minimum time between two automatic backups, unless a table has none yet.
-const MIN_BACKUP_INTERVAL_MS: u64 = 60_000;
-/// The same after a failed backup, which can leave many files in the store.
-const FAILED_BACKUP_INTERVAL_MS: u64 = 600_000;
-/// The newest changes are late if the last saved ones are older.
-const MAX_AGE_MS: u64 = 20_000;
 
 /// Starts a backup if the newest one is damaged, lacks a table with continuous backup, or has a gap after it.
 pub struct BackupMonitor {
@@ -162,38 +156,17 @@ impl BackupMonitor {
         }
         let Some(check) = &known.check else { return Ok(false) };
         let last = self.increments.last_in(store).unwrap_or_default();
-        // Another backup does not help if the last changes are only late.
-        let mut begun =
-            tables.iter().filter(|table| has_begun(&last, table)).map(|table| saved_in(&check.backup, table));
-        let lacks_table = begun.clone().any(|saved| saved.is_none());
-        let has_gap = begun.any(|saved| saved.is_some_and(|saved| !continues(&last, saved)));
         let is_damaged = matches!(check.damage, Some((Kind::BackupDamaged, _)));
-
-        let interval_ms = match ended {
-            Some(job) if job.source.as_ref().is_some_and(|source| source.store != store.to_string()) => 0,
-            _ if state.failed_backup().is_some() => FAILED_BACKUP_INTERVAL_MS,
-            Some(job) if id::is_automatic(&job.id) && (!lacks_table || !check.is_of(job)) => {
-                MIN_BACKUP_INTERVAL_MS
-            }
-            _ => 0,
-        };
-        // A job from the future had a wrong clock.
-        let may_start = state.running_job().is_none()
-            && ended.is_none_or(|job| now_ms.abs_diff(job.ended_ms) >= interval_ms);
-        if (lacks_table || has_gap || is_damaged)
-            && may_start
+        let coverage = Coverage { tables, backup: &check.backup, is_damaged, last_increment: &last };
+        if let Some(cause) = coverage.due_backup(&store.to_string(), state.job(), now_ms)
             && self.meta.state().await?.job() == state.job()
         {
             let job = new_automatic_backup(cluster, store, self.meta.common_ms(state).unwrap_or(now_ms));
-            tracing::info!(job = job.id, lacks_table, has_gap, is_damaged, "an automatic backup starts");
+            tracing::info!(job = job.id, ?cause, "an automatic backup starts");
             *self.replaced_job.lock() = ended.cloned();
             self.meta.propose(Command::StartJob(StartJob { job: Some(job) })).await?;
         }
-        let is_recent = last.saved.iter().all(|run| run.clock_ms + MAX_AGE_MS > now_ms);
-        Ok(is_recent
-            && tables
-                .iter()
-                .all(|table| saved_in(&check.backup, table).is_some_and(|saved| follows(&last, saved))))
+        Ok(coverage.is_complete(now_ms))
     }
 }
 
@@ -224,10 +197,6 @@ impl StoreCheck {
             }
         }
         Ok(Self { backup, damage })
-    }
-
-    fn is_of(&self, job: &BackupJob) -> bool {
-        self.backup.source.as_ref().is_some_and(|source| source.backup == job.id)
     }
 }
 

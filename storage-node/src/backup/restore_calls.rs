@@ -12,12 +12,13 @@ use proto::v1::{
     backup_job,
 };
 use state_machine::access::SecurityMode;
-use state_machine::meta::restores::{is_same_request, restore_progress};
+use state_machine::meta::restores::restore_progress;
 use state_machine::meta::{MetaState, status};
 
 use super::Backups;
 use super::calls::{find_cluster, invalid, no_backup, to_failure};
 use super::jobs::{new_job, new_test, without_early_failure};
+use super::plan::cluster_restore::with_existing_tables;
 use crate::control::meta_leader::{MetaLeader, REPORT_TIMEOUT};
 use crate::control::new_table::new_table;
 use crate::seams::clock;
@@ -221,11 +222,6 @@ pub fn restore_command(
     Ok(Command::RestoreTable(RestoreTable { create: Some(create), restore: Some(restore) }))
 }
 
-/// The table with a name, also while it is being restored.
-pub fn table_named(state: &MetaState, name: &str) -> Option<TableEntry> {
-    state.table_entry(state.map().table_named(&TableName::parse(name).ok()?)?.id)
-}
-
 /// Completes the plan of a table with the URL of its store.
 pub fn in_store(restore: TableRestore, store: &str) -> TableRestore {
     let source = restore.source.map(|source| BackupSource { store: store.to_owned(), ..source });
@@ -242,91 +238,5 @@ fn with_disabled_rules(inventory: &Inventory, backup: String, to: String) -> (St
             (newest.clone(), LATEST.to_owned())
         }
         _ => (backup, to),
-    }
-}
-
-/// Continues an earlier restore of the cluster. The job fails at its end if a saved table cannot be restored,
-/// or if another table has its name.
-fn with_existing_tables(
-    mut job: BackupJob,
-    unrestorable: Vec<(String, String)>,
-    state: &MetaState,
-) -> BackupJob {
-    let existing = |name: &str| table_named(state, name).map(|table| table.restore.or(table.restored));
-    let mut failures = Vec::new();
-    for planned in std::mem::take(&mut job.tables) {
-        match existing(&planned.name) {
-            None => job.tables.push(planned),
-            Some(Some(earlier)) if is_same_request(&earlier, &planned) => job.tables.push(earlier),
-            Some(_) => failures.push(format!("table {} exists already, and was not replaced", planned.name)),
-        }
-    }
-    for (name, why) in unrestorable {
-        // The user has chosen an earlier state of this table.
-        match existing(&name).flatten().filter(|chosen| chosen.name == name) {
-            Some(chosen) => {
-                job.tables.push(chosen);
-                job.left_out.push(why);
-            }
-            None => failures.push(why),
-        }
-    }
-    BackupJob { failure: join(failures), ..job }
-}
-
-#[cfg(test)]
-mod tests {
-    use proto::v1::{InitCluster, MetaCommand, NodeList, ShowTable};
-
-    use super::*;
-    use crate::raft::tests::host::entry;
-
-    #[test]
-    fn a_repeated_restore_of_a_cluster_continues_with_the_other_tables() {
-        let planned = |name: &str, to: &str| TableRestore {
-            source: Some(BackupSource::default()),
-            name: name.to_owned(),
-            to: to.to_owned(),
-            ..TableRestore::default()
-        };
-        let create = |name: &str| CreateTable {
-            name: name.to_owned(),
-            buckets: 64,
-            replicas: 1,
-            partitions: vec![NodeList { nodes: vec![entry(1).node] }],
-            ..CreateTable::default()
-        };
-        let init = InitCluster {
-            cluster: vec![5_u8; 16].into(),
-            first_node: Some(entry(1)),
-            first_meta_replica: 1,
-            settings: None,
-        };
-        let mut state = MetaState::default();
-        for command in [
-            Command::InitCluster(init),
-            Command::RestoreTable(RestoreTable {
-                create: Some(create("orders")),
-                restore: Some(planned("orders", "monday")),
-            }),
-            Command::ShowTable(ShowTable { table: 1, items: Some(7) }),
-            Command::CreateTable(create("default")),
-            // It arrives too late.
-            Command::CancelRestore(CancelRestore { table: 1 }),
-        ] {
-            state.apply(MetaCommand { command: Some(command) }).unwrap();
-        }
-        let restore = |to: &str| {
-            let tables = ["customers", "default", "orders"].map(|name| planned(name, to)).to_vec();
-            with_existing_tables(BackupJob { tables, ..BackupJob::default() }, Vec::new(), &state)
-        };
-        let again = restore("monday");
-        assert!(again.tables.iter().map(|table| table.items).eq([None, Some(7)]));
-        assert_eq!(again.failure, "table default exists already, and was not replaced");
-        assert!(restore("tuesday").failure.contains("table orders exists already"));
-
-        let damaged = ["orders", "customers"].map(|name| (name.to_owned(), format!("{name} is damaged")));
-        let job = with_existing_tables(BackupJob::default(), damaged.to_vec(), &state);
-        assert_eq!((job.left_out.concat(), job.failure), (damaged[0].1.clone(), damaged[1].1.clone()));
     }
 }

@@ -78,6 +78,14 @@ impl ClusterView {
         &self.reports
     }
 
+    /// Whether a node rejects writes, because its disk is nearly full.
+    pub fn has_full_disk(&self, node: NodeId) -> bool {
+        self.reports
+            .last_report(node)
+            .and_then(|last| last.report.load)
+            .is_some_and(|load| load.disk_nearly_full)
+    }
+
     /// The nodes that were silent for longer.
     pub fn silent_for(&self, state: &MetaState, longer_than: Duration) -> BTreeSet<NodeId> {
         let longer_than_ms = u64::try_from(longer_than.as_millis()).unwrap_or(u64::MAX);
@@ -225,9 +233,10 @@ impl MetaLeader {
         self.reports.lock().reports.record_damage(node, Some(damage));
     }
 
-    /// Records the age of the newest backup.
-    pub fn record_backups(&self, backups: BackupAge) {
-        self.reports.lock().reports.backups = backups;
+    /// Records the age of the newest backup, and for how long a successful restore test is overdue.
+    pub fn record_backups(&self, backups: BackupAge, overdue_test_ms: Option<u64>) {
+        let reports = &mut self.reports.lock().reports;
+        (reports.backups, reports.overdue_test_ms) = (backups, overdue_test_ms);
     }
 
     /// When the newest complete backup was started. None: it is not known, or this node is not the
@@ -235,11 +244,6 @@ impl MetaLeader {
     pub fn newest_backup_ms(&self) -> Option<u64> {
         self.group()?;
         self.reports.lock().reports.backups.newest_ms
-    }
-
-    /// Records for how long a successful restore test is overdue.
-    pub fn record_overdue_test(&self, overdue_ms: Option<u64>) {
-        self.reports.lock().reports.overdue_test_ms = overdue_ms;
     }
 
     /// When the last successful restore test was started. None: there was none, or this node is not the

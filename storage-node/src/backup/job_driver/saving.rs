@@ -181,7 +181,7 @@ impl JobDriver {
             };
             let name = state.name_of(*node);
             let is_working = !response.pending.is_empty() || !response.problem.is_empty();
-            if is_working && has_full_disk(&view, *node) {
+            if is_working && view.has_full_disk(*node) {
                 return Ok(Step::End(format!(
                     "the disk of {name} is nearly full, and a backup keeps overwritten data until it is saved"
                 )));
@@ -312,12 +312,6 @@ fn covers_all(tables: &[TableEntry], held: &[BucketRun]) -> bool {
 /// Whether the cluster settings have a store. This node may not have applied them yet.
 fn has_store(state: &MetaState) -> bool {
     state.settings().settings.iter().any(|setting| setting.name == "backup_store" && setting.value != "off")
-}
-
-/// Whether a node rejects writes, because its disk is nearly full.
-pub fn has_full_disk(view: &ClusterView, node: NodeId) -> bool {
-    let report = view.reports().last_report(node);
-    report.and_then(|last| last.report.load).is_some_and(|load| load.disk_nearly_full)
 }
 
 #[cfg(test)]

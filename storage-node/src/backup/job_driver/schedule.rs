@@ -1,4 +1,4 @@
-//! Starts scheduled backups, watches the age of the newest one, and deletes old ones.
+//! Starts scheduled backups and restore tests, watches the age of the newest backup, and deletes old ones.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use super::{JobDriver, Problem, SLOW_STEP};
 use crate::backup::calls::{is_tested, restored_from};
-use crate::backup::jobs::new_backup;
+use crate::backup::jobs::{new_backup, new_test, source};
+use crate::backup::plan::schedule;
 use crate::seams::clock;
 
 /// How often the store is read again, in addition to the end of each job: backups can be deleted.
@@ -22,7 +23,7 @@ const LIST_INTERVAL: Duration = Duration::from_secs(300);
 pub struct NewestBackup {
     started_ms: Option<u64>,
     /// Empty: there is none, or it is not known.
-    pub(super) id: String,
+    id: String,
     store: Option<StoreUrl>,
     /// The last job that had ended.
     job: String,
@@ -30,39 +31,34 @@ pub struct NewestBackup {
 }
 
 impl JobDriver {
-    /// Starts a backup if one is due, and records the age of the newest one.
-    pub(super) async fn follow_schedule(&mut self, state: &MetaState) {
+    /// Starts the backup and the restore test that are due, and records whether they are overdue.
+    pub(super) async fn follow_schedules(&mut self, state: &MetaState) {
         let config = self.stores.config();
-        let is_used = config.backup_store.is_some() || config.backup_schedule.is_some();
+        let (store, backups, tests) = (
+            config.backup_store.as_ref(),
+            config.backup_schedule.as_ref(),
+            config.backup_test_schedule.as_ref(),
+        );
+        let is_used = store.is_some() || backups.or(tests).is_some();
         let Some(now_ms) = is_used.then(|| self.meta.common_ms(state)).flatten() else {
-            self.meta.record_backups(BackupAge::default());
-            return;
+            return self.meta.record_backups(BackupAge::default(), None);
         };
-        self.find_newest(config.backup_store.as_ref(), state, now_ms).await;
+        self.find_newest(store, state, now_ms).await;
         let newest_ms = self.newest.started_ms;
-        // Before the first backup, the time since the schedule was set counts.
-        let set_ms = set_ms(state, "backup_schedule");
-        let overdue_ms = config.backup_schedule.as_ref().zip(newest_ms.max(set_ms));
-        let overdue_ms = overdue_ms.and_then(|(schedule, since_ms)| schedule.overdue_ms(since_ms, now_ms));
-        self.meta.record_backups(BackupAge { newest_ms, overdue_ms });
-
-        let (Some(schedule), Some(store)) = (config.backup_schedule.clone(), config.backup_store.clone())
-        else {
-            return;
-        };
-        let last_job =
-            state.job().filter(|job| job.kind() == backup_job::Kind::Backup).map(|job| job.started_ms);
-        let known = [newest_ms, set_ms, last_job].into_iter().flatten();
-        if state.running_job().is_none()
-            && schedule.is_due(known, now_ms)
-            && let Some(cluster) = state.cluster()
-        {
-            self.start_scheduled(state, new_backup(cluster, &store, now_ms)).await;
+        let backup =
+            backups.map(|times| schedule::backup(times, state, newest_ms, now_ms)).unwrap_or_default();
+        let test = tests.map(|times| schedule::restore_test(times, state, now_ms)).unwrap_or_default();
+        self.meta.record_backups(BackupAge { newest_ms, overdue_ms: backup.overdue_ms }, test.overdue_ms);
+        let Some((cluster, store)) = state.cluster().zip(store) else { return };
+        if backup.starts {
+            self.start_scheduled(state, new_backup(cluster, store, now_ms)).await;
+        } else if test.starts && !self.newest.id.is_empty() {
+            self.start_scheduled(state, new_test(source(cluster, store, &self.newest.id), now_ms)).await;
         }
     }
 
     /// Starts a scheduled backup or restore test.
-    pub(super) async fn start_scheduled(&self, state: &MetaState, job: BackupJob) {
+    async fn start_scheduled(&self, state: &MetaState, job: BackupJob) {
         // A new metadata leader may not have applied the last jobs yet.
         let Ok(current) = self.meta.state().await else { return };
         let is_current = current.job() == state.job() && current.restore_tests() == state.restore_tests();
@@ -137,10 +133,4 @@ impl JobDriver {
             tracing::warn!(problem, "old backups cannot be deleted");
         }
     }
-}
-
-/// When a setting was changed last. None: the default applies.
-pub(super) fn set_ms(state: &MetaState, name: &str) -> Option<u64> {
-    let setting = state.settings().settings.iter().find(|setting| setting.name == name);
-    setting.map(|setting| setting.at_ms)
 }
