@@ -13,7 +13,6 @@
 pub mod annotations;
 pub mod apply;
 pub mod certificates;
-pub mod context;
 pub mod controller;
 pub mod intent;
 pub mod machines;

@@ -2,6 +2,7 @@
 //! resources.
 //!
 //! ```text
+//!   reconciler  what all kinds share: pause, finalizer, backoff
 //!   cluster/    a KVCluster: observe ▶ validate ▶ plan ▶ apply ▶ status
 //!   table/      a KVTable, by the same steps
 //!   user/       a KVUser and its Secret
@@ -17,11 +18,13 @@ pub mod access;
 pub mod backup;
 pub mod cluster;
 pub mod connect;
+pub mod context;
 pub mod dataplane;
 pub mod definitions;
 pub mod faults;
 #[cfg(test)]
 mod fixtures;
+pub mod reconciler;
 pub mod run;
 pub mod runtime;
 pub mod settings;

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use crds::{KVBackup, KVCluster, KVTable, KVUser};
 use futures::StreamExt;
-use kube::api::DynamicObject;
-use kube::runtime::controller::{self, Config, Controller};
+use kube::runtime::controller::Controller;
 use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher;
 use kube::{Client, ResourceExt};
@@ -17,10 +16,9 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::certificates::Certificates;
-use crate::cluster::context::Context;
+use crate::context::Context;
 use crate::dataplane::{Connections, NamespacedName};
-use crate::runtime::backoff::Backoff;
+use crate::reconciler;
 use crate::runtime::caches::{
     Caches, ClusterScopedCaches, WatchScope, Watches, in_namespace_of, includes_namespace,
 };
@@ -29,12 +27,7 @@ use crate::runtime::http::{self, Readiness};
 use crate::runtime::lease::{LeaderElection, LeaseLost};
 use crate::runtime::metrics::Metrics;
 use crate::settings::RunSettings;
-use crate::{backup, cluster, table, user};
 
-/// The maximum number of parallel reconciles of a kind.
-const MAX_CONCURRENT_RECONCILES: u16 = 16;
-/// Events of a resource within this time trigger a single reconcile.
-const DEBOUNCE: Duration = Duration::from_millis(200);
 /// How long running reconciles may take during shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -141,7 +134,7 @@ async fn run_controllers(
     stop: CancellationToken,
 ) -> Result<(), Error> {
     let events = Events::new(client.clone(), &identity);
-    let (links, changed) = Connections::new();
+    let (connections, changed) = Connections::new();
     let watched = match settings.watched() {
         all if all.is_empty() => vec![WatchScope::All],
         some => some.into_iter().map(WatchScope::Namespace).collect(),
@@ -155,7 +148,7 @@ async fn run_controllers(
     for watched in watched {
         let (sender, receiver) = mpsc::channel(1024);
         senders.push((watched.clone(), sender));
-        let (client, links, events) = (client.clone(), links.clone(), events.clone());
+        let (client, connections, events) = (client.clone(), connections.clone(), events.clone());
         let (metrics, settings, stop) = (metrics.clone(), settings.clone(), stop.clone());
         let (cluster_scoped, ready, unsynced) =
             (cluster_scoped.clone(), ready.clone(), Arc::clone(&unsynced));
@@ -165,7 +158,7 @@ async fn run_controllers(
                 client,
                 caches,
                 table_queue: watches.tables.clone(),
-                connections: links,
+                connections,
                 events,
                 metrics,
                 operator_namespace: settings.own_namespace,
@@ -173,11 +166,8 @@ async fn run_controllers(
                 fault: settings.fault,
                 monitored: parking_lot::Mutex::default(),
                 published_until_ms: parking_lot::Mutex::default(),
-                certificates: Certificates::default(),
-                failing: Backoff::default(),
-                failing_tables: Backoff::default(),
-                failing_users: Backoff::default(),
-                failing_backups: Backoff::default(),
+                certificates: parking_lot::Mutex::default(),
+                failures: parking_lot::Mutex::default(),
             });
             let synced = tokio::select! {
                 synced = context.caches.wait_until_synced() => synced,
@@ -211,10 +201,6 @@ async fn run_controllers(
     ended
 }
 
-fn namespaced_name(object: ObjectRef<DynamicObject>) -> NamespacedName {
-    NamespacedName { namespace: object.namespace.unwrap_or_default(), name: object.name }
-}
-
 /// Forwards changed clusters to the controller of their namespace.
 async fn route_changes(
     mut changed: mpsc::Receiver<NamespacedName>,
@@ -237,24 +223,12 @@ async fn run_scope(
     changed: mpsc::Receiver<NamespacedName>,
     stop: CancellationToken,
 ) -> Result<(), Error> {
-    let config = || Config::default().concurrency(MAX_CONCURRENT_RECONCILES).debounce(DEBOUNCE);
     let to_ref = |key: NamespacedName| ObjectRef::<KVCluster>::new(&key.name).within(&key.namespace);
     let clusters = Controller::new(watched.api::<KVCluster>(&context.client), watcher::Config::default())
-        .with_config(config())
         .reconcile_on(cluster_queue.into_stream().map(to_ref))
-        .reconcile_on(ReceiverStream::new(changed).map(to_ref))
-        .graceful_shutdown_on(stop.clone().cancelled_owned())
-        .run(cluster::controller::reconcile, cluster::controller::on_error, Arc::clone(&context))
-        .for_each(|result| {
-            // A deleted resource is not reconciled, so its state is removed here.
-            if let Err(controller::Error::ObjectNotFound(gone)) = result {
-                context.forget(&namespaced_name(*gone));
-            }
-            std::future::ready(())
-        });
+        .reconcile_on(ReceiverStream::new(changed).map(to_ref));
     let all_tables = context.caches.tables.clone();
     let tables = Controller::new(watched.api::<KVTable>(&context.client), watcher::Config::default())
-        .with_config(config())
         .reconcile_on(table_queue.into_stream().flat_map(move |tables| {
             let affected = all_tables.state_filter(|table| {
                 table.spec.cluster == tables.cluster.name
@@ -263,44 +237,22 @@ async fn run_scope(
             });
             let refs: Vec<_> = affected.iter().map(|table| ObjectRef::from_obj(table.as_ref())).collect();
             futures::stream::iter(refs)
-        }))
-        .graceful_shutdown_on(stop.clone().cancelled_owned())
-        .run(table::controller::reconcile, table::controller::on_error, Arc::clone(&context))
-        .for_each(|result| {
-            if let Err(controller::Error::ObjectNotFound(gone)) = result {
-                context.failing_tables.forget(&namespaced_name(*gone));
-            }
-            std::future::ready(())
-        });
+        }));
     let users = Controller::new(watched.api::<KVUser>(&context.client), watcher::Config::default());
     let all_users = users.store();
-    let users = users
-        .with_config(config())
-        .reconcile_on(user_queue.into_stream().flat_map(move |cluster| {
-            let affected =
-                all_users.state_filter(|user| in_namespace_of(user, &user.spec.cluster) == cluster);
-            futures::stream::iter(affected).map(|user| ObjectRef::from_obj(user.as_ref()))
-        }))
-        .graceful_shutdown_on(stop.clone().cancelled_owned())
-        .run(user::controller::reconcile, user::controller::on_error, Arc::clone(&context))
-        .for_each(|result| {
-            if let Err(controller::Error::ObjectNotFound(gone)) = result {
-                context.failing_users.forget(&namespaced_name(*gone));
-            }
-            std::future::ready(())
-        });
-    let backups = Controller::new(watched.api::<KVBackup>(&context.client), watcher::Config::default())
-        .with_config(config())
-        .graceful_shutdown_on(stop.clone().cancelled_owned())
-        .run(backup::controller::reconcile, backup::controller::on_error, Arc::clone(&context))
-        .for_each(|result| {
-            if let Err(controller::Error::ObjectNotFound(gone)) = result {
-                context.failing_backups.forget(&namespaced_name(*gone));
-            }
-            std::future::ready(())
-        });
+    let users = users.reconcile_on(user_queue.into_stream().flat_map(move |cluster| {
+        let affected = all_users.state_filter(|user| in_namespace_of(user, &user.spec.cluster) == cluster);
+        futures::stream::iter(affected).map(|user| ObjectRef::from_obj(user.as_ref()))
+    }));
+    let backups = Controller::new(watched.api::<KVBackup>(&context.client), watcher::Config::default());
+    let controllers = futures::future::join4(
+        reconciler::run(clusters, &context, &stop),
+        reconciler::run(tables, &context, &stop),
+        reconciler::run(users, &context, &stop),
+        reconciler::run(backups, &context, &stop),
+    );
     tokio::select! {
-        _ = async { tokio::join!(clusters, tables, users, backups) } => {
+        _ = controllers => {
             if stop.is_cancelled() { Ok(()) } else { Err(Error::WatchEnded) }
         }
         Some(_) = watches.join_next() => Err(Error::WatchEnded),

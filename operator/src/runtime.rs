@@ -2,7 +2,6 @@
 //! metrics.
 //!
 //! ```text
-//!   backoff.rs         increasing delays for resources that fail repeatedly
 //!   caches.rs          one watch (watch.rs) for each kind; all reads use these caches
 //!   work_queue.rs      the resources to reconcile after a watch event
 //!   objects.rs         applies objects if they differ from the declared state
@@ -12,7 +11,6 @@
 //!   metrics.rs         the operator's own metrics; http.rs serves them and the health endpoints
 //! ```
 
-pub mod backoff;
 pub mod caches;
 pub mod events;
 pub mod http;

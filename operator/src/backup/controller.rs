@@ -1,25 +1,22 @@
 //! Reconciles a backup. It is started once, and followed until it has ended. The storage nodes do the
 //! work, also while the operator is down.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use crds::annotations::FINALIZER;
 use crds::cluster::Retention;
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
 use crds::{KVBackup, KVBackupStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use kube::runtime::controller::Action;
-use kube::{Resource, ResourceExt};
+use kube::Resource;
 use proto::v1::BackupSummary;
 use trilith_client::Error as ClientError;
 
-use crate::cluster::context::Context;
-use crate::cluster::controller::{Error, RESYNC_INTERVAL};
-use crate::cluster::validate::{is_being_restored, is_paused};
+use crate::cluster::validate::is_being_restored;
+use crate::context::Context;
 use crate::dataplane::{Member, NamespacedName, percent, stable_message};
-use crate::runtime::{caches, objects};
+use crate::reconciler::{Next, Pass, Reconciled};
+use crate::runtime::objects;
 
 /// How often the progress is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -27,63 +24,53 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The reason and the message of the condition `Complete`.
 type Progress = (Reason, String);
 
-/// Reconciles a backup.
-pub async fn reconcile(resource: Arc<KVBackup>, context: Arc<Context>) -> Result<Action, Error> {
-    context.metrics.reconcile("KVBackup");
-    reconcile_at(&resource, &context, Timestamp::now()).await
-}
+impl Reconciled for KVBackup {
+    fn cluster_name(&self) -> Option<&str> {
+        Some(&self.spec.cluster)
+    }
 
-async fn reconcile_at(backup: &KVBackup, context: &Context, now: Timestamp) -> Result<Action, Error> {
-    let key = caches::in_namespace_of(backup, &backup.spec.cluster);
-    let cluster = context.caches.cluster(&key);
-    if is_paused(&backup.metadata) || cluster.as_ref().is_some_and(|cluster| is_paused(&cluster.metadata)) {
-        return Ok(Action::requeue(RESYNC_INTERVAL));
+    fn needs_finalizer(&self, _: &Pass<'_>) -> bool {
+        self.spec.deletion_policy == Retention::Delete
     }
-    if backup.metadata.deletion_timestamp.is_some() {
-        return delete(backup, context, &key).await;
-    }
-    let is_deleted_later = backup.spec.deletion_policy == Retention::Delete;
-    objects::set_finalizer(&context.client, backup, is_deleted_later).await?;
-    let before = backup.status.clone().unwrap_or_default();
-    if before.ended_at.is_some() {
-        return Ok(Action::await_change());
-    }
-    let mut after = before.clone();
-    let progress = match cluster {
-        None => Ok((Reason::ClusterNotFound, format!("there is no KVCluster {:?}", key.name))),
-        Some(cluster) if is_being_restored(&cluster) => {
-            Ok((Reason::ClusterNotReady, "the cluster is being restored from a backup".to_owned()))
+
+    async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<Next> {
+        let (context, key, now) = (pass.context, &pass.cluster, pass.now);
+        if pass.is_deleted {
+            return delete(self, context, key).await;
         }
-        Some(_) => advance(&mut after, context, &key, now).await,
-    };
-    let (reason, message) = progress.unwrap_or_else(|error| {
-        let reason = if error.is_unreachable() { Reason::ClusterNotReady } else { Reason::Rejected };
-        (reason, stable_message(&error))
-    });
-    let generation = backup.metadata.generation.unwrap_or_default();
-    let status = ConditionStatus::from(reason == Reason::AsDeclared);
-    let is_new = before.conditions.iter().all(|known| known.reason != reason.as_str());
-    if is_new && matches!(reason, Reason::BackupFailed | Reason::Rejected) {
-        context.events.publish_warning(&backup.object_ref(&()), reason.as_str(), &message).await;
+        let before = self.status.clone().unwrap_or_default();
+        if before.ended_at.is_some() {
+            return Ok(Next::Done);
+        }
+        let mut after = before.clone();
+        let progress = match context.caches.cluster(key) {
+            None => Ok((Reason::ClusterNotFound, format!("there is no KVCluster {:?}", key.name))),
+            Some(cluster) if is_being_restored(&cluster) => {
+                Ok((Reason::ClusterNotReady, "the cluster is being restored from a backup".to_owned()))
+            }
+            Some(_) => advance(&mut after, context, key, now).await,
+        };
+        let (reason, message) = progress.unwrap_or_else(|error| {
+            let reason = if error.is_unreachable() { Reason::ClusterNotReady } else { Reason::Rejected };
+            (reason, stable_message(&error))
+        });
+        let generation = self.metadata.generation.unwrap_or_default();
+        let status = ConditionStatus::from(reason == Reason::AsDeclared);
+        let is_new = before.conditions.iter().all(|known| known.reason != reason.as_str());
+        if is_new && matches!(reason, Reason::BackupFailed | Reason::Rejected) {
+            context.events.publish_warning(&self.object_ref(&()), reason.as_str(), &message).await;
+        }
+        let complete = Finding { type_: ConditionType::Complete, status, reason, message };
+        after.observed_generation = Some(generation);
+        after.conditions = merge_conditions(&before.conditions, &[complete], generation, now);
+        let has_ended = after.ended_at.is_some();
+        objects::patch_status(&context.client, self, &before, after).await?;
+        Ok(match reason {
+            _ if has_ended => Next::Done,
+            Reason::BackingUp => Next::After(POLL_INTERVAL),
+            _ => Next::FAILED,
+        })
     }
-    let complete = Finding { type_: ConditionType::Complete, status, reason, message };
-    after.observed_generation = Some(generation);
-    after.conditions = merge_conditions(&before.conditions, &[complete], generation, now);
-    let has_ended = after.ended_at.is_some();
-    objects::patch_status(&context.client, backup, &before, after).await?;
-    let own = caches::namespaced_name(backup);
-    if !has_ended && reason != Reason::BackingUp {
-        return Ok(Action::requeue(context.failing_backups.failed(own)));
-    }
-    context.failing_backups.forget(&own);
-    Ok(if has_ended { Action::await_change() } else { Action::requeue(POLL_INTERVAL) })
-}
-
-/// Handles a failed reconcile.
-pub fn on_error(resource: Arc<KVBackup>, error: &Error, context: Arc<Context>) -> Action {
-    context.metrics.error("KVBackup");
-    tracing::warn!(%error, backup = resource.name_any(), "reconciling a backup failed");
-    Action::requeue(context.failing_backups.failed(caches::namespaced_name(&*resource)))
 }
 
 /// Starts the backup, or reads its progress.
@@ -160,11 +147,7 @@ fn complete(status: &mut KVBackupStatus, summary: &BackupSummary) -> Progress {
 }
 
 /// Deletes the backup if the policy says so. Without its cluster, it stays in the store.
-async fn delete(backup: &KVBackup, context: &Context, key: &NamespacedName) -> Result<Action, Error> {
-    if !backup.finalizers().iter().any(|finalizer| finalizer == FINALIZER) {
-        return Ok(Action::await_change());
-    }
-    let own = caches::namespaced_name(backup);
+async fn delete(backup: &KVBackup, context: &Context, key: &NamespacedName) -> kube::Result<Next> {
     let remains = context.cluster_remains(key).await?;
     let id = backup.status.as_ref().and_then(|status| status.id.as_deref());
     if let Some(id) = id.filter(|_| remains && backup.spec.deletion_policy == Retention::Delete) {
@@ -173,12 +156,10 @@ async fn delete(backup: &KVBackup, context: &Context, key: &NamespacedName) -> R
             let message = format!("the backup is not deleted yet: {}", stable_message(&error));
             let reason = Reason::Deleting.as_str();
             context.events.publish_warning(&backup.object_ref(&()), reason, &message).await;
-            return Ok(Action::requeue(context.failing_backups.failed(own)));
+            return Ok(Next::FAILED);
         }
     }
-    objects::set_finalizer(&context.client, backup, false).await?;
-    context.failing_backups.forget(&own);
-    Ok(Action::await_change())
+    Ok(Next::Done)
 }
 
 async fn member(context: &Context, key: &NamespacedName) -> Result<Member, ClientError> {

@@ -19,13 +19,13 @@ use kube::{Api, Resource, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::context::Context;
 use super::objects::{claim, labels};
 use super::observe::ClusterState;
 use super::observed::{Identity, Seat};
 use super::plan::{Gate, Plan, Step, Template};
 use super::stateful_sets::{self, TemplateNote};
 use super::validate::ValidCluster;
+use crate::context::Context;
 use crate::dataplane::{Connection, stable_message};
 use crate::faults;
 use crate::runtime::caches::{INSTANCE, namespaced_name};
@@ -297,7 +297,7 @@ impl Executor<'_> {
                 self.connection()?.declare_settings(declared_in, settings).await.map_err(data_plane)
             }
             Step::RaiseVersion { to, .. } => self.connection()?.raise_version(*to).await.map_err(data_plane),
-            Step::ReleaseFinalizer => self.release().await,
+            Step::ConfirmDeletion => self.confirm_deletion().await,
         }
     }
 
@@ -420,9 +420,9 @@ impl Executor<'_> {
         self.delete::<StatefulSet>(&present.name_any(), &present.uid().unwrap_or_default(), false).await
     }
 
-    /// Removes the finalizer. If the policy deletes data, the API server is first asked for remaining
+    /// If the policy deletes data, the API server is asked for remaining
     /// claims, because the caches may not contain a new claim yet.
-    async fn release(&self) -> StepResult {
+    async fn confirm_deletion(&self) -> StepResult {
         if self.resource.spec.claim_retention.when_deleted == Retention::Delete {
             let api: Api<PersistentVolumeClaim> = self.api();
             let own = labels::query(&labels::of_cluster(&self.name()));
@@ -431,7 +431,7 @@ impl Executor<'_> {
                 return Err((BlockedBy::Conflict, format!("Claim {} still exists.", claim.name_any())));
             }
         }
-        objects::set_finalizer(&self.context.client, self.resource, false).await.map_err(api_server)
+        Ok(())
     }
 
     async fn delete<K: ManagedObject>(&self, name: &str, uid: &str, force: bool) -> StepResult {

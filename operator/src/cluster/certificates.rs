@@ -16,33 +16,35 @@
 //! So clients have two months to get a CA before it signs.
 //!
 //! Kubernetes updates the files of a Secret in a pod within about two minutes. While the certificate
-//! between nodes is replaced, [`refresh_files`] makes it do so at once.
+//! between nodes is replaced, an annotation of the pod makes it do so at once.
+//!
+//! This file reads and writes the Secrets. The decisions are in [`plan`].
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use crds::KVCluster;
 use crds::cluster::{Certificates as DeclaredCertificates, Retention, Security};
 use futures::future::join_all;
-use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{Api, Resource, ResourceExt};
-use parking_lot::Mutex;
 use proto::PEER_NAME;
 use serde_json::json;
 
-use super::context::Context;
 use super::objects::{labels, names};
-use super::validate::{is_paused, security};
-use crate::dataplane::{BadCertificate, ClusterView, NamespacedName, PeerTls, verify_peer};
+use super::validate::security;
+use crate::context::{CertificateSecrets, Context, Data, ReadSecret};
+use crate::dataplane::{BadCertificate, ClusterView, NamespacedName, PeerTls};
+use crate::reconciler::Pass;
 use crate::runtime::caches;
 use crate::runtime::objects::{self, ObjectError};
 
 mod authority;
+mod plan;
 mod rollover;
 
 use authority::Authority;
+use plan::{Inputs, Plan, Step};
 
 /// The key of the trusted CAs in a Secret.
 pub const AUTHORITIES: &str = "ca.crt";
@@ -56,11 +58,6 @@ pub const PEERS_CHECKSUM: &str = "kv.trilith.dev/peers-checksum";
 /// How often the Secrets of a cluster are read, in seconds. They are not watched, because the operator
 /// may not list Secrets.
 const READ_INTERVAL_SECONDS: i64 = 600;
-/// How often the operator checks whether all nodes have loaded the certificates of a step, in seconds.
-const ROLLOVER_INTERVAL_SECONDS: u64 = 5;
-
-/// The data of a Secret.
-pub type Data = BTreeMap<String, ByteString>;
 
 /// What a certificate is for. It is also the name of its folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,210 +68,143 @@ pub enum Purpose {
     Peers,
 }
 
-/// Why a cluster has no usable certificates.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A Secret cannot be read or written.
-    #[error(transparent)]
-    Object(#[from] ObjectError),
-    /// The certificate of the nodes for each other is invalid.
-    #[error("the certificate in Secret {name} cannot be used: {source}")]
-    Invalid {
-        /// The name of the Secret.
-        name: String,
-        /// The cause.
-        #[source]
-        source: BadCertificate,
-    },
-    /// A certificate cannot be created.
-    #[error("a certificate cannot be created: {0}")]
-    NotCreated(#[from] rcgen::Error),
-}
-
-/// The certificates of all clusters, as they were last read.
-#[derive(Default)]
-pub struct Certificates(Mutex<BTreeMap<NamespacedName, ClusterCertificates>>);
-
-/// The certificates of a cluster.
-#[derive(Clone)]
-pub struct ClusterCertificates {
-    /// The certificate with which the operator connects to the nodes.
-    pub tls: PeerTls,
-    /// The CAs that clients need to trust. None: they could not be read yet.
-    pub client_authorities: Option<ByteString>,
-    declared: DeclaredCertificates,
-    /// The UID and the retention policy of the `KVCluster`. They determine the owner of the Secrets.
-    ownership: (Option<String>, Retention),
-    /// The certificates between nodes.
-    peers: Data,
-    /// Whether all nodes have loaded them.
-    are_loaded: bool,
-    /// Whether others take their place.
-    are_replaced: bool,
-    read_again_at: i64,
-}
-
-impl Certificates {
-    /// The certificates of a cluster. None: it has none, or they were not read yet.
-    pub fn get(&self, cluster: &NamespacedName) -> Option<ClusterCertificates> {
-        self.0.lock().get(cluster).cloned()
+/// The Secrets of a cluster, which are read again if that is due. None: the cluster has no certificates.
+pub async fn observe(pass: &Pass<'_>, cluster: &KVCluster) -> Option<CertificateSecrets> {
+    let (context, now) = (pass.context, pass.now.as_second());
+    let known = context.certificates.lock().get(&pass.cluster).cloned();
+    // While security is switched off, the nodes still need the last certificates.
+    let Some(security) = security(cluster) else { return known };
+    let read_for = (cluster.uid(), security.certificates.clone());
+    let same_spec = known.as_ref().filter(|known| known.read_for == read_for);
+    if same_spec.is_some_and(|known| now < known.read_again_at) {
+        return known;
     }
+    let source = |purpose: Purpose| {
+        read(
+            context,
+            cluster,
+            purpose.source(&pass.cluster.name, &security),
+            purpose.declared(&security).is_some(),
+        )
+    };
+    let (clients, peers_source) = (source(Purpose::Clients).await, source(Purpose::Peers).await);
+    let peers = read(context, cluster, names::certificate(&pass.cluster.name, Purpose::Peers), false).await;
+    let in_use = data_of(&peers).cloned().or_else(|| known.as_ref()?.in_use.clone());
+    let earlier = same_spec.filter(|known| known.in_use.is_some());
+    let tls = in_use.as_ref().or(data_of(&peers_source)).and_then(|data| peer_tls(data).ok());
+    let authorities = data_of(&clients).map(|data| data.get(AUTHORITIES).cloned().unwrap_or_default());
+    let secrets = CertificateSecrets {
+        changed_at: earlier.map_or(0, |known| if known.in_use == in_use { known.changed_at } else { now }),
+        tls: tls.or_else(|| known.as_ref()?.tls.clone()),
+        client_authorities: authorities.or_else(|| known?.client_authorities),
+        read_again_at: now + READ_INTERVAL_SECONDS,
+        read_for,
+        clients,
+        peers_source,
+        peers,
+        in_use,
+    };
+    context.certificates.lock().insert(pass.cluster.clone(), secrets.clone());
+    Some(secrets)
+}
 
-    /// Records whether all nodes have loaded the certificates. If others take their place, the next step
-    /// can follow.
-    pub fn observe(&self, cluster: &NamespacedName, view: &ClusterView) {
-        if let Some(known) = self.0.lock().get_mut(cluster) {
-            let checksum = checksum(&known.peers);
-            known.are_loaded = view.nodes.values().all(|node| node.alive && node.peers_checksum == checksum);
-            if known.are_loaded && known.are_replaced {
-                known.read_again_at = 0;
+/// Plans and applies steps until the certificates are current, or wait for the nodes. Returns the last plan. After
+/// a failure, the previous certificates stay in use.
+pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&ClusterView>) -> Plan {
+    let (mut last, mut has_written) = (Plan::default(), false);
+    let pods = caches::of_cluster(&pass.context.caches.pods, &pass.cluster);
+    // A certificate is issued, stored for the nodes, and announced to their pods.
+    for round in 0..3 {
+        let Some(secrets) = observe(pass, cluster).await else { break };
+        let (is_paused, now) = (pass.is_paused, pass.now.as_second());
+        last = plan::plan(&Inputs {
+            cluster,
+            secrets: &secrets,
+            view: view.take(),
+            pods: &pods,
+            is_paused,
+            now,
+        });
+        let (mut has_changed, mut has_failed) = (false, false);
+        for step in &last.steps {
+            match apply(pass, cluster, &secrets, step).await {
+                Ok(()) => has_changed |= !matches!(step, Step::UpdateFiles { .. }),
+                Err(why) => (last.problem, has_failed) = (Some(why), true),
             }
         }
-    }
-
-    /// The seconds until the next step in the replacement of the certificate between nodes, or until the
-    /// next check whether it can follow.
-    pub fn next_step_in(&self, cluster: &NamespacedName) -> Option<u64> {
-        let certificates = self.0.lock();
-        let known = certificates.get(cluster).filter(|known| known.are_replaced)?;
-        Some(if known.are_loaded { 0 } else { ROLLOVER_INTERVAL_SECONDS })
-    }
-
-    /// Removes the certificates of a deleted cluster.
-    pub fn forget(&self, cluster: &NamespacedName) {
-        self.0.lock().remove(cluster);
-    }
-}
-
-/// Reads the certificates of a cluster, and creates or renews them if needed. After a failure, the
-/// previous ones stay in use. This does not depend on a valid spec: otherwise a mistake in it would stop
-/// the cluster once its certificates expire.
-pub async fn refresh(context: &Context, cluster: &KVCluster, now: i64) -> Result<(), Error> {
-    let Some(security) = security(cluster) else { return Ok(()) };
-    let key = caches::namespaced_name(cluster);
-    let known = context.certificates.get(&key);
-    let ownership = (cluster.uid(), cluster.spec.claim_retention.when_deleted);
-    let is_current = |known: &ClusterCertificates| {
-        known.declared == security.certificates && known.ownership == ownership && now < known.read_again_at
-    };
-    if known.as_ref().is_some_and(is_current) {
-        return Ok(());
-    }
-    let clients = read_or_renew(context, cluster, &security, Purpose::Clients, now).await;
-    let declared = read_or_renew(context, cluster, &security, Purpose::Peers, now).await;
-    let declared = declared.and_then(|data| {
-        let invalid =
-            |source| Error::Invalid { name: Purpose::Peers.source(&cluster.name_any(), &security), source };
-        peer_tls(&data).map_err(invalid)?;
-        verify_peer(bytes(&data, AUTHORITIES), bytes(&data, CERTIFICATE), now).map_err(invalid)?;
-        Ok(for_nodes(&data))
-    });
-    // The operator must reach the nodes even if a declared Secret is missing or invalid.
-    let Some(peers) = roll_out(context, cluster, declared.as_ref().ok(), known.as_ref(), now).await? else {
-        return declared.and(clients).map(drop);
-    };
-    let name = || names::certificate(&cluster.name_any(), Purpose::Peers);
-    let tls = peer_tls(&peers).map_err(|source| Error::Invalid { name: name(), source })?;
-    let are_replaced = declared.as_ref().is_ok_and(|declared| *declared != peers);
-    let interval = if clients.is_ok() && declared.is_ok() { READ_INTERVAL_SECONDS } else { 0 };
-    let client_authorities = match &clients {
-        Ok(clients) => Some(clients.get(AUTHORITIES).cloned().unwrap_or_default()),
-        Err(_) => known.as_ref().and_then(|known| known.client_authorities.clone()),
-    };
-    let certificates = ClusterCertificates {
-        tls,
-        client_authorities,
-        declared: security.certificates,
-        ownership,
-        are_loaded: known.is_some_and(|known| known.are_loaded && known.peers == peers),
-        peers,
-        are_replaced,
-        read_again_at: now + interval,
-    };
-    context.certificates.0.lock().insert(key, certificates);
-    declared.and(clients).map(drop)
-}
-
-/// Takes the next step from the certificates between nodes to the declared ones. Returns those that the
-/// nodes get now. None: there are none.
-async fn roll_out(
-    context: &Context,
-    cluster: &KVCluster,
-    declared: Option<&Data>,
-    known: Option<&ClusterCertificates>,
-    now: i64,
-) -> Result<Option<Data>, Error> {
-    let mut secret = empty_secret(cluster, names::certificate(&cluster.name_any(), Purpose::Peers));
-    let present = objects::get_ours(&context.client, &secret).await?;
-    // If the Secret was deleted, the nodes still use its content.
-    let stored = present.as_ref().and_then(|present| present.data.clone());
-    let current = stored.or_else(|| known.map(|known| known.peers.clone()));
-    let next = match (current, declared) {
-        (Some(current), Some(declared)) => {
-            let are_loaded = known.is_some_and(|known| known.are_loaded && known.peers == current);
-            rollover::next(&current, declared, are_loaded, now)
+        if (has_changed || last.problem.is_some())
+            && let Some(known) = pass.context.certificates.lock().get_mut(&pass.cluster)
+        {
+            known.read_again_at = 0;
         }
-        (Some(data), None) => data,
-        (None, Some(declared)) => declared.clone(),
-        (None, None) => return Ok(None),
-    };
-    secret.data = Some(next.clone());
-    objects::apply_secret(&context.client, present.as_ref(), &secret).await?;
-    Ok(Some(next))
-}
-
-/// Makes Kubernetes update the files of all pods now, while the certificate between nodes is replaced.
-pub async fn refresh_files(context: &Context, cluster: &NamespacedName) {
-    let known = context.certificates.get(cluster).filter(|known| known.are_replaced);
-    let Some(checksum) = known.map(|known| checksum(&known.peers).to_string()) else { return };
-    let api: Api<Pod> = Api::namespaced(context.client.clone(), &cluster.namespace);
-    let patch = json!({ "metadata": { "annotations": { PEERS_CHECKSUM: checksum } } });
-    let pods = caches::of_cluster(&context.caches.pods, cluster);
-    let outdated = pods.iter().filter(|pod| pod.annotations().get(PEERS_CHECKSUM) != Some(&checksum));
-    let names: Vec<String> = outdated.map(|pod| pod.name_any()).collect();
-    for result in join_all(names.iter().map(|name| objects::merge_patch(&api, name, &patch))).await {
-        // Without it, the files are updated later.
-        if let Err(error) = result {
-            tracing::debug!(%error, cluster = cluster.name, "cannot annotate a pod");
+        has_written |= has_changed;
+        // The first plan can be from Secrets that have changed since they were read.
+        if !(has_changed || has_failed && round == 0) {
+            break;
         }
     }
+    if let Some(problem) = &last.problem {
+        tracing::warn!(problem, cluster = pass.cluster.name, "the certificates cannot be refreshed");
+    }
+    // The operator's own connection gets new certificates in the next reconcile.
+    Plan { requeue: if has_written { Some(1) } else { last.requeue }, ..last }
 }
 
-async fn read_or_renew(
-    context: &Context,
-    cluster: &KVCluster,
-    security: &Security,
-    purpose: Purpose,
-    now: i64,
-) -> Result<Data, Error> {
-    let (cluster_name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
-    let name = purpose.source(&cluster_name, security);
-    if purpose.declared(security).is_some() {
-        let api: Api<Secret> = Api::namespaced(context.client.clone(), &namespace);
-        let rejected = |source| ObjectError::Rejected {
+async fn read(context: &Context, cluster: &KVCluster, name: String, is_declared: bool) -> ReadSecret {
+    let secret = if is_declared {
+        let api: Api<Secret> =
+            Api::namespaced(context.client.clone(), &cluster.namespace().unwrap_or_default());
+        let secret = api.get(&name).await.map(Some);
+        secret.map_err(|error| ObjectError::Rejected {
             kind: "Secret".to_owned(),
-            name: name.clone(),
-            source: Box::new(source),
-        };
-        return Ok(api.get(&name).await.map_err(rejected)?.data.unwrap_or_default());
-    }
-    let mut secret = empty_secret(cluster, name);
-    let present = objects::get_ours(&context.client, &secret).await?;
-    let data = present.as_ref().and_then(|present| present.data.clone()).unwrap_or_default();
-    let hosts = purpose.hosts(&namespace, &cluster_name);
-    let renewed = match Authority::read(&data) {
-        Some(authority) => authority.renew(hosts, now)?,
-        None if is_paused(&cluster.metadata) => return Ok(data),
-        None => Some(Authority::create(hosts, now)?),
+            name,
+            source: Box::new(error),
+        })
+    } else {
+        objects::get_ours(&context.client, &empty_secret(cluster, name)).await
     };
-    let is_renewed = renewed.is_some();
-    let data = renewed.map_or(data, Authority::into_data);
-    secret.data = Some(data.clone());
-    objects::apply_secret(&context.client, present.as_ref(), &secret).await?;
-    if is_renewed {
-        tracing::info!(cluster = cluster_name, secret = secret.name_any(), "certificate renewed");
-    }
-    Ok(data)
+    secret.map_err(|error| error.to_string())
+}
+
+async fn apply(
+    pass: &Pass<'_>,
+    cluster: &KVCluster,
+    secrets: &CertificateSecrets,
+    step: &Step,
+) -> Result<(), String> {
+    let (client, NamespacedName { namespace, name }) = (&pass.context.client, &pass.cluster);
+    let (secret, present, data) = match step {
+        Step::Issue(purpose) => {
+            let (present, hosts, now) =
+                (purpose.source_in(secrets), purpose.hosts(namespace, name), pass.now.as_second());
+            let issued = match data_of(present).and_then(Authority::read) {
+                Some(authority) => authority.renew(hosts, now),
+                None => Authority::create(hosts, now),
+            };
+            let issued = issued.map_err(|error| format!("a certificate cannot be created: {error}"))?;
+            (purpose.authority(name), present, Some(issued.into_data()))
+        }
+        Step::SetOwner(purpose) => {
+            let present = purpose.source_in(secrets);
+            (purpose.authority(name), present, data_of(present).cloned())
+        }
+        Step::RollOut(data) => (names::certificate(name, Purpose::Peers), &secrets.peers, Some(data.clone())),
+        Step::UpdateFiles { pods, checksum } => {
+            let api: Api<Pod> = Api::namespaced(client.clone(), namespace);
+            let patch = json!({ "metadata": { "annotations": { PEERS_CHECKSUM: checksum } } });
+            // After an error, the files are updated later.
+            join_all(pods.iter().map(|pod| objects::merge_patch(&api, pod, &patch))).await;
+            return Ok(());
+        }
+    };
+    let secret = Secret { data, ..empty_secret(cluster, secret) };
+    objects::apply_secret(client, present.as_ref()?.as_ref(), &secret)
+        .await
+        .map_err(|error| error.to_string())
+}
+
+fn data_of(secret: &ReadSecret) -> Option<&Data> {
+    secret.as_ref().ok()?.as_ref()?.data.as_ref()
 }
 
 /// The CAs live as long as the data: Kubernetes deletes their Secrets with the cluster only if the claims are
@@ -309,11 +239,6 @@ fn for_nodes(data: &Data) -> Data {
     files.iter().filter_map(|file| data.get_key_value(*file)).map(|(k, v)| (k.clone(), v.clone())).collect()
 }
 
-/// As nodes report it for the certificates that they have loaded.
-fn checksum(data: &Data) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(bytes(data, AUTHORITIES)), bytes(data, CERTIFICATE))
-}
-
 fn bytes<'a>(data: &'a Data, key: &str) -> &'a [u8] {
     data.get(key).map_or(&[], |value| &value.0)
 }
@@ -330,10 +255,20 @@ impl Purpose {
 
     /// The name of the Secret with the declared certificate, or with the CA of the operator.
     fn source(self, cluster: &str, security: &Security) -> String {
-        match (self, &security.certificates.peers) {
-            (Self::Clients, _) => self.secret(cluster, &security.certificates),
-            (Self::Peers, Some(declared)) => declared.clone(),
-            (Self::Peers, None) => names::peers_authority(cluster),
+        self.declared(security).cloned().unwrap_or_else(|| self.authority(cluster))
+    }
+
+    fn authority(self, cluster: &str) -> String {
+        match self {
+            Self::Clients => names::certificate(cluster, self),
+            Self::Peers => names::peers_authority(cluster),
+        }
+    }
+
+    fn source_in(self, secrets: &CertificateSecrets) -> &ReadSecret {
+        match self {
+            Self::Clients => &secrets.clients,
+            Self::Peers => &secrets.peers_source,
         }
     }
 

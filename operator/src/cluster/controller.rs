@@ -1,15 +1,13 @@
 //! Reconciles a cluster: observe, validate, plan, apply, update the status.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use crds::annotations::{FINALIZER, SECURITY};
-use crds::cluster::{Security, SecurityMode};
+use crds::annotations::SECURITY;
+use crds::cluster::{Retention, Security, SecurityMode};
 use crds::conditions::{Reason, merge_conditions};
 use crds::{KVCluster, KVClusterStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
-use kube::runtime::controller::Action;
 use kube::{Api, Resource, ResourceExt};
 use proto::v1::ClusterEvent;
 use proto::v1::problem::Kind as ProblemKind;
@@ -17,20 +15,19 @@ use serde_json::json;
 
 use super::apply::{BlockedBy, Executor, Outcome};
 use super::certificates;
-use super::context::{Context, Monitored};
 use super::intent::Intent;
 use super::observe::{self, ClusterState};
 use super::owned_objects;
 use super::plan::{Plan, Problem, Restore, Step, plan, plan_deletion, restore_state};
 use super::stateful_sets;
 use super::status::{Facts, Report, deletion_report, invalid_report, metrics_refresh_in, status, tag};
-use super::validate::{Invalid, ValidCluster, is_paused, validate};
+use super::validate::{Invalid, ValidCluster, validate};
+use crate::context::{Context, Monitored};
 use crate::dataplane::NamespacedName;
+use crate::reconciler::{Next, Pass, RESYNC_INTERVAL, Reconciled};
 use crate::runtime::caches;
 use crate::runtime::objects::{self, ObjectError};
 
-/// The interval between reconciles of an idle cluster.
-pub const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
 /// The delay before a step is retried that the data plane does not allow yet.
 const SAFETY_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The delay before a new plan is made because the observed state was outdated. A watch event
@@ -41,50 +38,53 @@ const PROBLEM_REQUEUE_SECONDS: u64 = 30;
 /// How often the operator checks whether the kind `ServiceMonitor` exists, in seconds.
 const KIND_CHECK_INTERVAL_SECONDS: i64 = 600;
 
-/// Why a reconcile failed.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The API server did not respond, or rejected a request that does not depend on the spec.
-    #[error("a request to the API server failed: {0}")]
-    Api(#[from] kube::Error),
-}
+impl Reconciled for KVCluster {
+    const REPORTS_WHILE_PAUSED: bool = true;
 
-/// Reconciles a cluster.
-pub async fn reconcile(resource: Arc<KVCluster>, context: Arc<Context>) -> Result<Action, Error> {
-    context.metrics.reconcile("KVCluster");
-    reconcile_at(resource, &context, Timestamp::now()).await
-}
-
-async fn reconcile_at(resource: Arc<KVCluster>, context: &Context, now: Timestamp) -> Result<Action, Error> {
-    let key = caches::namespaced_name(&*resource);
-    let mut found = observe::objects(&context.caches, &resource, now.as_second());
-    if resource.metadata.deletion_timestamp.is_some() {
-        return Box::pin(reconcile_deletion(&resource, context, &found, now)).await;
+    fn cluster_name(&self) -> Option<&str> {
+        None
     }
-    let resource = declare_security(context, resource, &found).await?;
-    let certified = certificates::refresh(context, &resource, now.as_second()).await;
-    let recorded = recorded_image(&resource, &found);
-    let cluster = match validate(&resource, &context.node_image, recorded.as_deref()) {
+
+    fn needs_finalizer(&self, _: &Pass<'_>) -> bool {
+        self.spec.claim_retention.when_deleted == Retention::Delete
+    }
+
+    async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<Next> {
+        let found = observe::objects(&pass.context.caches, self, pass.now.as_second());
+        if pass.is_deleted {
+            return Box::pin(reconcile_deletion(self, pass, &found)).await;
+        }
+        let resource = declare_security(pass, self.clone(), &found).await?;
+        Box::pin(reconcile_spec(&resource, pass, found)).await
+    }
+
+    fn forget(context: &Context, key: &NamespacedName) {
+        context.forget(key);
+    }
+}
+
+async fn reconcile_spec(
+    resource: &KVCluster,
+    pass: &Pass<'_>,
+    mut found: ClusterState,
+) -> kube::Result<Next> {
+    let (context, key, now) = (pass.context, &pass.cluster, pass.now);
+    let tls = certificates::observe(pass, resource).await.and_then(|secrets| secrets.tls);
+    observe::query_data_plane(&context.connections, key, tls, &mut found).await;
+    // Certificates have a plan of their own. Otherwise a mistake in the spec would stop the cluster once they expire.
+    let certified = certificates::reconcile(pass, resource, found.observed.data.known()).await;
+    let recorded = recorded_image(resource, &found);
+    let cluster = match validate(resource, &context.node_image, recorded.as_deref()) {
         Ok(cluster) => cluster,
         Err(invalid) => {
-            if let Err(error) = certified {
-                tracing::warn!(%error, cluster = key.name, "cannot refresh certificates");
-            }
-            return report_invalid(&resource, context, &invalid, now).await;
+            report_invalid(resource, context, &invalid, now).await?;
+            return Ok(next_reconcile(certified.requeue, &Outcome::default(), false));
         }
     };
-    if !cluster.paused {
-        objects::set_finalizer(&context.client, &*resource, cluster.deletes_claims()).await?;
-    }
     observe::find_missing_secret(&context.client, &cluster, &mut found).await;
-    let tls = context.certificates.get(&key).map(|certificates| certificates.tls);
-    observe::query_data_plane(&context.connections, &key, tls, &mut found).await;
     if let Some(view) = found.observed.data.known() {
-        context.certificates.observe(&key, view);
-        context.queue_outdated_tables(&key, &view.tables);
+        context.queue_outdated_tables(key, &view.tables);
     }
-    certificates::refresh_files(context, &key).await;
-
     let intent = Intent::from(&cluster);
     if let Some(Restore::Searching(own)) = restore_state(&intent, &found.observed) {
         found.observed.predecessor =
@@ -92,7 +92,7 @@ async fn reconcile_at(resource: Arc<KVCluster>, context: &Context, now: Timestam
     }
     let plan = plan(&intent, &found.observed);
     let (outcome, refused) = Box::pin(execute(&resource, context, &cluster, &found, &plan)).await;
-    let refused = refused.or_else(|| Some((Reason::CertificatesMissing, certified.err()?.to_string())));
+    let refused = refused.or_else(|| Some((Reason::CertificatesMissing, certified.problem?)));
 
     let facts = Facts {
         cluster: &cluster,
@@ -113,44 +113,34 @@ async fn reconcile_at(resource: Arc<KVCluster>, context: &Context, now: Timestam
     let view = found.observed.data.known();
     let unsolved = view.filter(|view| !view.problems.is_empty()).map(|_| PROBLEM_REQUEUE_SECONDS);
     update_status(context, &resource, &before, after).await?;
-    let rollover = context.certificates.next_step_in(&key);
-    let planned = plan.requeue.into_iter().chain(stale).chain(unsolved).chain(rollover).min();
-    Ok(next_reconcile(context, &key, planned, &outcome, refused.is_some()))
+    let planned = plan.requeue.into_iter().chain(stale).chain(unsolved).chain(certified.requeue).min();
+    Ok(next_reconcile(planned, &outcome, refused.is_some()))
 }
 
 /// Records that a new cluster requires TLS and authentication from the start, unless its spec says
-/// otherwise. Clusters that were created before stay as they are.
+/// otherwise. A running cluster that is open stays so.
 async fn declare_security(
-    context: &Context,
-    mut resource: Arc<KVCluster>,
+    pass: &Pass<'_>,
+    mut resource: KVCluster,
     found: &ClusterState,
-) -> Result<Arc<KVCluster>, kube::Error> {
+) -> kube::Result<KVCluster> {
     let is_other = |security: &Security| security.mode != SecurityMode::Required;
     let is_decided = resource.spec.security.as_ref().is_some_and(is_other)
         || resource.annotations().contains_key(SECURITY);
     let exists = !found.sets.is_empty() || found.observed.recorded.cluster_version.is_some();
     // The cache may not have the annotation of a new cluster yet, and `kubectl replace` removes it.
     let is_open = exists && !found.observed.recorded.is_secure && !found.starts_secure();
-    if is_decided || is_open || is_paused(&resource.metadata) {
+    if is_decided || is_open || pass.is_paused {
         return Ok(resource);
     }
-    let api: Api<KVCluster> =
-        Api::namespaced(context.client.clone(), &resource.namespace().unwrap_or_default());
+    let api: Api<KVCluster> = Api::namespaced(pass.context.client.clone(), &pass.cluster.namespace);
     let exactly = resource.resource_version();
     let patch =
         json!({ "metadata": { "annotations": { SECURITY: "Required" }, "resourceVersion": exactly } });
     let patched = objects::merge_patch(&api, &resource.name_any(), &patch).await?;
-    let changed = Arc::make_mut(&mut resource);
-    changed.metadata.resource_version = patched.metadata.resource_version;
-    changed.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
+    resource.metadata.resource_version = patched.metadata.resource_version;
+    resource.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
     Ok(resource)
-}
-
-/// Handles a failed reconcile.
-pub fn on_error(resource: Arc<KVCluster>, error: &Error, context: Arc<Context>) -> Action {
-    context.metrics.error("KVCluster");
-    tracing::warn!(%error, cluster = resource.name_any(), "reconciling a cluster failed");
-    Action::requeue(context.failing.failed(caches::namespaced_name(&*resource)))
 }
 
 async fn execute(
@@ -175,18 +165,18 @@ async fn execute(
     };
     let api_server = |error: kube::Error| (Reason::ObjectRejected, objects::api_error_message(&error));
     note(owned_objects::apply(context, cluster, &found.observed).await.map_err(object));
-    let hands = Executor::new(context, resource, Some(cluster), found, plan);
-    let outcome = hands.execute().await;
+    let executor = Executor::new(context, resource, Some(cluster), found, plan);
+    let outcome = executor.execute().await;
     // A step may have changed a StatefulSet that the cache still shows unchanged.
     if plan.steps.is_empty() {
-        note(hands.apply_stateful_sets().await.map_err(object));
+        note(executor.apply_stateful_sets().await.map_err(object));
         note(
             owned_objects::prune(&context.client, &context.caches, cluster, found).await.map_err(api_server),
         );
         let now = Timestamp::from_second(found.observed.now).unwrap_or_default();
         note(apply_service_monitor(context, cluster, now).await.map_err(object));
     }
-    if let Some((reason, why)) = refused.as_ref().filter(|(_, why)| !hands.is_in_status(why)) {
+    if let Some((reason, why)) = refused.as_ref().filter(|(_, why)| !executor.is_in_status(why)) {
         context.events.publish_warning(&resource.object_ref(&()), reason.as_str(), why).await;
     }
     (outcome, refused)
@@ -222,37 +212,27 @@ async fn apply_service_monitor(
     Ok(())
 }
 
-/// Reconciles a cluster that is being deleted.
 async fn reconcile_deletion(
     resource: &KVCluster,
-    context: &Context,
+    pass: &Pass<'_>,
     found: &ClusterState,
-    now: Timestamp,
-) -> Result<Action, Error> {
-    let key = caches::namespaced_name(resource);
-    if !resource.finalizers().iter().any(|finalizer| finalizer == FINALIZER) {
-        context.forget(&key);
-        return Ok(Action::await_change());
-    }
+) -> kube::Result<Next> {
     // The current policy counts: if it was changed to Retain, the data is kept.
-    let delete = resource.spec.claim_retention.when_deleted == crds::cluster::Retention::Delete;
-    let paused = is_paused(&resource.metadata);
+    let delete = resource.needs_finalizer(pass);
     // The Secrets of the CAs must lose their owner before it is gone.
-    if !delete && let Err(error) = certificates::refresh(context, resource, now.as_second()).await {
-        tracing::warn!(%error, cluster = key.name, "cannot keep the certificates");
+    if !delete && certificates::reconcile(pass, resource, None).await.changes_owner() {
+        return Ok(Next::FAILED);
     }
-    let plan = if paused { Plan::default() } else { plan_deletion(&found.observed, delete) };
-    let hands = Executor::new(context, resource, None, found, &plan);
-    let outcome = hands.execute().await;
-    if !outcome.done.contains(&Step::ReleaseFinalizer) {
-        let before = resource.status.clone().unwrap_or_default();
-        let generation = resource.metadata.generation.unwrap_or_default();
-        let report = deletion_report(&plan, &outcome, paused);
-        update_status(context, resource, &before, with_report(&before, report, generation, now)).await?;
-        return Ok(next_reconcile(context, &key, plan.requeue, &outcome, false));
+    let plan = if pass.is_paused { Plan::default() } else { plan_deletion(&found.observed, delete) };
+    let outcome = Executor::new(pass.context, resource, None, found, &plan).execute().await;
+    if outcome.done.contains(&Step::ConfirmDeletion) {
+        return Ok(Next::Done);
     }
-    context.forget(&key);
-    Ok(Action::await_change())
+    let before = resource.status.clone().unwrap_or_default();
+    let generation = resource.metadata.generation.unwrap_or_default();
+    let after = with_report(&before, deletion_report(&plan, &outcome, pass.is_paused), generation, pass.now);
+    update_status(pass.context, resource, &before, after).await?;
+    Ok(next_reconcile(plan.requeue, &outcome, false))
 }
 
 async fn report_invalid(
@@ -260,7 +240,7 @@ async fn report_invalid(
     context: &Context,
     invalid: &Invalid,
     now: Timestamp,
-) -> Result<Action, Error> {
+) -> kube::Result<()> {
     let report = invalid_report(invalid);
     let before = resource.status.clone().unwrap_or_default();
     let generation = resource.metadata.generation.unwrap_or_default();
@@ -268,8 +248,7 @@ async fn report_invalid(
     if after != before {
         context.events.publish_warning(&resource.object_ref(&()), "Invalid", &invalid.to_string()).await;
     }
-    update_status(context, resource, &before, after).await?;
-    Ok(Action::requeue(RESYNC_INTERVAL))
+    update_status(context, resource, &before, after).await
 }
 
 /// Updates the status and the metrics of a cluster.
@@ -390,25 +369,13 @@ fn recorded_image(resource: &KVCluster, found: &ClusterState) -> Option<String> 
     ran_well.then_some(recorded)
 }
 
-fn next_reconcile(
-    context: &Context,
-    key: &NamespacedName,
-    planned: Option<u64>,
-    outcome: &Outcome,
-    refused: bool,
-) -> Action {
-    let soon = match outcome.blocked.as_ref().map(|held| held.by) {
-        Some(BlockedBy::Conflict) if !refused => Some(CONFLICT_RETRY_DELAY),
-        Some(BlockedBy::SafetyCheck) if !refused => Some(SAFETY_RETRY_DELAY),
-        Some(_) => Some(context.failing.failed(key.clone())),
-        None if refused => Some(context.failing.failed(key.clone())),
-        None => {
-            context.failing.forget(key);
-            None
-        }
-    };
-    let planned = planned.map_or(RESYNC_INTERVAL, Duration::from_secs);
-    Action::requeue(soon.unwrap_or(planned).min(RESYNC_INTERVAL))
+fn next_reconcile(planned: Option<u64>, outcome: &Outcome, refused: bool) -> Next {
+    match outcome.blocked.as_ref().map(|held| held.by) {
+        Some(BlockedBy::Conflict) if !refused => Next::Retry(CONFLICT_RETRY_DELAY),
+        Some(BlockedBy::SafetyCheck) if !refused => Next::Retry(SAFETY_RETRY_DELAY),
+        None if !refused => Next::After(planned.map_or(RESYNC_INTERVAL, Duration::from_secs)),
+        _ => Next::FAILED,
+    }
 }
 
 #[cfg(test)]

@@ -9,13 +9,13 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{DynamicObject, Patch, PatchParams};
 use kube::{Api, Client, ResourceExt};
 
-use super::context::Context;
 use super::objects::{
     config_map, disruption_budget, network_policy, service, service_account, service_monitor,
 };
 use super::observe::ClusterState;
 use super::observed::Observed;
 use super::validate::ValidCluster;
+use crate::context::Context;
 use crate::dataplane::NamespacedName;
 use crate::runtime::caches::{Caches, of_cluster};
 use crate::runtime::objects::{self, MANAGER, ObjectError};

@@ -8,22 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use crds::annotations::{APPROVED_PLAN, FENCED, PAUSED, RESTARTED_AT, SECURITY};
+use crds::annotations::{APPROVED_PLAN, FENCED, RESTARTED_AT, SECURITY};
 use crds::cluster::{
     Certificates, ClaimRetention, ClusterVersion, Engine, ImagePullPolicy, LeaderTransferTimeoutAction,
     Listeners, MAX_CLUSTER_AND_POOL_NAME_LEN, MAX_CLUSTER_NAME_LEN, MAX_NODES, MaintenanceWindow,
-    NODES_SUFFIX, NetworkAccess, Pool, Rebalance, RebalanceMode, Repair, Retention, Rollout, Security,
-    SecurityMode, ServiceAccount, SettingValue, Spread, Unavailability, UpdatePolicy, Weekday,
+    NODES_SUFFIX, NetworkAccess, Pool, Rebalance, RebalanceMode, Repair, Rollout, Security, SecurityMode,
+    ServiceAccount, SettingValue, Spread, Unavailability, UpdatePolicy, Weekday,
 };
 use crds::conditions::{ConditionType, find_condition};
 use crds::{ByteQuantity, KVCluster, KVClusterSpec, TimeSpan};
 use k8s_openapi::api::core::v1::LocalObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Resource;
 use placement::ClusterId;
 use proto::settings::{Scope, scope_of};
 
 use super::windows::{Window, Windows};
+use crate::reconciler::is_paused;
 
 mod backup;
 mod engine;
@@ -280,7 +281,7 @@ pub fn validate(
         service_monitor,
         network_policy: spec.network_policy.clone(),
         service_account: spec.service_account.clone(),
-        paused: is_paused(&cluster.metadata),
+        paused: is_paused(cluster),
     })
 }
 
@@ -293,11 +294,6 @@ impl ValidCluster {
     /// The declared number of nodes.
     pub fn nodes(&self) -> u32 {
         self.pools.iter().map(|pool| pool.replicas).sum()
-    }
-
-    /// Whether the claims are deleted together with the `KVCluster`.
-    pub fn deletes_claims(&self) -> bool {
-        self.claim_retention.when_deleted == Retention::Delete
     }
 }
 
@@ -324,12 +320,6 @@ impl From<&str> for Fence {
         }
         fence
     }
-}
-
-/// Whether the operator is paused for a resource.
-pub fn is_paused(metadata: &ObjectMeta) -> bool {
-    let annotations = metadata.annotations.as_ref();
-    annotations.and_then(|all| all.get(PAUSED)).is_some_and(|value| value != "false")
 }
 
 /// The declared security, or that with which the operator created the cluster.

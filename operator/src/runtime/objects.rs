@@ -95,7 +95,7 @@ pub async fn patch_status<K: ManagedObject, S: PartialEq + Serialize>(
 /// retried.
 pub async fn set_finalizer<K: ManagedObject>(
     client: &Client,
-    resource: &K,
+    resource: &mut K,
     present: bool,
 ) -> Result<(), kube::Error> {
     let mut finalizers = resource.finalizers().to_vec();
@@ -110,10 +110,11 @@ pub async fn set_finalizer<K: ManagedObject>(
     let patch =
         json!({ "metadata": { "finalizers": finalizers, "resourceVersion": resource.resource_version() } });
     match merge_patch(&api, &resource.name_any(), &patch).await {
-        Ok(_) => Ok(()),
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-        Err(error) => Err(error),
+        Ok(patched) => resource.meta_mut().resource_version = patched.resource_version(),
+        Err(kube::Error::Api(status)) if status.code == 404 => {}
+        Err(error) => return Err(error),
     }
+    Ok(())
 }
 
 /// Changes only the fields of an object that are in the patch.

@@ -13,11 +13,10 @@ use tokio::sync::Semaphore;
 use trilith_client::Error;
 
 use super::plan::{Plan, Step};
-use crate::cluster::context::Context;
+use crate::context::Context;
 use crate::dataplane::{Index, Member, stable_message};
 use crate::faults;
 use crate::runtime::caches::in_namespace_of;
-use crate::runtime::objects;
 
 /// The maximum number of tables that are created at the same time, in all clusters together. Each
 /// new partition elects a leader and syncs its log, which slows down the others.
@@ -85,9 +84,7 @@ pub async fn execute(context: &Context, table: &KVTable, plan: &Plan) -> Outcome
             Ok(()) => {
                 context.metrics.step(step.name());
                 tracing::info!(table = table.name_any(), step = step.name(), "{step}");
-                if !matches!(step, Step::AddFinalizer | Step::RemoveFinalizer) {
-                    context.events.publish_normal(&reference, "Table", &step.to_string()).await;
-                }
+                context.events.publish_normal(&reference, "Table", &step.to_string()).await;
                 faults::after(fault, step.name());
                 outcome.done.push(step.clone());
             }
@@ -159,8 +156,6 @@ async fn execute_step(context: &Context, table: &KVTable, step: &Step) -> Result
             member(context, table).await?.alter_table(request).await?;
         }
         Step::Drop { name } => member(context, table).await?.drop_table(name).await?,
-        Step::AddFinalizer => objects::set_finalizer(&context.client, table, true).await?,
-        Step::RemoveFinalizer => objects::set_finalizer(&context.client, table, false).await?,
     }
     Ok(())
 }

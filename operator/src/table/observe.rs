@@ -5,16 +5,15 @@ use std::collections::BTreeSet;
 use crds::KVTable;
 use crds::conditions::{ConditionType, Reason, find_condition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use placement::NodeId;
 use proto::v1::{IndexStatus, KeyCount, KeyCounting, PartitionStatus, RestoreProgress, TableRestore};
 
-use crate::cluster::context::Context;
 use crate::cluster::plan::RESTORE_RETRY_SECONDS;
-use crate::cluster::validate::{is_being_restored, is_paused};
+use crate::cluster::validate::is_being_restored;
+use crate::context::Context;
 use crate::dataplane::{TableView, stable_message, table_view};
-use crate::runtime::caches::in_namespace_of;
+use crate::reconciler::Pass;
 use crate::runtime::status_metrics;
 
 /// The observed state of a table.
@@ -81,17 +80,16 @@ const UNAVAILABLE_AFTER_SECONDS: i64 = 10;
 
 /// Reads the state of a table. None: the cluster is available, but this operator has just started
 /// and is not connected to it yet.
-pub async fn observe(context: &Context, table: &KVTable, now: Timestamp) -> Option<Observed> {
-    let key = in_namespace_of(table, &table.spec.cluster);
+pub async fn observe(pass: &Pass<'_>, table: &KVTable) -> Option<Observed> {
+    let (context, key, now) = (pass.context, pass.cluster.clone(), pass.now);
     let mut observed = Observed {
         claimants: claimants(context, table),
-        paused: is_paused(&table.metadata),
+        paused: pass.is_paused,
         has_existed: table.status.as_ref().is_some_and(|status| status.table_id.is_some()),
         used_restore: table.status.as_ref().and_then(|status| status.observed_restore.clone()),
         ..Observed::default()
     };
     let Some(cluster) = context.caches.cluster(&key) else { return Some(observed) };
-    observed.paused |= is_paused(&cluster.metadata);
     if cluster.metadata.deletion_timestamp.is_some() {
         observed.cluster = Cluster::Deleting;
         return Some(observed);

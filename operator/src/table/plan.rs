@@ -39,10 +39,6 @@ pub enum Step {
         /// The name of the table.
         name: String,
     },
-    /// Adds a finalizer, so that the table is dropped before the resource is deleted.
-    AddFinalizer,
-    /// Removes the finalizer.
-    RemoveFinalizer,
 }
 
 /// Changed settings of a table. Settings that are None stay unchanged.
@@ -75,21 +71,12 @@ pub struct Plan {
     pub problem: Option<(Reason, String)>,
 }
 
-/// Plans the next steps for a declared table. `has_finalizer` is whether the resource has the
-/// finalizer.
-pub fn plan(table: &ValidTable, observed: &Observed, cluster: &str, has_finalizer: bool) -> Plan {
+/// Plans the next steps for a declared table.
+pub fn plan(table: &ValidTable, observed: &Observed, cluster: &str) -> Plan {
     if observed.paused {
         return paused();
     }
     let mut plan = Plan::default();
-    // A missing cluster cannot drop the table, so a finalizer would never be removed.
-    let needs_finalizer =
-        table.drop_on_delete && matches!(observed.cluster, Cluster::Reachable | Cluster::Unreachable(_));
-    match (needs_finalizer, has_finalizer) {
-        (true, false) => plan.steps.push(Step::AddFinalizer),
-        (false, true) => plan.steps.push(Step::RemoveFinalizer),
-        _ => {}
-    }
     plan.problem = match &observed.cluster {
         Cluster::Missing => {
             Some((Reason::ClusterNotFound, format!("there is no KVCluster {cluster} in this namespace")))
@@ -155,11 +142,8 @@ pub fn plan_deletion(table: &ValidTable, observed: &Observed) -> Plan {
     if observed.paused {
         return paused();
     }
-    let release = Plan { steps: vec![Step::RemoveFinalizer], problem: None };
-    let drop = Plan {
-        steps: vec![Step::Drop { name: table.name.to_string() }, Step::RemoveFinalizer],
-        problem: None,
-    };
+    let release = Plan::default();
+    let drop = Plan { steps: vec![Step::Drop { name: table.name.to_string() }], problem: None };
     match (&observed.cluster, &observed.table) {
         _ if !table.drop_on_delete => release,
         // The data is deleted together with the cluster.
@@ -231,8 +215,6 @@ impl Step {
             Self::Restore { .. } => "restore-table",
             Self::Alter { .. } => "alter-table",
             Self::Drop { .. } => "drop-table",
-            Self::AddFinalizer => "add-table-finalizer",
-            Self::RemoveFinalizer => "remove-table-finalizer",
         }
     }
 }
@@ -287,10 +269,6 @@ impl fmt::Display for Step {
             }
             Self::Alter { name, change } => write!(f, "alter table {name}{change}"),
             Self::Drop { name } => write!(f, "drop table {name}"),
-            Self::AddFinalizer => {
-                write!(f, "add the finalizer, so that the table is dropped before the resource")
-            }
-            Self::RemoveFinalizer => write!(f, "remove the finalizer"),
         }
     }
 }
@@ -377,41 +355,38 @@ mod tests {
         let mut add = |case: &str, plan: &Plan| write!(transcript, "{case}\n{plan}").unwrap();
         add(
             "no cluster",
-            &plan(&declared(), &Observed { cluster: Cluster::Missing, ..observed(None) }, "kv", true),
+            &plan(&declared(), &Observed { cluster: Cluster::Missing, ..observed(None) }, "kv"),
         );
         let unreachable = Cluster::Unreachable("no node is ready".to_owned());
         add(
             "an unreachable cluster",
-            &plan(&declared(), &Observed { cluster: unreachable, ..observed(None) }, "kv", false),
+            &plan(&declared(), &Observed { cluster: unreachable, ..observed(None) }, "kv"),
         );
-        add(
-            "no table",
-            &plan(&ValidTable { drop_on_delete: true, ..declared() }, &observed(None), "kv", false),
-        );
-        add("as declared", &plan(&declared(), &observed(Some(present("uid-1"))), "kv", false));
+        add("no table", &plan(&ValidTable { drop_on_delete: true, ..declared() }, &observed(None), "kv"));
+        add("as declared", &plan(&declared(), &observed(Some(present("uid-1"))), "kv"));
         let changed = ValidTable { replicas: 5, default_ttl_ms: 1000, ..declared() };
         let json_only = ValueSettings {
             constraint: value_settings::Constraint::JsonOnly.into(),
             ..ValueSettings::default()
         };
         let constrained = ValidTable { values: json_only, touch_on_read_ms: 60_000, ..declared() };
-        add("value constraints", &plan(&constrained, &observed(Some(present("uid-1"))), "kv", false));
-        add("changed", &plan(&changed, &observed(Some(present("uid-1"))), "kv", false));
+        add("value constraints", &plan(&constrained, &observed(Some(present("uid-1"))), "kv"));
+        add("changed", &plan(&changed, &observed(Some(present("uid-1"))), "kv"));
         let split = ValidTable { partitions: 16, ..declared() };
-        add("split", &plan(&split, &observed(Some(present("uid-1"))), "kv", false));
+        add("split", &plan(&split, &observed(Some(present("uid-1"))), "kv"));
         let splitting =
             TableView { partitions: 11, min_partitions: 16, target_partitions: 16, ..present("uid-1") };
-        add("being split", &plan(&split, &observed(Some(splitting)), "kv", false));
+        add("being split", &plan(&split, &observed(Some(splitting)), "kv"));
         let fewer = ValidTable { partitions: 4, ..declared() };
-        add("fewer", &plan(&fewer, &observed(Some(present("uid-1"))), "kv", false));
+        add("fewer", &plan(&fewer, &observed(Some(present("uid-1"))), "kv"));
         let exactly = ValidTable { max_partitions: 4, ..fewer };
-        add("exactly four", &plan(&exactly, &observed(Some(present("uid-1"))), "kv", false));
+        add("exactly four", &plan(&exactly, &observed(Some(present("uid-1"))), "kv"));
         let merging =
             TableView { min_partitions: 4, max_partitions: 4, target_partitions: 4, ..present("uid-1") };
-        add("being merged", &plan(&exactly, &observed(Some(merging)), "kv", false));
+        add("being merged", &plan(&exactly, &observed(Some(merging)), "kv"));
         let grown = TableView { partitions: 12, ..present("uid-1") };
-        add("split by load", &plan(&declared(), &observed(Some(grown)), "kv", false));
-        add("paused", &plan(&changed, &Observed { paused: true, ..observed(None) }, "kv", false));
+        add("split by load", &plan(&declared(), &observed(Some(grown)), "kv"));
+        add("paused", &plan(&changed, &Observed { paused: true, ..observed(None) }, "kv"));
         insta::assert_snapshot!(transcript);
     }
 
@@ -422,11 +397,11 @@ mod tests {
             ..observed(table)
         };
         assert_eq!(
-            plan(&declared(), &unavailable(None), "kv", false).to_string(),
+            plan(&declared(), &unavailable(None), "kv").to_string(),
             "  ! ClusterNotReady: KVCluster kv is unavailable and gets no new tables: 2 of 8 partitions have no leader\n"
         );
         let changed = ValidTable { default_ttl_ms: 1000, ..declared() };
-        let steps = plan(&changed, &unavailable(Some(present("uid-1"))), "kv", false).steps;
+        let steps = plan(&changed, &unavailable(Some(present("uid-1"))), "kv").steps;
         assert_eq!(steps.len(), 1, "existing tables can be changed");
     }
 
@@ -441,10 +416,10 @@ mod tests {
         };
         let table = ValidTable { indexes: vec![index("city", "$.city")], ..declared() };
         let existing = TableView { indexes: vec![index("age", "$.age")], ..present("uid-1") };
-        let steps = plan(&table, &observed(Some(existing)), "kv", false).to_string();
+        let steps = plan(&table, &observed(Some(existing)), "kv").to_string();
         assert_eq!(steps, "  - alter table orders, without index age, with index city over $.city\n");
         let existing = TableView { indexes: vec![index("city", "$.city")], ..present("uid-1") };
-        assert!(plan(&table, &observed(Some(existing)), "kv", false).steps.is_empty());
+        assert!(plan(&table, &observed(Some(existing)), "kv").steps.is_empty());
     }
 
     #[test]
@@ -452,12 +427,12 @@ mod tests {
         let mut transcript = String::new();
         let mut add = |case: &str, plan: &Plan| write!(transcript, "{case}\n{plan}").unwrap();
         let two = |table| Observed { claimants: claimants(&["uid-0", "uid-1"]), ..observed(table) };
-        add("no table: the oldest resource gets it", &plan(&declared(), &two(None), "kv", false));
-        add("the other resource owns it", &plan(&declared(), &two(Some(present("uid-0"))), "kv", false));
-        add("this resource owns it", &plan(&declared(), &two(Some(present("uid-1"))), "kv", false));
+        add("no table: the oldest resource gets it", &plan(&declared(), &two(None), "kv"));
+        add("the other resource owns it", &plan(&declared(), &two(Some(present("uid-0"))), "kv"));
+        add("this resource owns it", &plan(&declared(), &two(Some(present("uid-1"))), "kv"));
         add(
             "the table was retained and its owner is deleted",
-            &plan(&declared(), &observed(Some(present("uid-9"))), "kv", false),
+            &plan(&declared(), &observed(Some(present("uid-9"))), "kv"),
         );
         insta::assert_snapshot!(transcript);
     }

@@ -144,12 +144,14 @@ fn findings(
         );
         (Reason::UnderReplicated, message)
     });
-    let current = plan.steps.iter().find_map(|step| match step {
-        Step::Create(_) => Some((Reason::Creating, step.to_string())),
-        Step::Restore { .. } => Some((Reason::Restoring, step.to_string())),
-        Step::Alter { .. } => Some((Reason::Altering, step.to_string())),
-        Step::Drop { .. } => Some((Reason::Deleting, step.to_string())),
-        Step::AddFinalizer | Step::RemoveFinalizer => None,
+    let current = plan.steps.first().map(|step| {
+        let reason = match step {
+            Step::Create(_) => Reason::Creating,
+            Step::Restore { .. } => Reason::Restoring,
+            Step::Alter { .. } => Reason::Altering,
+            Step::Drop { .. } => Reason::Deleting,
+        };
+        (reason, step.to_string())
     });
     let current = current.or_else(|| restoring.clone()).or_else(|| split_or_merge(observed));
     let failed = observed.restore.as_ref().filter(|restore| restore.is_permanent);

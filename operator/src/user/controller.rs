@@ -1,27 +1,24 @@
 //! Reconciles a user. Each reconcile repeats the whole declaration, which changes nothing if the cluster
 //! already has it. So a change from elsewhere does not last.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use crds::annotations::FINALIZER;
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
 use crds::user::{Authentication, Grant, Right};
 use crds::{KVCluster, KVUser, KVUserStatus};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
-use kube::runtime::controller::Action;
 use proto::v1;
 use proto::v1::credential::Kind;
 
 use super::password::Password;
 use super::secret::secret;
 use super::token_issuer;
-use crate::cluster::context::Context;
-use crate::cluster::controller::{Error, RESYNC_INTERVAL};
-use crate::cluster::validate::{is_being_restored, is_paused, security};
+use crate::cluster::validate::{is_being_restored, security};
+use crate::context::Context;
 use crate::dataplane::{Member, NamespacedName, stable_message};
-use crate::runtime::{caches, objects};
+use crate::reconciler::{Next, Pass, RESYNC_INTERVAL, Reconciled};
+use crate::runtime::objects;
 
 /// The delay while the cluster is not ready for the user.
 const WAIT_DELAY: Duration = Duration::from_secs(2);
@@ -32,65 +29,37 @@ struct Obstacle {
     message: String,
 }
 
-/// Reconciles a user.
-pub async fn reconcile(resource: Arc<KVUser>, context: Arc<Context>) -> Result<Action, Error> {
-    context.metrics.reconcile("KVUser");
-    reconcile_at(&resource, &context, Timestamp::now()).await
-}
-
-async fn reconcile_at(user: &KVUser, context: &Context, now: Timestamp) -> Result<Action, Error> {
-    let key = caches::in_namespace_of(user, &user.spec.cluster);
-    let cluster = context.caches.cluster(&key);
-    if is_paused(&user.metadata) || cluster.as_ref().is_some_and(|cluster| is_paused(&cluster.metadata)) {
-        return Ok(Action::requeue(RESYNC_INTERVAL));
+impl Reconciled for KVUser {
+    fn cluster_name(&self) -> Option<&str> {
+        Some(&self.spec.cluster)
     }
-    let is_deleted = user.metadata.deletion_timestamp.is_some();
-    let result = if is_deleted {
-        if !user.finalizers().iter().any(|finalizer| finalizer == FINALIZER) {
-            return Ok(Action::await_change());
-        }
-        match context.cluster_remains(&key).await? {
-            true => drop_user(user, context, &key).await,
-            false => Ok(()),
-        }
-    } else {
-        objects::set_finalizer(&context.client, user, true).await?;
-        match cluster {
+
+    fn needs_finalizer(&self, _: &Pass<'_>) -> bool {
+        true
+    }
+
+    async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<Next> {
+        let (context, key) = (pass.context, &pass.cluster);
+        let result = match context.caches.cluster(key) {
+            _ if pass.is_deleted && !context.cluster_remains(key).await? => Ok(()),
+            _ if pass.is_deleted => drop_user(self, context, key).await,
             Some(cluster) if is_being_restored(&cluster) => {
                 Err(obstacle(Reason::ClusterNotReady, "the cluster is being restored from a backup"))
             }
-            Some(cluster) => put_user(user, &cluster, context, &key).await,
-            None => Err(obstacle(
-                Reason::ClusterNotFound,
-                format!("there is no KVCluster {:?}", user.spec.cluster),
-            )),
-        }
-    };
-    let own = caches::namespaced_name(user);
-    if is_deleted && result.is_ok() {
-        objects::set_finalizer(&context.client, user, false).await?;
-        context.failing_users.forget(&own);
-        return Ok(Action::await_change());
+            Some(cluster) => put_user(self, &cluster, context, key).await,
+            None => Err(obstacle(Reason::ClusterNotFound, format!("there is no KVCluster {:?}", key.name))),
+        };
+        let next = match &result {
+            Ok(()) if pass.is_deleted => return Ok(Next::Done),
+            Ok(()) => Next::After(RESYNC_INTERVAL),
+            Err(Obstacle { reason: Reason::ClusterNotReady, .. }) => Next::Retry(WAIT_DELAY),
+            Err(_) => Next::FAILED,
+        };
+        let before = self.status.clone().unwrap_or_default();
+        objects::patch_status(&context.client, self, &before, status(&before, self, result, pass.now))
+            .await?;
+        Ok(next)
     }
-    let action = match &result {
-        Ok(()) => {
-            context.failing_users.forget(&own);
-            Action::requeue(RESYNC_INTERVAL)
-        }
-        Err(Obstacle { reason: Reason::ClusterNotReady, .. }) => Action::requeue(WAIT_DELAY),
-        Err(_) => Action::requeue(context.failing_users.failed(own)),
-    };
-    let before = user.status.clone().unwrap_or_default();
-    let after = status(&before, user, result, now);
-    objects::patch_status(&context.client, user, &before, after).await?;
-    Ok(action)
-}
-
-/// Handles a failed reconcile.
-pub fn on_error(resource: Arc<KVUser>, error: &Error, context: Arc<Context>) -> Action {
-    context.metrics.error("KVUser");
-    tracing::warn!(%error, user = resource.name_any(), "reconciling a user failed");
-    Action::requeue(context.failing_users.failed(caches::namespaced_name(&*resource)))
 }
 
 /// Stores the Secret first: a password that only the cluster has would be lost. The grants are applied even
@@ -129,7 +98,8 @@ async fn put_secret(
     context: &Context,
     key: &NamespacedName,
 ) -> Result<Option<v1::Credential>, Obstacle> {
-    let authorities = context.certificates.get(key).and_then(|certificates| certificates.client_authorities);
+    let authorities =
+        context.certificates.lock().get(key).and_then(|secrets| secrets.client_authorities.clone());
     if security(cluster).is_some() && authorities.is_none() {
         return Err(obstacle(Reason::ClusterNotReady, "the cluster has no certificates yet"));
     }

@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 
+use crds::annotations::FINALIZER;
 use crds::cluster::Pool;
 use crds::{KVBackupSpec, KVCluster, KVClusterSpec};
+use kube::runtime::controller::Action;
 use placement::ClusterId;
 use serde_json::Value;
 use tonic::Status;
@@ -11,6 +13,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
+use crate::reconciler::reconcile_at;
 use crate::runtime::caches::Caches;
 
 const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(1));

@@ -80,19 +80,19 @@ impl Authority {
             .collect()
     }
 
-    /// Issues the next certificate, if the current one expires soon. This can also be the next step
-    /// towards another CA.
-    pub fn renew(mut self, hosts: Vec<String>, now: i64) -> Result<Option<Self>, Error> {
-        let seconds_left = |pem: &str| expiry(pem.as_bytes()).map_or(0, |at| at - now);
-        if seconds_left(&self.certificate) > CERTIFICATE_RENEWAL_SECONDS {
-            return Ok(None);
-        }
+    /// Whether the certificate expires soon.
+    pub fn is_due(&self, now: i64) -> bool {
+        seconds_left(&self.certificate, now) <= CERTIFICATE_RENEWAL_SECONDS
+    }
+
+    /// Issues the next certificate. This can also be the next step towards another CA.
+    pub fn renew(mut self, hosts: Vec<String>, now: i64) -> Result<Self, Error> {
         match (self.next_key.take(), self.other.take()) {
             (Some(key), Some(next)) => {
                 self.other = Some(std::mem::replace(&mut self.signing, next));
                 self.signing_key = key;
             }
-            (None, None) if seconds_left(&self.signing) < AUTHORITY_RENEWAL_SECONDS => {
+            (None, None) if seconds_left(&self.signing, now) < AUTHORITY_RENEWAL_SECONDS => {
                 let (next, key) = create_authority(now)?;
                 (self.other, self.next_key) = (Some(next), Some(key));
             }
@@ -100,8 +100,12 @@ impl Authority {
             _ => {}
         }
         (self.certificate, self.key) = issue(&self.signing, &self.signing_key, hosts, now)?;
-        Ok(Some(self))
+        Ok(self)
     }
+}
+
+fn seconds_left(pem: &str, now: i64) -> i64 {
+    expiry(pem.as_bytes()).map_or(0, |at| at - now)
 }
 
 fn expiry(pem: &[u8]) -> Option<i64> {
@@ -164,9 +168,9 @@ mod tests {
 
     #[test]
     fn a_certificate_is_renewed_30_days_before_it_expires() {
-        let at = |now| Authority::create(hosts(), NOW).unwrap().renew(hosts(), now).unwrap();
-        assert!(at(NOW + 59 * DAY).is_none());
-        let renewed = at(NOW + 60 * DAY).unwrap().into_data();
+        let authority = Authority::create(hosts(), NOW).unwrap();
+        assert!(!authority.is_due(NOW + 59 * DAY) && authority.is_due(NOW + 60 * DAY));
+        let renewed = authority.renew(hosts(), NOW + 60 * DAY).unwrap().into_data();
         assert_eq!(expiry(&renewed[CERTIFICATE].0), Some(NOW + 150 * DAY));
         PeerTls::new(&renewed[AUTHORITIES].0, &renewed[CERTIFICATE].0, &renewed[KEY].0).unwrap();
     }
@@ -181,7 +185,8 @@ mod tests {
             now += 60 * DAY;
             // The Secret is the only state between renewals.
             let authority = Authority::read(&authority.into_data()).unwrap();
-            authority.renew(hosts(), now).unwrap().unwrap()
+            assert!(authority.is_due(now));
+            authority.renew(hosts(), now).unwrap()
         };
         authority = next(authority);
         let new = authority.other.clone().unwrap();

@@ -48,8 +48,8 @@ fn authorities(data: &Data) -> Option<Vec<CertificateDer<'static>>> {
 #[cfg(test)]
 mod tests {
     use super::super::authority::Authority;
-    use super::super::for_nodes;
     use super::*;
+    use crate::cluster::certificates::for_nodes;
     use crate::dataplane::verify_peer;
 
     const NOW: i64 = 1_800_000_000;

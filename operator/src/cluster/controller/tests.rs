@@ -2,13 +2,15 @@
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use crds::KVClusterSpec;
-use crds::annotations::{FENCED, NODE_ID, POOL, SECURITY};
+use crds::annotations::{FENCED, FINALIZER, NODE_ID, POOL, SECURITY};
 use crds::cluster::{Certificates, Pool};
 use insta::assert_snapshot;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{LocalObjectReference, PersistentVolumeClaim, Pod, Secret};
+use kube::runtime::controller::Action;
 use proto::v1;
 use serde_json::json;
 
@@ -17,6 +19,7 @@ use crate::cluster::annotations::{GOOD_INPUTS, GOOD_TEMPLATE, TRIED_MACHINES};
 use crate::cluster::observed::{Claim, Observed};
 use crate::dataplane::{ClusterView, DataPlane};
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
+use crate::reconciler::reconcile_at;
 use crate::runtime::caches::Caches;
 
 const UID: &str = "00000000-0000-0000-0000-0000000000c1";
@@ -50,7 +53,7 @@ fn node(ordinal: u128) -> uuid::Uuid {
 async fn settled(replicas: i32) -> (ApiServer, FakeAdmin, Vec<Pod>, KVCluster, Timestamp) {
     let server = ApiServer::default();
     let now = Timestamp::from_second(1_780_000_000).unwrap();
-    reconcile_at(Arc::new(resource(replicas)), &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
+    reconcile_at(&resource(replicas), &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
     let set = server.object(SET).expect("a StatefulSet");
     let annotations = &set["spec"]["template"]["metadata"]["annotations"];
 
@@ -98,7 +101,7 @@ async fn settled(replicas: i32) -> (ApiServer, FakeAdmin, Vec<Pod>, KVCluster, T
     for _ in 0..3 {
         resource.status = server.object(PATH).map(|it| serde_json::from_value(it["status"].clone()).unwrap());
         let context = context(&server, pods.clone(), claims(&server));
-        reconcile_at(Arc::new(resource.clone()), &context, now).await.unwrap();
+        reconcile_at(&resource, &context, now).await.unwrap();
     }
     resource.status = server.object(PATH).map(|it| serde_json::from_value(it["status"].clone()).unwrap());
     server.take_requests();
@@ -118,7 +121,7 @@ fn claims(server: &ApiServer) -> Vec<PersistentVolumeClaim> {
 async fn a_new_cluster_gets_its_objects_then_claims_then_pods() {
     let server = ApiServer::default();
     let context = context(&server, Vec::new(), Vec::new());
-    reconcile_at(Arc::new(resource(2)), &context, Timestamp::now()).await.unwrap();
+    reconcile_at(&resource(2), &context, Timestamp::now()).await.unwrap();
     assert_snapshot!(server.take_requests());
 }
 
@@ -126,7 +129,7 @@ async fn a_new_cluster_gets_its_objects_then_claims_then_pods() {
 async fn a_new_cluster_requires_security_and_gets_certificates_before_pods() {
     let server = ApiServer::default();
     let context = context(&server, Vec::new(), Vec::new());
-    reconcile_at(Arc::new(secure()), &context, Timestamp::now()).await.unwrap();
+    reconcile_at(&secure(), &context, Timestamp::now()).await.unwrap();
     assert_eq!(server.object(PATH).unwrap()["metadata"]["annotations"][SECURITY], "Required");
     let requests = server.take_requests();
     let at = |request: &str| requests.find(request).unwrap_or_else(|| panic!("no {request}: {requests}"));
@@ -150,10 +153,10 @@ async fn a_new_cluster_stays_secure_without_its_annotation() {
     for (first, is_secure) in [(secure(), true), (resource(1), false)] {
         let server = ApiServer::default();
         let now = Timestamp::now();
-        reconcile_at(Arc::new(first), &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
+        reconcile_at(&first, &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
         let context = context(&server, Vec::new(), Vec::new());
         let found = observe::objects(&context.caches, &secure(), now.as_second());
-        let declared = declare_security(&context, Arc::new(secure()), &found).await.unwrap();
+        let declared = declare_security(&pass(&context, Timestamp::now()), secure(), &found).await.unwrap();
         assert_eq!(declared.annotations().contains_key(SECURITY), is_secure);
     }
 }
@@ -168,13 +171,17 @@ async fn a_cluster_that_starts_secure_gets_no_plain_connection() {
     let (context, now) = (context(&server, pods, Vec::new()), Timestamp::now().as_second());
     let mut cluster = resource(3);
     cluster.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
-    certificates::refresh(&context, &cluster, now).await.unwrap();
-    let key = caches::namespaced_name(&cluster);
-    let tls = context.certificates.get(&key).map(|certificates| certificates.tls);
+    let pass = pass(&context, Timestamp::now());
+    assert_eq!(certificates::reconcile(&pass, &cluster, None).await.problem, None);
+    let (key, tls) = (pass.cluster.clone(), certificates::observe(&pass, &cluster).await.unwrap().tls);
     let mut found = observe::objects(&context.caches, &cluster, now);
     assert_eq!((found.hosts.len(), tls.is_some()), (3, true));
     observe::query_data_plane(&context.connections, &key, tls, &mut found).await;
     assert_eq!(found.observed.data, DataPlane::Unknown);
+}
+
+fn pass(context: &Context, now: Timestamp) -> Pass<'_> {
+    Pass { context, now, cluster: caches::namespaced_name(&secure()), is_paused: false, is_deleted: false }
 }
 
 /// An entry of a stored Secret, decoded.
@@ -190,12 +197,12 @@ async fn certificates_are_renewed_although_the_spec_is_invalid() {
     let context = context(&server, Vec::new(), Vec::new());
     let mut cluster = secure();
     let start = Timestamp::from_second(1_780_000_000).unwrap();
-    reconcile_at(Arc::new(cluster.clone()), &context, start).await.unwrap();
+    reconcile_at(&cluster, &context, start).await.unwrap();
     let current = || ["kv-clients-tls", "kv-peers-tls"].map(|name| secret_entry(&server, name, "tls.crt"));
     let [clients, peers] = current();
     cluster.spec.pools.push(Pool::new("a", 1));
     let later = start + Duration::from_secs(85 * 86_400);
-    reconcile_at(Arc::new(cluster), &context, later).await.unwrap();
+    reconcile_at(&cluster, &context, later).await.unwrap();
     let renewed = current();
     assert!(renewed[0] != clients && renewed[1] != peers);
 }
@@ -207,11 +214,11 @@ async fn a_declared_certificate_between_nodes_is_trusted_before_it_is_used() {
     let (server, other) = (ApiServer::default(), ApiServer::default());
     let start = Timestamp::from_second(1_780_000_000).unwrap();
     let elsewhere = context(&other, Vec::new(), Vec::new());
-    reconcile_at(Arc::new(secure()), &elsewhere, start).await.unwrap();
+    reconcile_at(&secure(), &elsewhere, start).await.unwrap();
     server.seed(&format!("{SECRETS}/own"), &other.object(&format!("{SECRETS}/kv-peers-tls")).unwrap());
     let mut context = context(&server, Vec::new(), Vec::new());
     let mut cluster = secure();
-    reconcile_at(Arc::new(cluster.clone()), &context, start).await.unwrap();
+    reconcile_at(&cluster, &context, start).await.unwrap();
     let current = || ["ca.crt", "tls.crt"].map(|key| secret_entry(&server, "kv-peers-tls", key));
     let [old_ca, old] = current();
     let [new_ca, new] = ["ca.crt", "tls.crt"].map(|key| secret_entry(&server, "own", key));
@@ -219,7 +226,6 @@ async fn a_declared_certificate_between_nodes_is_trusted_before_it_is_used() {
     let certificates = Certificates { peers: Some("own".to_owned()), ..Certificates::default() };
     cluster.spec.security =
         Some(Security { mode: SecurityMode::Required, certificates, encryption_key: None });
-    let key = caches::namespaced_name(&cluster);
     let pod = json!({ "metadata": {
         "name": "kv-a-0", "namespace": "shop", "labels": { "app.kubernetes.io/instance": "kv" },
     } });
@@ -229,23 +235,23 @@ async fn a_declared_certificate_between_nodes_is_trusted_before_it_is_used() {
         // The second time, the nodes have not loaded the certificates yet.
         for seconds in [1, 3_600] {
             now += Duration::from_secs(seconds);
-            reconcile_at(Arc::new(cluster.clone()), &context, now).await.unwrap();
+            reconcile_at(&cluster, &context, now).await.unwrap();
             let [ca, certificate] = current();
             assert!(ca.contains(&old_ca) && ca.contains(&new_ca) && certificate == *expected);
         }
         context.caches.pods = store(vec![pod.clone()]);
-        certificates::refresh_files(&context, &key).await;
+        certificates::reconcile(&pass(&context, now), &cluster, None).await;
         context.caches.pods = store(Vec::new());
         let annotated = server.object(&format!("{PODS}/kv-a-0")).expect("the pod was annotated");
         checksums.push(annotated["metadata"]["annotations"][certificates::PEERS_CHECKSUM].clone());
         // All nodes have loaded them.
-        context.certificates.observe(&key, &ClusterView::default());
+        certificates::reconcile(&pass(&context, now), &cluster, Some(&ClusterView::default())).await;
     }
     assert_ne!(checksums[0], checksums[1]);
     now += Duration::from_secs(1);
-    reconcile_at(Arc::new(cluster), &context, now).await.unwrap();
+    reconcile_at(&cluster, &context, now).await.unwrap();
     assert_eq!(current(), [new_ca, new]);
-    assert_eq!(context.certificates.next_step_in(&key), None);
+    assert_eq!(certificates::reconcile(&pass(&context, now), &cluster, None).await.requeue, None);
 }
 
 /// Three pods that report that they belong to no cluster, on new claims.
@@ -259,7 +265,7 @@ async fn uninitialized() -> (ApiServer, FakeAdmin, Vec<Pod>) {
 async fn a_cluster_is_created_on_the_marked_claim_once_its_pod_responds() {
     let (server, admin, pods) = uninitialized().await;
     let claims = server.of_kind("persistentvolumeclaims");
-    reconcile_at(Arc::new(resource(3)), &context(&server, pods, claims), Timestamp::now()).await.unwrap();
+    reconcile_at(&resource(3), &context(&server, pods, claims), Timestamp::now()).await.unwrap();
     assert_eq!(admin.script.lock().orders, ["init"]);
     assert!(server.take_requests().contains("GET /api/v1/namespaces/shop/pods/kv-a-0\n"));
 }
@@ -269,8 +275,7 @@ async fn no_cluster_is_created_at_an_address_that_was_reassigned() {
     let (server, admin, pods) = uninitialized().await;
     let claims = server.of_kind("persistentvolumeclaims");
     server.change(&format!("{PODS}/kv-a-0"), &json!({ "metadata": { "uid": "another" } }));
-    let action =
-        reconcile_at(Arc::new(resource(3)), &context(&server, pods, claims), Timestamp::now()).await.unwrap();
+    let action = reconcile_at(&resource(3), &context(&server, pods, claims), Timestamp::now()).await.unwrap();
     assert_eq!(action, Action::requeue(CONFLICT_RETRY_DELAY));
     assert!(admin.script.lock().orders.is_empty());
 }
@@ -280,7 +285,7 @@ async fn a_rejected_claim_is_reported_and_other_objects_are_applied() {
     let server = ApiServer::default();
     server.reject("POST /api/v1/namespaces/shop/persistentvolumeclaims", "exceeded quota: storage");
     let context = context(&server, Vec::new(), Vec::new());
-    reconcile_at(Arc::new(resource(2)), &context, Timestamp::now()).await.unwrap();
+    reconcile_at(&resource(2), &context, Timestamp::now()).await.unwrap();
     let status = server.object(PATH).expect("a status");
     let conditions = serde_json::to_string(&status["status"]["conditions"]).unwrap();
     assert!(
@@ -296,9 +301,7 @@ async fn a_service_of_another_owner_is_not_changed() {
     let path = "/api/v1/namespaces/shop/services/kv";
     let foreign = json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": "kv" }, "spec": {} });
     server.seed(path, &foreign);
-    reconcile_at(Arc::new(resource(2)), &context(&server, Vec::new(), Vec::new()), Timestamp::now())
-        .await
-        .unwrap();
+    reconcile_at(&resource(2), &context(&server, Vec::new(), Vec::new()), Timestamp::now()).await.unwrap();
     assert!(!server.take_requests().contains(&format!("PATCH {path}\n")));
     assert!(server.object(PATH).unwrap()["status"].to_string().contains("ObjectConflict"));
 }
@@ -308,7 +311,7 @@ async fn an_invalid_spec_only_changes_the_status() {
     let server = ApiServer::default();
     let mut wrong = resource(2);
     wrong.spec.pools.push(Pool::new("a", 1));
-    reconcile_at(Arc::new(wrong), &context(&server, Vec::new(), Vec::new()), Timestamp::now()).await.unwrap();
+    reconcile_at(&wrong, &context(&server, Vec::new(), Vec::new()), Timestamp::now()).await.unwrap();
     assert_snapshot!(server.take_requests());
 }
 
@@ -320,7 +323,7 @@ async fn an_idle_cluster_causes_no_api_requests_for_ten_minutes() {
     let mut now = start;
     let mut reconciles = 0;
     while now.as_second() - start.as_second() <= 600 {
-        let action = reconcile_at(Arc::new(resource.clone()), &context, now).await.unwrap();
+        let action = reconcile_at(&resource, &context, now).await.unwrap();
         assert_eq!(
             action,
             Action::requeue(RESYNC_INTERVAL),
@@ -344,7 +347,7 @@ async fn metrics_that_cannot_be_updated_yet_requeue_the_cluster() {
     let updated = resource.status.as_ref().and_then(|status| status.metrics_updated_at.as_ref()).unwrap().0;
     assert!(start.as_second() - updated.as_second() < 60);
     let left = 60 - u64::try_from(start.as_second() - updated.as_second()).unwrap();
-    let action = reconcile_at(Arc::new(resource), &context, start).await.unwrap();
+    let action = reconcile_at(&resource, &context, start).await.unwrap();
     assert_eq!(action, Action::requeue(std::time::Duration::from_secs(left)));
 }
 
@@ -361,11 +364,11 @@ async fn a_problem_that_ended_between_two_reconciles_is_published() {
     };
     let published = || of_verb(&server.take_requests(), "POST").len();
     admin.script.lock().events = vec![lost(1_000, 5_000)];
-    reconcile_at(Arc::new(resource.clone()), &context, now).await.unwrap();
+    reconcile_at(&resource, &context, now).await.unwrap();
     assert_eq!(published(), 0, "another operator may have published it");
     admin.script.lock().events = vec![lost(40_000, 0), lost(8_000, 33_000), lost(1_000, 5_000)];
     for expected in [1, 0] {
-        reconcile_at(Arc::new(resource.clone()), &context, now).await.unwrap();
+        reconcile_at(&resource, &context, now).await.unwrap();
         assert_eq!(published(), expected);
     }
 }
@@ -397,13 +400,13 @@ async fn a_pod_is_restarted_only_when_the_data_plane_allows_it() {
     };
     remove_leaders(&admin);
     let refused = context(&server, pods.clone(), claims(&server));
-    reconcile_at(Arc::new(resource.clone()), &refused, now).await.unwrap();
+    reconcile_at(&resource, &refused, now).await.unwrap();
     let refused = server.take_requests();
     assert!(!refused.contains("DELETE"), "{refused}");
 
     admin.script.lock().can_restart =
         v1::CanRestartResponse { can_restart: true, ..v1::CanRestartResponse::default() };
-    reconcile_at(Arc::new(resource), &context(&server, pods, claims(&server)), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     let deleted = server.take_requests();
     let deletes = of_verb(&deleted, "DELETE");
     assert_eq!(
@@ -426,7 +429,7 @@ async fn free_machines_are_recorded_before_a_pod_is_moved() {
     };
     let mut context = context(&server, pods, claims(&server));
     context.caches.machines = store(vec![machine("m1"), machine("m2")]);
-    reconcile_at(Arc::new(resource), &context, now).await.unwrap();
+    reconcile_at(&resource, &context, now).await.unwrap();
     let conversation = server.take_requests();
     let (recorded, deleted) = (conversation.find(&format!("PATCH {SET}")), conversation.find("DELETE"));
     assert!(recorded.is_some() && recorded < deleted, "{conversation}");
@@ -442,7 +445,7 @@ async fn a_fence_is_recorded_before_the_pod_is_restarted() {
     admin.script.lock().can_restart =
         v1::CanRestartResponse { can_restart: true, ..v1::CanRestartResponse::default() };
     resource.metadata.annotations = Some([(FENCED.to_owned(), "kv-a-1".to_owned())].into());
-    reconcile_at(Arc::new(resource), &context(&server, pods, claims(&server)), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     let conversation = server.take_requests();
     let (recorded, deleted) = (conversation.find(&format!("PATCH {SET}")), conversation.find("DELETE"));
     assert!(recorded.is_some() && recorded < deleted, "{conversation}");
@@ -458,16 +461,14 @@ async fn no_pod_is_restarted_while_it_has_leaders() {
     admin.script.lock().can_restart =
         v1::CanRestartResponse { can_restart: true, ..v1::CanRestartResponse::default() };
     admin.script.lock().leaders_left = 3;
-    reconcile_at(Arc::new(resource.clone()), &context(&server, pods.clone(), claims(&server)), now)
-        .await
-        .unwrap();
+    reconcile_at(&resource, &context(&server, pods.clone(), claims(&server)), now).await.unwrap();
     assert!(of_verb(&server.take_requests(), "DELETE").is_empty());
     let status = server.object(PATH).unwrap()["status"].to_string();
     assert!(status.contains("The node still leads 3 groups."), "{status}");
 
     // The policy Proceed prefers an election over waiting.
     resource.spec.updates.on_leader_transfer_timeout = crds::cluster::LeaderTransferTimeoutAction::Proceed;
-    reconcile_at(Arc::new(resource), &context(&server, pods, claims(&server)), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     assert_eq!(of_verb(&server.take_requests(), "DELETE").len(), 1);
 }
 
@@ -482,7 +483,7 @@ async fn no_pod_is_restarted_while_another_one_terminates() {
     let terminating = json!({ "metadata": { "deletionTimestamp": "2026-01-02T00:00:00Z" } });
     server.change(&format!("{PODS}/kv-a-2"), &terminating);
     let context = context(&server, pods, claims(&server));
-    let action = reconcile_at(Arc::new(resource), &context, now).await.unwrap();
+    let action = reconcile_at(&resource, &context, now).await.unwrap();
     assert_eq!(action, Action::requeue(CONFLICT_RETRY_DELAY));
     let conversation = server.take_requests();
     assert!(of_verb(&conversation, "DELETE").is_empty(), "{conversation}");
@@ -508,14 +509,12 @@ async fn a_pod_that_cannot_pull_its_image_is_recreated_with_a_new_pull_secret() 
     let (server, _admin, mut pods, mut resource, now) = settled(3).await;
     pods[1].status = serde_json::from_value(without_image()).unwrap();
     server.change(&format!("{PODS}/kv-a-1"), &json!({ "status": without_image() }));
-    reconcile_at(Arc::new(resource.clone()), &context(&server, pods.clone(), claims(&server)), now)
-        .await
-        .unwrap();
+    reconcile_at(&resource, &context(&server, pods.clone(), claims(&server)), now).await.unwrap();
     assert!(of_verb(&server.take_requests(), "DELETE").is_empty(), "a restart would not help yet");
 
     resource.metadata.generation = Some(2);
     resource.spec.image_pull_secrets = vec![LocalObjectReference { name: "registry".to_owned() }];
-    reconcile_at(Arc::new(resource), &context(&server, pods, claims(&server)), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     assert_eq!(of_verb(&server.take_requests(), "DELETE"), ["DELETE /api/v1/namespaces/shop/pods/kv-a-1"]);
     let template = server.object(SET).unwrap()["spec"]["template"]["spec"].clone();
     assert_eq!(template["imagePullSecrets"], json!([{ "name": "registry" }]));
@@ -543,7 +542,7 @@ async fn a_crashing_pod_gets_more_memory_although_no_node_responds() {
     resource.metadata.generation = Some(2);
     let more = json!({ "limits": { "memory": "2Gi" } });
     resource.spec.pools[0].resources = serde_json::from_value(more).unwrap();
-    reconcile_at(Arc::new(resource), &context(&server, pods, claims(&server)), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     assert_eq!(of_verb(&server.take_requests(), "DELETE"), ["DELETE /api/v1/namespaces/shop/pods/kv-a-0"]);
     let template = server.object(SET).unwrap()["spec"]["template"]["spec"].clone();
     assert_eq!(template["containers"][0]["resources"]["limits"]["memory"], "2Gi");
@@ -556,7 +555,7 @@ async fn a_cluster_that_has_existed_is_not_created_again() {
     let (server, admin, pods, resource, now) = settled(3).await;
     admin.script.lock().status = v1::StatusResponse::default();
     let claims = server.of_kind("persistentvolumeclaims");
-    reconcile_at(Arc::new(resource), &context(&server, pods, claims), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, pods, claims), now).await.unwrap();
     assert!(admin.script.lock().orders.is_empty());
     let status = server.object(PATH).unwrap()["status"]["conditions"].to_string();
     assert!(status.contains("VolumesMissing") && status.contains("0 of 3 nodes"), "{status}");
@@ -567,7 +566,7 @@ async fn a_pod_that_started_in_the_meantime_is_not_deleted() {
     let (server, _admin, mut pods, mut resource, now) = settled(3).await;
     change_image(&mut resource);
     pods[1].status = serde_json::from_value(without_image()).unwrap();
-    reconcile_at(Arc::new(resource), &context(&server, pods, claims(&server)), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     let conversation = server.take_requests();
     assert!(conversation.contains("GET /api/v1/namespaces/shop/pods/kv-a-1"), "{conversation}");
     assert!(of_verb(&conversation, "DELETE").is_empty(), "{conversation}");
@@ -581,7 +580,7 @@ async fn a_stateful_set_that_was_changed_in_the_meantime_is_not_overwritten() {
     let context = context(&server, pods, claims(&server));
     // Another client has scaled it, and the cache does not show it yet.
     server.change(SET, &json!({ "spec": { "replicas": 6 } }));
-    let action = reconcile_at(Arc::new(resource), &context, now).await.unwrap();
+    let action = reconcile_at(&resource, &context, now).await.unwrap();
     assert_eq!(action, Action::requeue(CONFLICT_RETRY_DELAY));
     assert_eq!(server.object(SET).unwrap()["spec"]["replicas"], 6);
     assert!(!server.take_requests().contains("event StepFailed"));
@@ -594,7 +593,7 @@ async fn a_claim_that_cannot_grow_does_not_block_other_steps() {
     resource.spec.pools[0].replicas = 4;
     resource.spec.pools[0].storage.size = crds::ByteQuantity::new("20Gi");
     server.reject(&format!("PATCH {CLAIMS}"), "exceeded quota: storage");
-    reconcile_at(Arc::new(resource), &context(&server, pods, claims(&server)), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     assert_eq!(server.object(SET).unwrap()["spec"]["replicas"], 4);
     let conditions = server.object(PATH).unwrap()["status"]["conditions"].to_string();
     assert!(conditions.contains("exceeded quota: storage"), "{conditions}");
@@ -615,7 +614,7 @@ async fn the_last_good_template_is_recorded_before_it_is_replaced() {
         &json!({ "metadata": { "annotations": { GOOD_INPUTS: "older", GOOD_TEMPLATE: "{}" } } }),
     );
     change_image(&mut resource);
-    reconcile_at(Arc::new(resource), &context(&server, pods, claims(&server)), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     let recorded = annotations(&server);
     assert_eq!(recorded[GOOD_INPUTS], good);
     assert!(recorded[GOOD_TEMPLATE].as_str().unwrap().contains("trilith-node:1"));
@@ -627,7 +626,7 @@ async fn the_last_good_template_is_recorded_before_it_is_replaced() {
 async fn the_current_image_is_the_one_that_all_nodes_run() {
     let (server, _admin, pods, mut resource, now) = settled(3).await;
     change_image(&mut resource);
-    reconcile_at(Arc::new(resource), &context(&server, pods, claims(&server)), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     let status = server.object(PATH).unwrap()["status"].clone();
     assert_eq!(status["image"], "trilith-node:2");
     assert_eq!(status["currentImage"], "trilith-node:1");
@@ -643,7 +642,7 @@ async fn removing_a_bad_image_from_the_spec_restores_the_previous_image() {
     resource.status.as_mut().unwrap().image = Some("trilith-node:bad".to_owned());
     let mut context = context(&server, pods, claims(&server));
     "trilith-node:9".clone_into(&mut context.node_image);
-    reconcile_at(Arc::new(resource), &context, now).await.unwrap();
+    reconcile_at(&resource, &context, now).await.unwrap();
     assert_eq!(image(&server), "trilith-node:1", "the previous image, not the default of the newer operator");
     let template = server.object(SET).unwrap()["spec"]["template"]["spec"].clone();
     assert_eq!(template["containers"][0]["image"], "trilith-node:1");
@@ -652,13 +651,13 @@ async fn removing_a_bad_image_from_the_spec_restores_the_previous_image() {
     let server = ApiServer::default();
     let mut first = self::resource(2);
     first.spec.image = Some("trilith-node:bad".to_owned());
-    reconcile_at(Arc::new(first), &self::context(&server, Vec::new(), Vec::new()), now).await.unwrap();
+    reconcile_at(&first, &self::context(&server, Vec::new(), Vec::new()), now).await.unwrap();
     assert_eq!(image(&server), "trilith-node:bad");
     let mut corrected = self::resource(2);
     corrected.metadata.generation = Some(2);
     corrected.status = server.object(PATH).map(|it| serde_json::from_value(it["status"].clone()).unwrap());
     let claims = server.of_kind("persistentvolumeclaims");
-    reconcile_at(Arc::new(corrected), &self::context(&server, Vec::new(), claims), now).await.unwrap();
+    reconcile_at(&corrected, &self::context(&server, Vec::new(), claims), now).await.unwrap();
     assert_eq!(image(&server), "trilith-node:1");
 }
 
@@ -666,13 +665,13 @@ async fn removing_a_bad_image_from_the_spec_restores_the_previous_image() {
 async fn an_operator_upgrade_keeps_the_image_of_an_unfinished_deployment() {
     let server = ApiServer::default();
     let now = Timestamp::now();
-    reconcile_at(Arc::new(resource(2)), &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
+    reconcile_at(&resource(2), &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
     let mut begun = resource(2);
     begun.status = server.object(PATH).map(|it| serde_json::from_value(it["status"].clone()).unwrap());
     // No claim has a node label yet.
     let mut newer = context(&server, Vec::new(), server.of_kind("persistentvolumeclaims"));
     "trilith-node:9".clone_into(&mut newer.node_image);
-    reconcile_at(Arc::new(begun), &newer, now).await.unwrap();
+    reconcile_at(&begun, &newer, now).await.unwrap();
     assert_eq!(server.object(PATH).unwrap()["status"]["image"], "trilith-node:1");
     let template = server.object(SET).unwrap()["spec"]["template"]["spec"].clone();
     assert_eq!(template["containers"][0]["image"], "trilith-node:1");
@@ -732,18 +731,18 @@ fn an_image_change_that_reached_some_pools_is_rolled_back_in_all() {
 #[tokio::test]
 async fn the_connection_to_a_cluster_is_closed_once_none_of_its_nodes_responds() {
     let (server, admin, pods, resource, now) = settled(3).await;
-    let (resource, mut context) = (Arc::new(resource), context(&server, pods, claims(&server)));
+    let (resource, mut context) = (resource, context(&server, pods, claims(&server)));
     let key = NamespacedName { namespace: "shop".to_owned(), name: "kv".to_owned() };
-    reconcile_at(Arc::clone(&resource), &context, now).await.unwrap();
+    reconcile_at(&resource, &context, now).await.unwrap();
     assert!(context.connections.get(&key).is_some());
     let own = std::mem::replace(&mut admin.script.lock().status.cluster, node(9).as_bytes().to_vec().into());
-    reconcile_at(Arc::clone(&resource), &context, now).await.unwrap();
+    reconcile_at(&resource, &context, now).await.unwrap();
     assert!(context.connections.get(&key).is_none(), "another cluster responds");
     admin.script.lock().status.cluster = own;
-    reconcile_at(Arc::clone(&resource), &context, now).await.unwrap();
+    reconcile_at(&resource, &context, now).await.unwrap();
     assert!(context.connections.get(&key).is_some());
     context.caches.pods = store(Vec::new());
-    reconcile_at(resource, &context, now).await.unwrap();
+    reconcile_at(&resource, &context, now).await.unwrap();
     assert!(context.connections.get(&key).is_none(), "no pod has an address");
 }
 
@@ -757,7 +756,7 @@ async fn a_problem_is_published_once() {
     let mut events = 0;
     for _ in 0..3 {
         let context = context(&server, pods.clone(), claims(&server));
-        reconcile_at(Arc::new(resource.clone()), &context, now).await.unwrap();
+        reconcile_at(&resource, &context, now).await.unwrap();
         events += server.take_requests().matches("event Blocked").count();
         resource.status = server.object(PATH).map(|it| serde_json::from_value(it["status"].clone()).unwrap());
     }
@@ -776,20 +775,18 @@ fn deleted(mut resource: KVCluster) -> KVCluster {
 #[tokio::test]
 async fn a_deleted_cluster_keeps_its_finalizer_until_its_claims_are_gone() {
     let (server, _admin, _, resource, now) = settled(2).await;
-    let resource = Arc::new(deleted(resource));
+    let resource = deleted(resource);
     let mut transcript = String::new();
     for _ in 0..2 {
-        reconcile_at(Arc::clone(&resource), &context(&server, Vec::new(), claims(&server)), now)
-            .await
-            .unwrap();
+        reconcile_at(&resource, &context(&server, Vec::new(), claims(&server)), now).await.unwrap();
         write!(transcript, "{}\n--\n", server.take_requests()).unwrap();
     }
     // A claim that is not in the cache yet.
     server.seed(&format!("{CLAIMS}/data-kv-a-9"), &json!({ "metadata": { "name": "data-kv-a-9" } }));
-    reconcile_at(Arc::clone(&resource), &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
     write!(transcript, "{}\n--\n", server.take_requests()).unwrap();
     server.remove(&format!("{CLAIMS}/data-kv-a-9"));
-    reconcile_at(resource, &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
+    reconcile_at(&resource, &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
     assert_snapshot!(transcript + &server.take_requests());
 }
 
@@ -798,7 +795,7 @@ async fn a_paused_cluster_keeps_its_data_when_it_is_deleted() {
     let (server, _admin, pods, mut resource, now) = settled(2).await;
     resource.annotations_mut().insert(crds::annotations::PAUSED.to_owned(), "true".to_owned());
     let context = context(&server, pods, claims(&server));
-    reconcile_at(Arc::new(deleted(resource)), &context, now).await.unwrap();
+    reconcile_at(&deleted(resource), &context, now).await.unwrap();
     let conversation = server.take_requests();
     assert!(of_verb(&conversation, "DELETE").is_empty(), "{conversation}");
     assert!(server.object(PATH).unwrap()["status"].to_string().contains("keeps its data"));
@@ -842,7 +839,7 @@ async fn a_new_cluster_is_ready_once_its_backup_is_restored() {
             last.job.as_mut().unwrap().ended_ms = ended_ms;
         }
         let context = context(&server, pods.clone(), claims(&server));
-        reconcile_at(Arc::new(resource.clone()), &context, now).await.unwrap();
+        reconcile_at(&resource, &context, now).await.unwrap();
         resource.status = server.object(PATH).map(|it| serde_json::from_value(it["status"].clone()).unwrap());
         let conditions = &resource.status.as_ref().unwrap().conditions;
         let ready = conditions.iter().find(|condition| condition.type_ == "Ready").unwrap();
@@ -853,7 +850,7 @@ async fn a_new_cluster_is_ready_once_its_backup_is_restored() {
     // A later backup replaces the job of the restore.
     admin.script.lock().status.job = None;
     let context = context(&server, pods, claims(&server));
-    reconcile_at(Arc::new(resource), &context, now).await.unwrap();
+    reconcile_at(&resource, &context, now).await.unwrap();
     assert_eq!(admin.script.lock().orders.len(), 1);
 }
 
@@ -865,7 +862,7 @@ async fn a_cluster_starts_empty_only_if_its_store_responds_and_has_no_predecesso
         resource.spec.backup = Some(serde_json::from_value(json!({ "store": store })).unwrap());
         for _ in 0..2 {
             let context = context(&server, pods.clone(), claims(&server));
-            reconcile_at(Arc::new(resource.clone()), &context, now).await.unwrap();
+            reconcile_at(&resource, &context, now).await.unwrap();
             resource.status = serde_json::from_value(server.object(PATH).unwrap()["status"].clone()).unwrap();
         }
         let conditions = &resource.status.as_ref().unwrap().conditions;
@@ -894,10 +891,34 @@ async fn the_authorities_are_deleted_only_together_with_the_claims() {
     for retention in [crds::cluster::Retention::Retain, crds::cluster::Retention::Delete] {
         let mut cluster = secure();
         cluster.spec.claim_retention.when_deleted = retention;
-        reconcile_at(Arc::new(cluster), &context, Timestamp::now()).await.unwrap();
+        reconcile_at(&cluster, &context, Timestamp::now()).await.unwrap();
         let secrets: Vec<Secret> = server.of_kind("secrets");
         let has_owner: Vec<_> = secrets.iter().map(|secret| !secret.owner_references().is_empty()).collect();
         assert_eq!(has_owner, [retention == crds::cluster::Retention::Delete; 3]);
+    }
+}
+
+/// Without the CAs, the retained data could not be served again.
+#[tokio::test]
+async fn a_cluster_that_retains_its_data_stays_until_it_no_longer_owns_the_authorities() {
+    for is_rejected in [false, true] {
+        let server = ApiServer::default();
+        let context = context(&server, Vec::new(), Vec::new());
+        let mut cluster = secure();
+        cluster.spec.claim_retention.when_deleted = crds::cluster::Retention::Delete;
+        reconcile_at(&cluster, &context, Timestamp::now()).await.unwrap();
+        let mut cluster = deleted(cluster);
+        cluster.annotations_mut().insert(crds::annotations::SECURITY.to_owned(), "Required".to_owned());
+        cluster.spec.claim_retention.when_deleted = crds::cluster::Retention::Retain;
+        if is_rejected {
+            server.reject(&format!("PATCH {SECRETS}"), "denied");
+        }
+        reconcile_at(&cluster, &context, Timestamp::now()).await.unwrap();
+        let secrets: Vec<Secret> = server.of_kind("secrets");
+        let owned = secrets.iter().filter(|secret| !secret.owner_references().is_empty()).count();
+        assert_eq!(owned, if is_rejected { 3 } else { 0 });
+        let finalizers = server.object(PATH).unwrap()["metadata"]["finalizers"].to_string();
+        assert_eq!(finalizers.contains(FINALIZER), is_rejected, "{finalizers}");
     }
 }
 
@@ -910,7 +931,7 @@ async fn a_missing_secret_of_the_backup_store_is_reported() {
     pods[0].status = Some(serde_json::from_value(json!({ "phase": "Pending" })).unwrap());
     for is_missing in [true, false] {
         let context = context(&server, pods.clone(), claims(&server));
-        reconcile_at(Arc::new(resource.clone()), &context, now).await.unwrap();
+        reconcile_at(&resource, &context, now).await.unwrap();
         let status = server.object(PATH).unwrap()["status"].to_string();
         assert_eq!(status.contains("there is no Secret"), is_missing, "{status}");
         server.seed(&format!("{SECRETS}/s3"), &json!({ "metadata": { "name": "s3" } }));

@@ -9,7 +9,7 @@ use super::Step;
 /// be deletable too.
 pub(super) fn steps(observed: &Observed, delete_claims: bool) -> Vec<Step> {
     if !delete_claims {
-        return vec![Step::ReleaseFinalizer];
+        return vec![Step::ConfirmDeletion];
     }
     let sets: Vec<Step> =
         observed.sets.keys().map(|pool| Step::DeleteStatefulSet { pool: pool.clone() }).collect();
@@ -41,7 +41,7 @@ pub(super) fn steps(observed: &Observed, delete_claims: bool) -> Vec<Step> {
         return steps;
     }
     if observed.claims.is_empty() && observed.pods.is_empty() {
-        return vec![Step::ReleaseFinalizer];
+        return vec![Step::ConfirmDeletion];
     }
     Vec::new()
 }

@@ -16,7 +16,7 @@ use crds::conditions::Reason;
 use placement::NodeState;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Claim, Identity, Observed, Pod, Seat};
+use crate::cluster::observed::{Claim, Identity, Observed, Seat};
 use crate::dataplane::{ClusterView, NodeView};
 
 use super::create::missing_claims;

@@ -258,8 +258,8 @@ pub enum Step {
         /// The new cluster version. It can never be lowered.
         to: u32,
     },
-    /// Removes the finalizer, after the data was handled according to the policy.
-    ReleaseFinalizer,
+    /// Confirms that the data was handled according to the policy. The finalizer is removed after it.
+    ConfirmDeletion,
 }
 
 /// Why a node is drained.
@@ -357,7 +357,7 @@ impl Step {
             Self::CancelMove { .. } => "cancel-move",
             Self::DeclareSettings { .. } => "declare-settings",
             Self::RaiseVersion { .. } => "raise-version",
-            Self::ReleaseFinalizer => "release-finalizer",
+            Self::ConfirmDeletion => "confirm-deletion",
         }
     }
 }
@@ -451,7 +451,7 @@ impl fmt::Display for Step {
                 write!(f, "set {} for all nodes", settings.collect::<Vec<_>>().join(" "))
             }
             Self::RaiseVersion { from, to } => write!(f, "raise the cluster version from {from} to {to}"),
-            Self::ReleaseFinalizer => write!(f, "remove the finalizer"),
+            Self::ConfirmDeletion => write!(f, "confirm that nothing is left to delete"),
         }
     }
 }

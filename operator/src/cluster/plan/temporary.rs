@@ -85,18 +85,19 @@ fn add(intent: &Intent, observed: &Observed, view: &ClusterView, pool: String) -
     Some(steps)
 }
 
-/// The problem of a lost node whose replicas have no other place.
+/// The problem of a lost node, or one with a failing disk, whose replicas have no other place.
 pub(super) fn cannot_rebuild(view: &ClusterView, lost: &NodeView) -> Problem {
-    Problem {
-        reason: Reason::Blocked,
-        message: format!(
-            "{} is lost and its replicas cannot be rebuilt: {} nodes are left, but a table has {} replicas, and no \
-             other machine is free; add a machine, or recover the lost one",
-            lost.name,
-            view.serving_alive().count(),
-            view.max_replicas()
-        ),
-    }
+    let (name, replicas) = (&lost.name, view.max_replicas());
+    let left = view.serving_alive().filter(|node| node.id != lost.id).count();
+    let message = if left < replicas as usize {
+        format!(
+            "{name} is lost and its replicas cannot be rebuilt: {left} nodes are left, but a table has {replicas} \
+             replicas, and no other machine is free; add a machine, or recover the lost one"
+        )
+    } else {
+        format!("the other disks have no room for the replicas of {name}: enlarge them, or add a machine")
+    };
+    Problem { reason: Reason::Blocked, message }
 }
 
 /// Whether there is a temporary node at this seat that must stay.

@@ -1,3 +1,4 @@
+use crds::annotations::PAUSED;
 use serde_json::json;
 
 use super::*;

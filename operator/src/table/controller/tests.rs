@@ -2,10 +2,13 @@
 
 use std::net::SocketAddr;
 
+use crds::annotations::FINALIZER;
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
 use crds::table::TableRestore;
 use crds::{KVCluster, KVClusterSpec, KVClusterStatus, KVTableSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+use kube::runtime::controller::Action;
 use placement::ClusterId;
 use proto::v1::StatusResponse;
 use serde_json::Value;
@@ -15,7 +18,9 @@ use uuid::Uuid;
 use super::*;
 use crate::dataplane::NamespacedName;
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
+use crate::reconciler::reconcile_at;
 use crate::runtime::caches::Caches;
+use crate::table::plan::{Plan, Step};
 
 const PATH: &str = "/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvtables/orders";
 const UID: &str = "00000000-0000-0000-0000-0000000000a1";

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use argon2::{Argon2, PasswordHash, PasswordVerifier as _};
+use crds::annotations::FINALIZER;
 use crds::cluster::Pool;
 use crds::{KVClusterSpec, KVUserSpec};
 use k8s_openapi::ByteString;
@@ -14,6 +15,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
+use crate::reconciler::reconcile_at;
 use crate::runtime::caches::Caches;
 use crate::user::secret::password;
 

@@ -518,7 +518,7 @@ impl World {
                 assert!(view.nodes.values().all(|node| node.supports_version >= *to), "all support it");
                 view.cluster_version = *to;
             }
-            Step::ReleaseFinalizer => {}
+            Step::ConfirmDeletion => {}
         }
     }
 

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use crds::KVTable;
-use k8s_openapi::api::core::v1::Namespace;
+use crds::cluster::Certificates;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::{Namespace, Secret};
 use k8s_openapi::jiff::Timestamp;
 use kube::{Api, Client};
 use parking_lot::Mutex;
 
-use super::certificates::Certificates;
-use crate::dataplane::{Connections, NamespacedName, TableView};
+use crate::dataplane::{Connections, NamespacedName, PeerTls, TableView};
 use crate::faults::Fault;
-use crate::runtime::backoff::Backoff;
 use crate::runtime::caches::{self, Caches, TableSelector};
 use crate::runtime::events::Events;
 use crate::runtime::metrics::Metrics;
@@ -43,16 +43,9 @@ pub struct Context {
     /// The end of the newest event of each cluster that was published as a Kubernetes Event, in
     /// milliseconds since 1970.
     pub published_until_ms: Mutex<BTreeMap<NamespacedName, u64>>,
-    /// The certificates of the clusters.
-    pub certificates: Certificates,
-    /// The backoff of failing clusters.
-    pub failing: Backoff<NamespacedName>,
-    /// The backoff of failing tables.
-    pub failing_tables: Backoff<NamespacedName>,
-    /// The backoff of failing users.
-    pub failing_users: Backoff<NamespacedName>,
-    /// The backoff of failing backups.
-    pub failing_backups: Backoff<NamespacedName>,
+    pub certificates: Mutex<BTreeMap<NamespacedName, CertificateSecrets>>,
+    /// How often the backoff of each failing resource was doubled, by kind and name.
+    pub failures: Mutex<BTreeMap<(String, NamespacedName), u32>>,
 }
 
 /// The last update of a cluster's `ServiceMonitor`.
@@ -64,6 +57,33 @@ pub struct Monitored {
     pub kind_exists: bool,
     /// The time of the update.
     pub at: Timestamp,
+}
+
+/// The data of a Secret.
+pub type Data = BTreeMap<String, ByteString>;
+
+/// A Secret that may not exist, or why it cannot be used.
+pub type ReadSecret = Result<Option<Secret>, String>;
+
+/// The Secrets with the certificates of a cluster, as they were last read.
+#[derive(Clone)]
+pub struct CertificateSecrets {
+    /// The UID of the `KVCluster`, and the Secrets that it declared.
+    pub read_for: (Option<String>, Certificates),
+    pub read_again_at: i64,
+    pub clients: ReadSecret,
+    /// The declared certificate between nodes, or that of the operator's CA.
+    pub peers_source: ReadSecret,
+    /// The Secret from which the nodes load it.
+    pub peers: ReadSecret,
+    /// The last content of `peers`. The nodes still use it if that Secret is deleted.
+    pub in_use: Option<Data>,
+    /// When the operator saw it change; 0: it has not.
+    pub changed_at: i64,
+    /// The certificate with which the operator connects to the nodes.
+    pub tls: Option<PeerTls>,
+    /// The CAs that clients need to trust. None: they could not be read yet.
+    pub client_authorities: Option<ByteString>,
 }
 
 impl Context {
@@ -101,8 +121,7 @@ impl Context {
         self.connections.forget(key);
         self.monitored.lock().remove(key);
         self.published_until_ms.lock().remove(key);
-        self.certificates.forget(key);
-        self.failing.forget(key);
+        self.certificates.lock().remove(key);
         self.metrics.forget(key);
     }
 }
