@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use parking_lot::Mutex;
-use proto::v1::{CreateTableRequest, HistorySettings, history_settings::Keep};
+use proto::v1::{CreateTableRequest, HistorySettings, TableOptions, history_settings::Keep};
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 use trilith_client::{Admin, Client, Keys, Table};
@@ -49,8 +49,8 @@ impl ModelWorkload {
             partitions: 4,
             replicas: 3,
             wait: true,
-            history: Some(history),
             indexes: index_model::indexes().into_iter().chain([index_model::number_index()]).collect(),
+            options: Some(TableOptions { history: Some(history), ..TableOptions::default() }),
             ..CreateTableRequest::default()
         };
         let admin = client.admin().with_deadline(limit::timeout(MAX_OPERATION_TIME));

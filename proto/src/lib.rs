@@ -24,6 +24,7 @@ pub mod operation;
 pub mod redact;
 pub mod restore;
 pub mod settings;
+mod table_options;
 
 pub use code::Code;
 pub use operation::{OperationKind, ResultKind, Right, TypedOperation};

@@ -18,6 +18,7 @@ use bench::{
 use proto::v1::{
     ChangeSettingsRequest, CreateTableRequest, DescribeTableRequest, DropTableRequest, GetJobRequest,
     HistorySettings, ListBackupsRequest, RestoreTableRequest, SettingUpdate, StartBackupRequest,
+    TableOptions,
 };
 use tempfile::TempDir;
 use tokio::{process::Command, time::sleep};
@@ -107,7 +108,13 @@ impl Benchmark<'_> {
         progress("continuous backup");
         let history = Some(HistorySettings { backup: true, ..HistorySettings::default() });
         let name = "continuous".to_owned();
-        self.cluster.create(CreateTableRequest { name, history, ..CreateTableRequest::default() }).await?;
+        self.cluster
+            .create(CreateTableRequest {
+                name,
+                options: Some(TableOptions { history, ..TableOptions::default() }),
+                ..CreateTableRequest::default()
+            })
+            .await?;
         let restorable_until = async || {
             let backups = self.admin.list_backups(ListBackupsRequest::default()).await?.backups;
             anyhow::Ok(Duration::from_millis(backups.first().map_or(0, |newest| newest.restorable_until_ms)))

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use proto::v1::{
     AlterTableRequest, CreateTableRequest, DescribeTableRequest, DropTableRequest, HistorySettings, KeyCount,
-    KeyCounting, ListTablesRequest, TableEntry,
+    KeyCounting, ListTablesRequest, TableEntry, TableOptions,
 };
 use serde_json::{Value, json};
 use trilith_client::Error;
@@ -76,17 +76,8 @@ pub struct Create {
     /// changed.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1024))]
     buckets: Option<u32>,
-    /// The default time to live of items.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    ttl: Option<Duration>,
     #[command(flatten)]
-    history: HistoryFlags,
-    #[command(flatten)]
-    values: ValueFlags,
-    /// Extend the TTL of an item to at least this time when it is read. Items that do not expire
-    /// stay as they are.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    touch_on_read: Option<Duration>,
+    options: OptionFlags,
     #[command(flatten)]
     indexes: IndexFlags,
     /// Do nothing if the table exists.
@@ -124,12 +115,6 @@ Examples:
 pub struct Alter {
     /// The table.
     name: String,
-    /// The default time to live of items.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "no_ttl")]
-    ttl: Option<Duration>,
-    /// Remove the default time to live, so that items do not expire.
-    #[arg(long)]
-    no_ttl: bool,
     /// The number of replicas of each partition.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=7))]
     replicas: Option<u32>,
@@ -142,6 +127,23 @@ pub struct Alter {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1024))]
     max_partitions: Option<u32>,
     #[command(flatten)]
+    options: OptionFlags,
+    #[command(flatten)]
+    indexes: IndexFlags,
+    /// Drop this index. Repeat the flag for several.
+    #[arg(long, value_name = "NAME")]
+    drop_index: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+struct OptionFlags {
+    /// The default time to live of items.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "no_ttl")]
+    ttl: Option<Duration>,
+    /// Remove the default time to live, so that items do not expire.
+    #[arg(long)]
+    no_ttl: bool,
+    #[command(flatten)]
     history: HistoryFlags,
     #[command(flatten)]
     values: ValueFlags,
@@ -152,11 +154,19 @@ pub struct Alter {
     /// Do not extend the TTL of items when they are read.
     #[arg(long)]
     no_touch_on_read: bool,
-    #[command(flatten)]
-    indexes: IndexFlags,
-    /// Drop this index. Repeat the flag for several.
-    #[arg(long, value_name = "NAME")]
-    drop_index: Vec<String>,
+}
+
+impl OptionFlags {
+    fn options(&self, history: HistorySettings) -> Result<TableOptions, UsageError> {
+        let time_ms =
+            |time: Option<Duration>, is_removed: bool| time.map(milliseconds).or(is_removed.then_some(0));
+        Ok(TableOptions {
+            default_ttl_ms: time_ms(self.ttl, self.no_ttl),
+            history: self.history.apply_to(history)?,
+            values: self.values.settings()?,
+            touch_on_read_ms: time_ms(self.touch_on_read, self.no_touch_on_read),
+        })
+    }
 }
 
 impl TableCommand {
@@ -173,12 +183,9 @@ impl TableCommand {
                     partitions: create.partitions,
                     replicas: create.replicas.unwrap_or(0),
                     buckets: create.buckets.unwrap_or(0),
-                    default_ttl_ms: create.ttl.map_or(0, milliseconds),
+                    options: Some(create.options.options(HistorySettings::default())?),
                     owner: String::new(),
                     wait: true,
-                    history: create.history.apply_to(HistorySettings::default())?,
-                    values: create.values.settings()?,
-                    touch_on_read_ms: create.touch_on_read.map_or(0, milliseconds),
                     indexes: create.indexes.settings(),
                     max_partitions: create.max_partitions.unwrap_or(0),
                 };
@@ -243,20 +250,7 @@ let restore = answer.restore.as_ref().map(restoring::text).or(restored).unwrap_o
                 )?;
             }
             Self::Alter(alter) => {
-                let default_ttl_ms = if alter.no_ttl { Some(0) } else { alter.ttl.map(milliseconds) };
-                let touch_on_read_ms =
-                    if alter.no_touch_on_read { Some(0) } else { alter.touch_on_read.map(milliseconds) };
-                let values = alter.values.settings()?;
-                let indexes = alter.indexes.are_given() || !alter.drop_index.is_empty();
-                let partitions = alter.partitions.is_some() || alter.max_partitions.is_some();
-                let shape = default_ttl_ms.is_some() || alter.replicas.is_some() || partitions;
-                let settings = alter.history.is_given() || values.is_some() || touch_on_read_ms.is_some();
-                if !shape && !settings && !indexes {
-                    let message = "nothing to change: give --ttl, --no-ttl, --replicas, --partitions, \
-                                   --max-partitions, --history, --values, --touch-on-read, --index or --drop-index";
-                    return Err(UsageError(message.into()).into());
-                }
-                let current = match alter.history.is_given() {
+                let current = match alter.options.history.is_given() {
                     true => {
                         let request = DescribeTableRequest {
                             name: alter.name.clone(),
@@ -267,15 +261,18 @@ let restore = answer.restore.as_ref().map(restoring::text).or(restored).unwrap_o
                     false => TableEntry::default(),
                 };
                 let history = current.settings.and_then(|settings| settings.history).unwrap_or_default();
-                let history = alter.history.apply_to(history)?;
+                let options = alter.options.options(history)?;
+                let has_indexes = alter.indexes.are_given() || !alter.drop_index.is_empty();
+                let has_shape = alter.replicas.or(alter.partitions).or(alter.max_partitions).is_some();
+                if !has_shape && !has_indexes && options == TableOptions::default() {
+                    let message = "nothing to change: `trilith table alter --help` lists the flags";
+                    return Err(UsageError(message.into()).into());
+                }
                 let request = AlterTableRequest {
                     name: alter.name,
-                    default_ttl_ms,
+                    options: Some(options),
                     replicas: alter.replicas,
                     partitions: alter.partitions,
-                    history,
-                    values,
-                    touch_on_read_ms,
                     drop_indexes: alter.drop_index,
                     add_indexes: alter.indexes.settings(),
                     max_partitions: alter.max_partitions,

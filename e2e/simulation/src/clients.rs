@@ -16,8 +16,8 @@ use e2e::reshape;
 use e2e::serializability::SerializabilityCheck;
 use e2e::workload::{ClientBug, Load};
 use proto::v1::{
-    CreateTableRequest, DrainNodeRequest, HistorySettings, ListNodesRequest, TransferLeadersRequest,
-    UndrainNodeRequest,
+    CreateTableRequest, DrainNodeRequest, HistorySettings, ListNodesRequest, TableOptions,
+    TransferLeadersRequest, UndrainNodeRequest,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -111,8 +111,11 @@ impl Clients {
             name: HISTORY_TABLE.to_owned(),
             partitions: 2,
             replicas: 3,
-            history: self.has_backups.then_some(continuous_backup),
             wait: true,
+            options: Some(TableOptions {
+                history: self.has_backups.then_some(continuous_backup),
+                ..TableOptions::default()
+            }),
             ..CreateTableRequest::default()
         };
         admin.clone().with_deadline(RECOVERY_TIMEOUT).create_table(table).await?;

@@ -13,7 +13,7 @@ use e2e::reshape;
 use placement::ClusterId;
 use proto::v1::{
     BackupJob, CreateTableRequest, DropTableRequest, HistorySettings, ListBackupsRequest, MarkBackupRequest,
-    StartBackupRequest, VerifyBackupRequest,
+    StartBackupRequest, TableOptions, VerifyBackupRequest,
 };
 use rand::RngExt as _;
 use rand::rngs::StdRng;
@@ -151,8 +151,11 @@ impl Scenario {
             partitions: self.random.random_range(1..=3),
             replicas: self.setup.nodes as u32,
             buckets: 8,
-            history: Some(HistorySettings { backup: is_continuous, ..HistorySettings::default() }),
             wait: true,
+            options: Some(TableOptions {
+                history: Some(HistorySettings { backup: is_continuous, ..HistorySettings::default() }),
+                ..TableOptions::default()
+            }),
             ..CreateTableRequest::default()
         };
         let id = self.admin().create_table(request).await?.table.context("the response has no table")?.table;

@@ -14,7 +14,7 @@ use proto::v1::history_settings::Keep;
 use proto::v1::{
     BackupJob, BackupSource, BackupSummary, ChangeSettingsRequest, CreateTableRequest, DescribeTableRequest,
     DropTableRequest, GetJobRequest, HistorySettings, JobStatus, ListBackupsRequest, RestoreProgress,
-    RestoreTableRequest, SettingUpdate, StartBackupRequest,
+    RestoreTableRequest, SettingUpdate, StartBackupRequest, TableOptions,
 };
 use trilith_client::{Admin, PutOptions, ScanOptions, Table};
 
@@ -181,8 +181,11 @@ async fn create_continuous_table(admin: &Admin, name: &str, partitions: u32) -> 
     let request = CreateTableRequest {
         name: name.to_owned(),
         partitions,
-        history: Some(HistorySettings { keep, keep_ms, keep_bytes, backup: true, before: false }),
         wait: true,
+        options: Some(TableOptions {
+            history: Some(HistorySettings { keep, keep_ms, keep_bytes, backup: true, before: false }),
+            ..TableOptions::default()
+        }),
         ..CreateTableRequest::default()
     };
     admin.create_table(request).await?;

@@ -13,7 +13,7 @@ use e2e::commands::trilith;
 use e2e::curl::{HttpResponse, curl};
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
 use proto::v1::value_settings::Constraint;
-use proto::v1::{AlterTableRequest, CreateTableRequest, ValueSettings};
+use proto::v1::{AlterTableRequest, CreateTableRequest, TableOptions, ValueSettings};
 use rand::RngExt as _;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -446,8 +446,11 @@ async fn a_table_enforces_its_constraint(cluster: &Cluster) -> anyhow::Result<()
     let old = self::table(cluster, "older").await?;
     old.put("old", "text", PutOptions::default()).await?;
     let values = ValueSettings { constraint: Constraint::JsonOnly.into(), ..ValueSettings::default() };
-    let alter =
-        AlterTableRequest { name: "older".to_owned(), values: Some(values), ..AlterTableRequest::default() };
+    let alter = AlterTableRequest {
+        name: "older".to_owned(),
+        options: Some(TableOptions { values: Some(values), ..TableOptions::default() }),
+        ..AlterTableRequest::default()
+    };
     admin.alter_table(alter).await?;
     until("the altered table rejects text", async || {
         ensure!(old.put("new", "text", PutOptions::default()).await.is_err(), "text is still accepted");
@@ -465,8 +468,11 @@ async fn reads_extend_the_ttl(cluster: &Cluster) -> anyhow::Result<()> {
     let request = CreateTableRequest {
         name: "sessions".to_owned(),
         partitions: 2,
-        touch_on_read_ms: u64::try_from(TOUCH.as_millis())?,
         wait: true,
+        options: Some(TableOptions {
+            touch_on_read_ms: Some(u64::try_from(TOUCH.as_millis())?),
+            ..TableOptions::default()
+        }),
         ..CreateTableRequest::default()
     };
     cluster.client()?.admin().create_table(request).await?;

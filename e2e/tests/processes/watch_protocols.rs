@@ -9,7 +9,7 @@ use e2e::commands::trilith;
 use e2e::curl::curl;
 use e2e::redis::{Connection, Reply};
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT};
-use proto::v1::{CreateTableRequest, HistorySettings, history_settings::Keep};
+use proto::v1::{CreateTableRequest, HistorySettings, TableOptions, history_settings::Keep};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
@@ -19,8 +19,12 @@ async fn watches_work_with_every_protocol() -> anyhow::Result<()> {
     let scenario = Scenario::start("watch protocols")?;
     let cluster = Cluster::form(ClusterOptions::default()).await?;
     let off = HistorySettings { keep: Keep::Off.into(), ..HistorySettings::default() };
-    let request =
-        CreateTableRequest { name: "silent".into(), wait: true, history: Some(off), ..Default::default() };
+    let request = CreateTableRequest {
+        name: "silent".into(),
+        wait: true,
+        options: Some(TableOptions { history: Some(off), ..TableOptions::default() }),
+        ..Default::default()
+    };
     cluster.client()?.admin().create_table(request).await?;
 
     server_sent_events(&cluster).await?;

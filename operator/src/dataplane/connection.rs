@@ -402,7 +402,7 @@ fn seconds(milliseconds: u64) -> i64 {
 
 /// The part of a table's entry that the operator needs.
 pub fn table_view(entry: v1::TableEntry) -> TableView {
-    let settings = entry.settings.unwrap_or_default();
+    let (options, settings) = (v1::TableOptions::of(&entry), entry.settings.unwrap_or_default());
     TableView {
         id: entry.table,
         name: entry.name,
@@ -410,10 +410,7 @@ pub fn table_view(entry: v1::TableEntry) -> TableView {
         partitions: entry.partitions,
         target_partitions: entry.wanted_partitions,
         buckets: entry.buckets,
-        default_ttl_ms: entry.default_ttl_ms,
-        history: settings.history.unwrap_or_default(),
-        values: settings.values.unwrap_or_default(),
-        touch_on_read_ms: settings.touch_on_read_ms,
+        options,
         indexes: settings.indexes.into_iter().map(Into::into).collect(),
         min_partitions: entry.min_partitions,
         max_partitions: entry.max_partitions,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{ClusterId, Move, NodeId, NodeState};
-use proto::v1::{ClusterEvent, HistorySettings, IndexSettings, IndexType, JobStatus, Problem, ValueSettings};
+use proto::v1::{ClusterEvent, IndexSettings, IndexType, JobStatus, Problem, TableOptions};
 
 /// The state of a data plane.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -123,15 +123,8 @@ pub struct TableView {
     pub target_partitions: u32,
     /// The number of buckets.
     pub buckets: u32,
-    /// The default TTL of items in milliseconds; 0 means none.
-    pub default_ttl_ms: u64,
-    /// The limits of the change history.
-    pub history: HistorySettings,
-    /// The constraints on values.
-    pub values: ValueSettings,
-    /// The minimum remaining TTL of an item after a read, in milliseconds; 0 means that reads do
-    /// not change it.
-    pub touch_on_read_ms: u64,
+    /// All of them are set.
+    pub options: TableOptions,
     /// The secondary indexes.
     pub indexes: Vec<Index>,
     /// The minimum number of partitions.

@@ -6,8 +6,8 @@ use crds::KVTable;
 use crds::conditions::Reason;
 use kube::{Resource, ResourceExt};
 use proto::v1::{
-    AlterTableRequest, BackupSource, CreateTableRequest, DescribeTableResponse, HistorySettings, KeyCounting,
-    PartitionStatus, RestoreTableRequest, ValueSettings,
+    AlterTableRequest, BackupSource, CreateTableRequest, DescribeTableResponse, KeyCounting, PartitionStatus,
+    RestoreTableRequest,
 };
 use tokio::sync::Semaphore;
 use trilith_client::Error;
@@ -67,12 +67,6 @@ impl From<Error> for Failure {
     }
 }
 
-impl From<kube::Error> for Failure {
-    fn from(error: kube::Error) -> Self {
-        Self::rejected(error.to_string())
-    }
-}
-
 /// Executes the steps in order, up to the first that fails.
 pub async fn execute(context: &Context, table: &KVTable, plan: &Plan) -> Outcome {
     let mut outcome = Outcome::default();
@@ -114,12 +108,9 @@ async fn execute_step(context: &Context, table: &KVTable, step: &Step) -> Result
                 partitions: valid.partitions,
                 replicas: valid.replicas,
                 buckets: valid.buckets,
-                default_ttl_ms: valid.default_ttl_ms,
+                options: Some(valid.options.clone()),
                 owner: valid.owner.clone(),
                 wait: false,
-                history: (valid.history != HistorySettings::default()).then_some(valid.history),
-                values: (valid.values != ValueSettings::default()).then(|| valid.values.clone()),
-                touch_on_read_ms: valid.touch_on_read_ms,
                 indexes: valid.indexes.iter().map(Index::settings).collect(),
                 max_partitions: valid.max_partitions,
             };
@@ -143,11 +134,8 @@ async fn execute_step(context: &Context, table: &KVTable, step: &Step) -> Result
             let indexes = change.indexes.unwrap_or_default();
             let request = AlterTableRequest {
                 name: name.clone(),
-                default_ttl_ms: change.default_ttl_ms,
+                options: Some(change.options),
                 replicas: change.replicas,
-                history: change.history,
-                values: change.values,
-                touch_on_read_ms: change.touch_on_read_ms,
                 drop_indexes: indexes.drop,
                 add_indexes: indexes.add.iter().map(Index::settings).collect(),
                 partitions: change.partitions,

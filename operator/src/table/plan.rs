@@ -8,7 +8,7 @@ use std::fmt;
 
 use crds::conditions::Reason;
 use crds::table::TableRestore;
-use proto::v1::{HistorySettings, ValueSettings};
+use proto::v1::TableOptions;
 
 use super::indexes::{Difference, difference};
 use super::observe::{Claimant, Cluster, Observed};
@@ -50,14 +50,7 @@ pub struct Change {
     pub max_partitions: Option<u32>,
     /// The number of replicas.
     pub replicas: Option<u32>,
-    /// The default TTL in milliseconds.
-    pub default_ttl_ms: Option<u64>,
-    /// The limits of the change history.
-    pub history: Option<HistorySettings>,
-    /// The constraints on values.
-    pub values: Option<ValueSettings>,
-    /// The minimum remaining TTL after a read, in milliseconds.
-    pub touch_on_read_ms: Option<u64>,
+    pub options: TableOptions,
     /// Indexes to drop and to add.
     pub indexes: Option<Difference>,
 }
@@ -124,11 +117,7 @@ pub fn plan(table: &ValidTable, observed: &Observed, cluster: &str) -> Plan {
         partitions: (table.partitions != present.min_partitions).then_some(table.partitions),
         max_partitions: (table.max_partitions != present.max_partitions).then_some(table.max_partitions),
         replicas: (table.replicas != present.replicas).then_some(table.replicas),
-        default_ttl_ms: (table.default_ttl_ms != present.default_ttl_ms).then_some(table.default_ttl_ms),
-        history: (table.history != present.history).then_some(table.history),
-        values: (table.values != present.values).then(|| table.values.clone()),
-        touch_on_read_ms: (table.touch_on_read_ms != present.touch_on_read_ms)
-            .then_some(table.touch_on_read_ms),
+        options: table.options.clone().changes_from(&present.options),
         indexes: difference(&table.indexes, &present.indexes),
     };
     if change != Change::default() {
@@ -232,22 +221,7 @@ impl fmt::Display for Change {
         if let Some(replicas) = self.replicas {
             write!(f, ", {replicas} replicas")?;
         }
-        match self.default_ttl_ms {
-            Some(0) => write!(f, ", no default TTL")?,
-            Some(ttl) => write!(f, ", default TTL {ttl} ms")?,
-            None => {}
-        }
-        if self.history.is_some() {
-            write!(f, ", new history limits")?;
-        }
-        if self.values.is_some() {
-            write!(f, ", new value constraints")?;
-        }
-        match self.touch_on_read_ms {
-            Some(0) => write!(f, ", no touch on read")?,
-            Some(touch) => write!(f, ", touch on read {touch} ms")?,
-            None => {}
-        }
+        self.options.names().try_for_each(|option| write!(f, ", new {option}"))?;
         let Some(Difference { drop, add }) = &self.indexes else { return Ok(()) };
         drop.iter().try_for_each(|name| write!(f, ", without index {name}"))?;
         add.iter().try_for_each(|index| write!(f, ", with index {} over {}", index.name, index.path))
@@ -293,7 +267,7 @@ mod tests {
     use std::fmt::Write as _;
 
     use placement::TableName;
-    use proto::v1::value_settings;
+    use proto::v1::{ValueSettings, value_settings};
 
     use super::*;
 
@@ -305,10 +279,7 @@ mod tests {
             max_partitions: 0,
             buckets: 64,
             replicas: 3,
-            default_ttl_ms: 0,
-            history: HistorySettings::default(),
-            values: ValueSettings::default(),
-            touch_on_read_ms: 0,
+            options: TableOptions::of(&proto::v1::TableEntry::default()),
             indexes: Vec::new(),
             restore: None,
             drop_on_delete: false,
@@ -323,10 +294,7 @@ mod tests {
             partitions: 8,
             target_partitions: 0,
             buckets: 64,
-            default_ttl_ms: 0,
-            history: HistorySettings::default(),
-            values: ValueSettings::default(),
-            touch_on_read_ms: 0,
+            options: TableOptions::of(&proto::v1::TableEntry::default()),
             indexes: Vec::new(),
             min_partitions: 8,
             max_partitions: 0,
@@ -364,12 +332,23 @@ mod tests {
         );
         add("no table", &plan(&ValidTable { drop_on_delete: true, ..declared() }, &observed(None), "kv"));
         add("as declared", &plan(&declared(), &observed(Some(present("uid-1"))), "kv"));
-        let changed = ValidTable { replicas: 5, default_ttl_ms: 1000, ..declared() };
+        let changed = ValidTable {
+            replicas: 5,
+            options: TableOptions { default_ttl_ms: Some(1000), ..TableOptions::default() },
+            ..declared()
+        };
         let json_only = ValueSettings {
             constraint: value_settings::Constraint::JsonOnly.into(),
             ..ValueSettings::default()
         };
-        let constrained = ValidTable { values: json_only, touch_on_read_ms: 60_000, ..declared() };
+        let constrained = ValidTable {
+            options: TableOptions {
+                values: Some(json_only),
+                touch_on_read_ms: Some(60_000),
+                ..TableOptions::default()
+            },
+            ..declared()
+        };
         add("value constraints", &plan(&constrained, &observed(Some(present("uid-1"))), "kv"));
         add("changed", &plan(&changed, &observed(Some(present("uid-1"))), "kv"));
         let split = ValidTable { partitions: 16, ..declared() };
@@ -400,7 +379,10 @@ mod tests {
             plan(&declared(), &unavailable(None), "kv").to_string(),
             "  ! ClusterNotReady: KVCluster kv is unavailable and gets no new tables: 2 of 8 partitions have no leader\n"
         );
-        let changed = ValidTable { default_ttl_ms: 1000, ..declared() };
+        let changed = ValidTable {
+            options: TableOptions { default_ttl_ms: Some(1000), ..TableOptions::default() },
+            ..declared()
+        };
         let steps = plan(&changed, &unavailable(Some(present("uid-1"))), "kv").steps;
         assert_eq!(steps.len(), 1, "existing tables can be changed");
     }

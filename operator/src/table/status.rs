@@ -10,7 +10,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use placement::NodeId;
 use proto::restore::table_summary;
-use proto::v1::history_settings::Keep;
 use proto::v1::{HistorySettings, IndexStatus, PartitionStatus, index_status::State};
 
 use super::apply::Outcome;
@@ -69,7 +68,11 @@ pub fn status(
             .take(MAX_LISTED_PARTITIONS)
             .filter_map(|one| unhealthy_partition(one, &observed.alive))
             .collect(),
-        history: if known { present.map(|table| history(&table.history)) } else { before.history.clone() },
+        history: if known {
+            present.map(|table| history(&table.options.history.unwrap_or_default()))
+        } else {
+            before.history.clone()
+        },
         indexes: if known {
             observed.indexes.iter().map(shown_index).collect()
         } else {
@@ -97,18 +100,9 @@ pub fn invalid_status(before: &KVTableStatus, why: &str, generation: i64, now: T
 
 /// The limits of the change history, for humans.
 fn history(settings: &HistorySettings) -> String {
-    let limits = match settings.keep() {
-        Keep::Off => return "none".to_owned(),
-        Keep::Default => "10m, 64 MiB".to_owned(),
-        Keep::Bounded if settings.keep_ms.is_multiple_of(60_000) => {
-            format!("{}, {}", units::show_ms(settings.keep_ms), units::show_bytes(settings.keep_bytes))
-        }
-        Keep::Bounded => {
-            format!("{} s, {}", settings.keep_ms / 1_000, units::show_bytes(settings.keep_bytes))
-        }
-    };
+    let Some((keep_ms, keep_bytes)) = settings.limits() else { return "none".to_owned() };
     let before = if settings.before { ", with previous values" } else { "" };
-    format!("{limits}{before}")
+    format!("{}, {}{before}", units::show_ms(keep_ms), units::show_bytes(keep_bytes))
 }
 
 fn finding(type_: ConditionType, holds: ConditionStatus, reason: Reason, message: &str) -> Finding {

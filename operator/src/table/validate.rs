@@ -1,19 +1,12 @@
 //! Validates a `KVTable` and converts it to types that cannot hold an invalid table.
 
-use std::time::Duration;
-
 use crds::cluster::Retention;
 use crds::table::{History, HistoryRetention, TableRestore, ValueConstraint, Values};
 use crds::{ByteQuantity, KVTable, TimeSpan};
 use placement::TableName;
-use proto::v1::{HistorySettings, ValueSettings, history_settings, value_settings};
+use proto::v1::{HistorySettings, TableOptions, ValueSettings, history_settings, value_settings};
 
 use crate::dataplane::Index;
-
-/// The default time limit of a bounded history.
-const DEFAULT_HISTORY_TIME: Duration = Duration::from_secs(600);
-/// The default size limit of a bounded history in each partition.
-const DEFAULT_HISTORY_BYTES: u64 = 64 << 20;
 
 /// A validated table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,15 +23,8 @@ pub struct ValidTable {
     pub buckets: u32,
     /// The number of replicas: 1, 3, 5 or 7.
     pub replicas: u32,
-    /// The default TTL of items in milliseconds; 0 means none.
-    pub default_ttl_ms: u64,
-    /// The limits of the change history.
-    pub history: HistorySettings,
-    /// The constraints on values.
-    pub values: ValueSettings,
-    /// The minimum remaining TTL of an item after a read, in milliseconds; 0 means that reads do
-    /// not change it.
-    pub touch_on_read_ms: u64,
+    /// All of them are set.
+    pub options: TableOptions,
     /// The secondary indexes.
     pub indexes: Vec<Index>,
     /// The backup from which the table is created. None: it is created empty.
@@ -62,10 +48,7 @@ pub fn for_deletion(table: &KVTable) -> Option<ValidTable> {
         max_partitions: 0,
         buckets: 0,
         replicas: 0,
-        default_ttl_ms: 0,
-        history: HistorySettings::default(),
-        values: ValueSettings::default(),
-        touch_on_read_ms: 0,
+        options: TableOptions::default(),
         indexes: Vec::new(),
         restore: None,
         drop_on_delete: table.spec.deletion_policy == Retention::Delete,
@@ -102,33 +85,24 @@ pub fn validate(table: &KVTable) -> Result<ValidTable, Invalid> {
     if !matches!(replicas, 1 | 3 | 5 | 7) {
         problems.push(format!("spec.replicas: {} is not 1, 3, 5 or 7", spec.replicas));
     }
-    let ttl = spec
-        .default_ttl
-        .as_ref()
-        .map_or(Ok(0), |ttl| ttl.duration().map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)));
-    if let Err(error) = &ttl {
-        problems.push(format!("spec.defaultTtl: {error}"));
-    }
-    let history = history(&spec.history, &mut problems);
-    let values = values(&spec.values, &mut problems);
-    let touch = spec.touch_on_read.as_ref().map_or(Ok(Duration::ZERO), TimeSpan::duration);
-    if let Err(error) = &touch {
-        problems.push(format!("spec.touchOnRead: {error}"));
-    }
-    let touch_on_read_ms = touch.map_or(0, |touch| u64::try_from(touch.as_millis()).unwrap_or(u64::MAX));
+    let options = TableOptions {
+        default_ttl_ms: Some(time_ms("defaultTtl", spec.default_ttl.as_ref(), &mut problems).unwrap_or(0)),
+        history: Some(history(&spec.history, &mut problems)),
+        values: Some(values(&spec.values, &mut problems)),
+        touch_on_read_ms: Some(
+            time_ms("touchOnRead", spec.touch_on_read.as_ref(), &mut problems).unwrap_or(0),
+        ),
+    };
     let owner = table.metadata.uid.clone().unwrap_or_default();
-    match (name, ttl, problems.is_empty()) {
-        (Ok(name), Ok(default_ttl_ms), true) => Ok(ValidTable {
+    match name {
+        Ok(name) if problems.is_empty() => Ok(ValidTable {
             name,
             owner,
             partitions,
             max_partitions,
             buckets,
             replicas,
-            default_ttl_ms,
-            history,
-            values,
-            touch_on_read_ms,
+            options,
             indexes: spec.indexes.iter().map(Index::from).collect(),
             restore: spec.restore.clone(),
             drop_on_delete: spec.deletion_policy == Retention::Delete,
@@ -164,15 +138,20 @@ fn history(declared: &History, problems: &mut Vec<String>) -> HistorySettings {
     if declared.keep != HistoryRetention::Bounded {
         return HistorySettings { keep: keep.into(), before, backup, ..HistorySettings::default() };
     }
-    let time = declared.time.as_ref().map_or(Ok(DEFAULT_HISTORY_TIME), TimeSpan::duration);
-    let keep_ms = time.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-    let bytes = declared.bytes.as_ref().map_or(Ok(DEFAULT_HISTORY_BYTES), ByteQuantity::bytes);
-    if let Err(error) = &keep_ms {
-        problems.push(format!("spec.history.time: {error}"));
-    }
+    let keep_ms =
+        time_ms("history.time", declared.time.as_ref(), problems).unwrap_or(HistorySettings::DEFAULT_KEEP_MS);
+    let bytes = declared.bytes.as_ref().map_or(Ok(HistorySettings::DEFAULT_KEEP_BYTES), ByteQuantity::bytes);
     if let Err(error) = &bytes {
         problems.push(format!("spec.history.bytes: {error}"));
     }
-    let (keep_ms, keep_bytes) = (keep_ms.unwrap_or_default(), bytes.unwrap_or_default());
+    let keep_bytes = bytes.unwrap_or_default();
     HistorySettings { keep: keep.into(), keep_ms, keep_bytes, before, backup }
+}
+
+fn time_ms(field: &str, time: Option<&TimeSpan>, problems: &mut Vec<String>) -> Option<u64> {
+    time?
+        .duration()
+        .map(units::milliseconds)
+        .map_err(|error| problems.push(format!("spec.{field}: {error}")))
+        .ok()
 }

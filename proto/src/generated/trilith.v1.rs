@@ -27,6 +27,21 @@ pub struct TableSettings {
     #[prost(uint64, tag = "7")]
     pub backup_after: u64,
 }
+/// The options of a table, for its creation and for changes. An absent option has its default in a new
+/// table, and is unchanged otherwise.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TableOptions {
+    /// 0: items do not expire.
+    #[prost(uint64, optional, tag = "1")]
+    pub default_ttl_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "2")]
+    pub history: ::core::option::Option<HistorySettings>,
+    #[prost(message, optional, tag = "3")]
+    pub values: ::core::option::Option<ValueSettings>,
+    /// As in `TableSettings`.
+    #[prost(uint64, optional, tag = "4")]
+    pub touch_on_read_ms: ::core::option::Option<u64>,
+}
 /// The constraints on values in a table. They apply to new writes, not to existing values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ValueSettings {
@@ -3780,22 +3795,13 @@ pub struct CreateTableRequest {
     /// A power of two up to 1024. 0: the default, 64, or more if there are more partitions.
     #[prost(uint32, tag = "4")]
     pub buckets: u32,
-    #[prost(uint64, tag = "5")]
-    pub default_ttl_ms: u64,
+    #[prost(message, optional, tag = "5")]
+    pub options: ::core::option::Option<TableOptions>,
     #[prost(string, tag = "6")]
     pub owner: ::prost::alloc::string::String,
     /// Return only after every partition has a leader.
     #[prost(bool, tag = "7")]
     pub wait: bool,
-    /// Absent: the default history.
-    #[prost(message, optional, tag = "8")]
-    pub history: ::core::option::Option<HistorySettings>,
-    /// Absent: any values.
-    #[prost(message, optional, tag = "12")]
-    pub values: ::core::option::Option<ValueSettings>,
-    /// 0: a read does not change the TTL of an item.
-    #[prost(uint64, tag = "13")]
-    pub touch_on_read_ms: u64,
     /// The cluster assigns the ids.
     #[prost(message, repeated, tag = "20")]
     pub indexes: ::prost::alloc::vec::Vec<IndexSettings>,
@@ -3812,19 +3818,10 @@ pub struct CreateTableResponse {
 pub struct AlterTableRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    #[prost(uint64, optional, tag = "2")]
-    pub default_ttl_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "2")]
+    pub options: ::core::option::Option<TableOptions>,
     #[prost(uint32, optional, tag = "3")]
     pub replicas: ::core::option::Option<u32>,
-    /// Absent: unchanged.
-    #[prost(message, optional, tag = "4")]
-    pub history: ::core::option::Option<HistorySettings>,
-    /// Absent: unchanged. Existing values are not changed or checked.
-    #[prost(message, optional, tag = "12")]
-    pub values: ::core::option::Option<ValueSettings>,
-    /// Absent: unchanged.
-    #[prost(uint64, optional, tag = "13")]
-    pub touch_on_read_ms: ::core::option::Option<u64>,
     /// The names of indexes to drop.
     #[prost(string, repeated, tag = "20")]
     pub drop_indexes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -8107,7 +8104,7 @@ pub mod meta_command {
         #[prost(message, tag = "4")]
         CreateTable(super::CreateTable),
         #[prost(message, tag = "5")]
-        AlterTable(super::AlterTable),
+        AlterTable(super::AlterTableRequest),
         #[prost(message, tag = "6")]
         DropTable(super::DropTable),
         #[prost(message, tag = "7")]
@@ -8204,18 +8201,12 @@ pub struct CreateTable {
     pub buckets: u32,
     #[prost(uint32, tag = "3")]
     pub replicas: u32,
-    #[prost(uint64, tag = "4")]
-    pub default_ttl_ms: u64,
+    #[prost(message, optional, tag = "4")]
+    pub options: ::core::option::Option<TableOptions>,
     #[prost(string, tag = "5")]
     pub owner: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "6")]
     pub partitions: ::prost::alloc::vec::Vec<NodeList>,
-    #[prost(message, optional, tag = "7")]
-    pub history: ::core::option::Option<HistorySettings>,
-    #[prost(message, optional, tag = "12")]
-    pub values: ::core::option::Option<ValueSettings>,
-    #[prost(uint64, tag = "13")]
-    pub touch_on_read_ms: u64,
     #[prost(message, repeated, tag = "20")]
     pub indexes: ::prost::alloc::vec::Vec<IndexSettings>,
     /// 0: the number of buckets.
@@ -8224,33 +8215,6 @@ pub struct CreateTable {
     /// 0: the number of partitions at first.
     #[prost(uint32, tag = "23")]
     pub min_partitions: u32,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct AlterTable {
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    #[prost(uint64, optional, tag = "2")]
-    pub default_ttl_ms: ::core::option::Option<u64>,
-    #[prost(uint32, optional, tag = "3")]
-    pub replicas: ::core::option::Option<u32>,
-    #[prost(message, optional, tag = "4")]
-    pub history: ::core::option::Option<HistorySettings>,
-    #[prost(message, optional, tag = "12")]
-    pub values: ::core::option::Option<ValueSettings>,
-    #[prost(uint64, optional, tag = "13")]
-    pub touch_on_read_ms: ::core::option::Option<u64>,
-    /// The names of indexes to drop.
-    #[prost(string, repeated, tag = "20")]
-    pub drop_indexes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The indexes to add after that. Their ids are assigned when the command is applied.
-    #[prost(message, repeated, tag = "21")]
-    pub add_indexes: ::prost::alloc::vec::Vec<IndexSettings>,
-    /// The minimum number of partitions.
-    #[prost(uint32, optional, tag = "15")]
-    pub partitions: ::core::option::Option<u32>,
-    /// The maximum number of partitions. 0: the number of buckets.
-    #[prost(uint32, optional, tag = "23")]
-    pub max_partitions: ::core::option::Option<u32>,
 }
 /// Starts a split: assigns the ids of the new partition and its replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -8,10 +8,10 @@ use proto::failure;
 use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    AlterTable, AlterTableRequest, AlterTableResponse, CreateTable, CreateTableRequest, CreateTableResponse,
+    AlterTableRequest, AlterTableResponse, CreateTable, CreateTableRequest, CreateTableResponse,
     DescribeTableRequest, DescribeTableResponse, DropTable, DropTableRequest, DropTableResponse, Failure,
     IndexStatus, ListPartitionsRequest, ListPartitionsResponse, ListTablesRequest, ListTablesResponse,
-    NodeList, TableEntry, ValueSettings, index_status,
+    NodeList, TableEntry, TableOptions, index_status,
 };
 use state_machine::json::schema::Schema;
 use state_machine::meta::status::{self};
@@ -64,7 +64,7 @@ impl Tables {
 
     pub async fn create_table(&self, request: CreateTableRequest) -> Result<CreateTableResponse, Failure> {
         let state = self.meta.state().await?;
-        check_values(request.values.as_ref())?;
+        check_values(request.options.as_ref())?;
         let name = TableName::parse(&request.name).map_err(|error| failure::invalid(error.to_string()))?;
         let table = match state.map().table_named(&name) {
             Some(table) => {
@@ -74,14 +74,8 @@ impl Tables {
                     name: name.to_string(),
                     buckets: if request.buckets == 0 { known.buckets } else { request.buckets },
                     replicas: if request.replicas == 0 { known.replicas } else { request.replicas },
-                    default_ttl_ms: request.default_ttl_ms,
+                    options: request.options.clone(),
                     owner: request.owner.clone(),
-                    history: request.history.or_else(|| known.settings.clone()?.history),
-                    values: request.values.clone().or_else(|| known.settings.clone()?.values),
-                    touch_on_read_ms: match request.touch_on_read_ms {
-                        0 => known.settings.as_ref().map_or(0, |settings| settings.touch_on_read_ms),
-                        touch_ms => touch_ms,
-                    },
                     indexes: match request.indexes.is_empty() {
                         true => known.settings.clone().unwrap_or_default().indexes,
                         false => request.indexes.clone(),
@@ -114,38 +108,15 @@ impl Tables {
 
     pub async fn alter_table(&self, request: AlterTableRequest) -> Result<AlterTableResponse, Failure> {
         let state = self.meta.state().await?;
-        check_values(request.values.as_ref())?;
+        check_values(request.options.as_ref())?;
         if !request.add_indexes.is_empty() {
             self.reject_while_building(&state, &request)?;
         }
-        if request.history.is_some_and(|history| !history.backup) {
+        if request.options.as_ref().and_then(|options| options.history).is_some_and(|history| !history.backup)
+        {
             self.backups.increments.save_last_changes(&request.name).await;
         }
-        let AlterTableRequest {
-            name,
-            default_ttl_ms,
-            replicas,
-            history,
-            values,
-            touch_on_read_ms,
-            drop_indexes,
-            add_indexes,
-            partitions,
-            max_partitions,
-        } = request;
-        let alter = AlterTable {
-            name,
-            default_ttl_ms,
-            replicas,
-            history,
-            values,
-            touch_on_read_ms,
-            drop_indexes,
-            add_indexes,
-            partitions,
-            max_partitions,
-        };
-        match self.meta.propose(Command::AlterTable(alter)).await?.outcome {
+        match self.meta.propose(Command::AlterTable(request)).await?.outcome {
             Some(Outcome::Table(table)) => Ok(AlterTableResponse { table: Some(table) }),
             _ => Err(failure::internal("the response to the change of a table has no table")),
         }
@@ -191,8 +162,8 @@ pub fn find_table(state: &MetaState, name: &str) -> Result<(TableName, TableEntr
 }
 
 /// Rejects an invalid schema before it is stored.
-fn check_values(values: Option<&ValueSettings>) -> Result<(), Failure> {
-    match values.filter(|values| !values.schema.is_empty()) {
+fn check_values(options: Option<&TableOptions>) -> Result<(), Failure> {
+    match options.and_then(|options| options.values.as_ref()).filter(|values| !values.schema.is_empty()) {
         Some(values) => Schema::parse(&values.schema).map(drop).map_err(failure::invalid),
         None => Ok(()),
     }

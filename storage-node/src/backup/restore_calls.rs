@@ -8,8 +8,8 @@ use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
     BackupJob, BackupSource, CancelRestore, ClusterSettings, CreateTable, CreateTableRequest, Failure,
-    RestoreClusterRequest, RestoreTable, RestoreTableRequest, TableEntry, TableRestore, TestBackupRequest,
-    backup_job,
+    RestoreClusterRequest, RestoreTable, RestoreTableRequest, TableEntry, TableOptions, TableRestore,
+    TestBackupRequest, backup_job,
 };
 use state_machine::access::SecurityMode;
 use state_machine::meta::restores::restore_progress;
@@ -207,13 +207,10 @@ pub fn restore_command(
         partitions: if saved.wanted_partitions > 0 { saved.wanted_partitions } else { saved.partitions },
         replicas: replicas.unwrap_or(1),
         buckets: saved.buckets,
-        default_ttl_ms: saved.default_ttl_ms,
+        options: Some(TableOptions::of(saved)),
         // A copy beside the table has no owner.
         owner: if saved.name == name.as_str() { saved.owner.clone() } else { String::new() },
         wait: false,
-        history: settings.history,
-        values: settings.values,
-        touch_on_read_ms: settings.touch_on_read_ms,
         indexes: settings.indexes,
         max_partitions: saved.max_partitions,
     };

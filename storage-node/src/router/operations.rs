@@ -331,7 +331,10 @@ impl Router {
             Err(failure) => return Err(failure.into()),
         };
         fill_in(&mut kind, &table, &self.parts.limits);
-        touch::fill_in(&mut kind, self.map().touch_on_read_ms(table.id));
+        touch::fill_in(
+            &mut kind,
+            self.map().stored_settings(table.id).map_or(0, |settings| settings.touch_on_read_ms),
+        );
         retry::complete(&mut kind);
         Ok(Prepared { table, kind })
     }

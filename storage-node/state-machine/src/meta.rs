@@ -50,11 +50,11 @@ pub mod settings;
 pub mod splits;
 pub mod state;
 pub mod status;
+mod table_options;
 mod tables;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod users;
-mod values;
 pub mod voter_change;
 
 pub use map_cache::MapCache;

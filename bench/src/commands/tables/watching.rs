@@ -18,8 +18,8 @@ use bench::{
 };
 use bytes::Bytes;
 use proto::v1::{
-    BeginWatch, CreateTableRequest, HistorySettings, Interest, PutRequest, WatchRequest, WatchResponse,
-    history_settings::Keep, interest::Which, kv_client::KvClient, watch_request::Request,
+    BeginWatch, CreateTableRequest, HistorySettings, Interest, PutRequest, TableOptions, WatchRequest,
+    WatchResponse, history_settings::Keep, interest::Which, kv_client::KvClient, watch_request::Request,
 };
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
@@ -40,7 +40,10 @@ pub(super) async fn measure(rig: &mut Rig<'_>) -> anyhow::Result<Vec<Metric>> {
             partitions: PARTITIONS,
             replicas: 3,
             wait: true,
-            history: Some(HistorySettings { keep: keep.into(), ..HistorySettings::default() }),
+            options: Some(TableOptions {
+                history: Some(HistorySettings { keep: keep.into(), ..HistorySettings::default() }),
+                ..TableOptions::default()
+            }),
             ..CreateTableRequest::default()
         };
         rig.cluster.create(request).await?;

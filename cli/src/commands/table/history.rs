@@ -11,11 +11,6 @@ use crate::duration::parse_duration;
 use crate::exit::UsageError;
 use crate::quantity::parse_bytes;
 
-/// The size limit per partition if only a time is given.
-const DEFAULT_MAX_BYTES: u64 = 64 << 20;
-/// The time limit if only a size is given.
-const DEFAULT_DURATION: Duration = Duration::from_secs(600);
-
 /// The flags for the history of a table.
 #[derive(Debug, Clone, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a separate flag")]
@@ -81,12 +76,14 @@ impl HistoryFlags {
             (Some(HistoryDuration::Default), None) => (Keep::Default, 0, 0),
             (Some(HistoryDuration::Off), None) => (Keep::Off, 0, 0),
             (Some(HistoryDuration::For(time)), bytes) => {
-                let bytes = bytes.or(current_bounds.map(|bounds| bounds.1)).unwrap_or(DEFAULT_MAX_BYTES);
+                let bytes = bytes
+                    .or(current_bounds.map(|bounds| bounds.1))
+                    .unwrap_or(HistorySettings::DEFAULT_KEEP_BYTES);
                 (Keep::Bounded, milliseconds(time), bytes)
             }
             (None, Some(bytes)) => (
                 Keep::Bounded,
-                current_bounds.map_or(milliseconds(DEFAULT_DURATION), |bounds| bounds.0),
+                current_bounds.map_or(HistorySettings::DEFAULT_KEEP_MS, |bounds| bounds.0),
                 bytes,
             ),
             (None, None) => (current.keep(), current.keep_ms, current.keep_bytes),

@@ -211,7 +211,7 @@ func (x ValueSettings_Constraint) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ValueSettings_Constraint.Descriptor instead.
 func (ValueSettings_Constraint) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{1, 0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{2, 0}
 }
 
 type HistorySettings_Keep int32
@@ -260,7 +260,7 @@ func (x HistorySettings_Keep) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HistorySettings_Keep.Descriptor instead.
 func (HistorySettings_Keep) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{3, 0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{4, 0}
 }
 
 type Renew_Only int32
@@ -318,7 +318,7 @@ func (x Renew_Only) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Renew_Only.Descriptor instead.
 func (Renew_Only) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{18, 0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{19, 0}
 }
 
 type Event_Kind int32
@@ -373,7 +373,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{44, 0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{45, 0}
 }
 
 type Unsuitable_Why int32
@@ -452,7 +452,7 @@ func (x Unsuitable_Why) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Unsuitable_Why.Descriptor instead.
 func (Unsuitable_Why) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57, 0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58, 0}
 }
 
 type TableSettings struct {
@@ -555,6 +555,74 @@ func (x *TableSettings) GetBackupAfter() uint64 {
 	return 0
 }
 
+type TableOptions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	DefaultTtlMs  *uint64                `protobuf:"varint,1,opt,name=default_ttl_ms,json=defaultTtlMs,proto3,oneof" json:"default_ttl_ms,omitempty"`
+	History       *HistorySettings       `protobuf:"bytes,2,opt,name=history,proto3" json:"history,omitempty"`
+	Values        *ValueSettings         `protobuf:"bytes,3,opt,name=values,proto3" json:"values,omitempty"`
+	TouchOnReadMs *uint64                `protobuf:"varint,4,opt,name=touch_on_read_ms,json=touchOnReadMs,proto3,oneof" json:"touch_on_read_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TableOptions) Reset() {
+	*x = TableOptions{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TableOptions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TableOptions) ProtoMessage() {}
+
+func (x *TableOptions) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TableOptions.ProtoReflect.Descriptor instead.
+func (*TableOptions) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *TableOptions) GetDefaultTtlMs() uint64 {
+	if x != nil && x.DefaultTtlMs != nil {
+		return *x.DefaultTtlMs
+	}
+	return 0
+}
+
+func (x *TableOptions) GetHistory() *HistorySettings {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+func (x *TableOptions) GetValues() *ValueSettings {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *TableOptions) GetTouchOnReadMs() uint64 {
+	if x != nil && x.TouchOnReadMs != nil {
+		return *x.TouchOnReadMs
+	}
+	return 0
+}
+
 type ValueSettings struct {
 	state         protoimpl.MessageState   `protogen:"open.v1"`
 	Constraint    ValueSettings_Constraint `protobuf:"varint,1,opt,name=constraint,proto3,enum=trilith.v1.ValueSettings_Constraint" json:"constraint,omitempty"`
@@ -565,7 +633,7 @@ type ValueSettings struct {
 
 func (x *ValueSettings) Reset() {
 	*x = ValueSettings{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[1]
+	mi := &file_trilith_v1_kv_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -577,7 +645,7 @@ func (x *ValueSettings) String() string {
 func (*ValueSettings) ProtoMessage() {}
 
 func (x *ValueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[1]
+	mi := &file_trilith_v1_kv_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -590,7 +658,7 @@ func (x *ValueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueSettings.ProtoReflect.Descriptor instead.
 func (*ValueSettings) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{1}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ValueSettings) GetConstraint() ValueSettings_Constraint {
@@ -621,7 +689,7 @@ type IndexSettings struct {
 
 func (x *IndexSettings) Reset() {
 	*x = IndexSettings{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[2]
+	mi := &file_trilith_v1_kv_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -633,7 +701,7 @@ func (x *IndexSettings) String() string {
 func (*IndexSettings) ProtoMessage() {}
 
 func (x *IndexSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[2]
+	mi := &file_trilith_v1_kv_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -646,7 +714,7 @@ func (x *IndexSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexSettings.ProtoReflect.Descriptor instead.
 func (*IndexSettings) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{2}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *IndexSettings) GetId() uint32 {
@@ -704,7 +772,7 @@ type HistorySettings struct {
 
 func (x *HistorySettings) Reset() {
 	*x = HistorySettings{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[3]
+	mi := &file_trilith_v1_kv_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -716,7 +784,7 @@ func (x *HistorySettings) String() string {
 func (*HistorySettings) ProtoMessage() {}
 
 func (x *HistorySettings) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[3]
+	mi := &file_trilith_v1_kv_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -729,7 +797,7 @@ func (x *HistorySettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistorySettings.ProtoReflect.Descriptor instead.
 func (*HistorySettings) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{3}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *HistorySettings) GetKeep() HistorySettings_Keep {
@@ -782,7 +850,7 @@ type Item struct {
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[4]
+	mi := &file_trilith_v1_kv_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -794,7 +862,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[4]
+	mi := &file_trilith_v1_kv_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -807,7 +875,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{4}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Item) GetKey() []byte {
@@ -873,7 +941,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[5]
+	mi := &file_trilith_v1_kv_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -885,7 +953,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[5]
+	mi := &file_trilith_v1_kv_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -898,7 +966,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{5}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetRequest) GetTable() string {
@@ -952,7 +1020,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[6]
+	mi := &file_trilith_v1_kv_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -964,7 +1032,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[6]
+	mi := &file_trilith_v1_kv_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -977,7 +1045,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{6}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetResponse) GetItem() *Item {
@@ -1002,7 +1070,7 @@ type Retry struct {
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[7]
+	mi := &file_trilith_v1_kv_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1014,7 +1082,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[7]
+	mi := &file_trilith_v1_kv_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1027,7 +1095,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{7}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Retry) GetClient() []byte {
@@ -1093,7 +1161,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[8]
+	mi := &file_trilith_v1_kv_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1173,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[8]
+	mi := &file_trilith_v1_kv_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1118,7 +1186,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{8}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Condition) GetIs() isCondition_Is {
@@ -1192,7 +1260,7 @@ type PutRequest struct {
 
 func (x *PutRequest) Reset() {
 	*x = PutRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[9]
+	mi := &file_trilith_v1_kv_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1272,7 @@ func (x *PutRequest) String() string {
 func (*PutRequest) ProtoMessage() {}
 
 func (x *PutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[9]
+	mi := &file_trilith_v1_kv_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1285,7 @@ func (x *PutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRequest.ProtoReflect.Descriptor instead.
 func (*PutRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{9}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PutRequest) GetTable() string {
@@ -1279,7 +1347,7 @@ type PutResponse struct {
 
 func (x *PutResponse) Reset() {
 	*x = PutResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[10]
+	mi := &file_trilith_v1_kv_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1291,7 +1359,7 @@ func (x *PutResponse) String() string {
 func (*PutResponse) ProtoMessage() {}
 
 func (x *PutResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[10]
+	mi := &file_trilith_v1_kv_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1304,7 +1372,7 @@ func (x *PutResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutResponse.ProtoReflect.Descriptor instead.
 func (*PutResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{10}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PutResponse) GetApplied() bool {
@@ -1333,7 +1401,7 @@ type DeleteRequest struct {
 
 func (x *DeleteRequest) Reset() {
 	*x = DeleteRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[11]
+	mi := &file_trilith_v1_kv_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1345,7 +1413,7 @@ func (x *DeleteRequest) String() string {
 func (*DeleteRequest) ProtoMessage() {}
 
 func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[11]
+	mi := &file_trilith_v1_kv_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1358,7 +1426,7 @@ func (x *DeleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteRequest.ProtoReflect.Descriptor instead.
 func (*DeleteRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{11}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeleteRequest) GetTable() string {
@@ -1399,7 +1467,7 @@ type DeleteResponse struct {
 
 func (x *DeleteResponse) Reset() {
 	*x = DeleteResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[12]
+	mi := &file_trilith_v1_kv_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1479,7 @@ func (x *DeleteResponse) String() string {
 func (*DeleteResponse) ProtoMessage() {}
 
 func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[12]
+	mi := &file_trilith_v1_kv_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1492,7 @@ func (x *DeleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteResponse.ProtoReflect.Descriptor instead.
 func (*DeleteResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{12}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteResponse) GetDeleted() bool {
@@ -1452,7 +1520,7 @@ type ExistsRequest struct {
 
 func (x *ExistsRequest) Reset() {
 	*x = ExistsRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[13]
+	mi := &file_trilith_v1_kv_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1464,7 +1532,7 @@ func (x *ExistsRequest) String() string {
 func (*ExistsRequest) ProtoMessage() {}
 
 func (x *ExistsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[13]
+	mi := &file_trilith_v1_kv_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1477,7 +1545,7 @@ func (x *ExistsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExistsRequest.ProtoReflect.Descriptor instead.
 func (*ExistsRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{13}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExistsRequest) GetTable() string {
@@ -1510,7 +1578,7 @@ type ExistsResponse struct {
 
 func (x *ExistsResponse) Reset() {
 	*x = ExistsResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[14]
+	mi := &file_trilith_v1_kv_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1522,7 +1590,7 @@ func (x *ExistsResponse) String() string {
 func (*ExistsResponse) ProtoMessage() {}
 
 func (x *ExistsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[14]
+	mi := &file_trilith_v1_kv_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1535,7 +1603,7 @@ func (x *ExistsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExistsResponse.ProtoReflect.Descriptor instead.
 func (*ExistsResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{14}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExistsResponse) GetExists() bool {
@@ -1560,7 +1628,7 @@ type Lifetime struct {
 
 func (x *Lifetime) Reset() {
 	*x = Lifetime{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[15]
+	mi := &file_trilith_v1_kv_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1572,7 +1640,7 @@ func (x *Lifetime) String() string {
 func (*Lifetime) ProtoMessage() {}
 
 func (x *Lifetime) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[15]
+	mi := &file_trilith_v1_kv_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1585,7 +1653,7 @@ func (x *Lifetime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lifetime.ProtoReflect.Descriptor instead.
 func (*Lifetime) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{15}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Lifetime) GetLasts() isLifetime_Lasts {
@@ -1686,7 +1754,7 @@ type ModifyRequest struct {
 
 func (x *ModifyRequest) Reset() {
 	*x = ModifyRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[16]
+	mi := &file_trilith_v1_kv_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +1766,7 @@ func (x *ModifyRequest) String() string {
 func (*ModifyRequest) ProtoMessage() {}
 
 func (x *ModifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[16]
+	mi := &file_trilith_v1_kv_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1711,7 +1779,7 @@ func (x *ModifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ModifyRequest.ProtoReflect.Descriptor instead.
 func (*ModifyRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{16}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ModifyRequest) GetTable() string {
@@ -1921,7 +1989,7 @@ type Replace struct {
 
 func (x *Replace) Reset() {
 	*x = Replace{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[17]
+	mi := &file_trilith_v1_kv_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1933,7 +2001,7 @@ func (x *Replace) String() string {
 func (*Replace) ProtoMessage() {}
 
 func (x *Replace) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[17]
+	mi := &file_trilith_v1_kv_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1946,7 +2014,7 @@ func (x *Replace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replace.ProtoReflect.Descriptor instead.
 func (*Replace) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{17}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Replace) GetValue() []byte {
@@ -1988,7 +2056,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[18]
+	mi := &file_trilith_v1_kv_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2000,7 +2068,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[18]
+	mi := &file_trilith_v1_kv_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2013,7 +2081,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{18}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Renew) GetLifetime() *Lifetime {
@@ -2047,7 +2115,7 @@ type Overwrite struct {
 
 func (x *Overwrite) Reset() {
 	*x = Overwrite{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[19]
+	mi := &file_trilith_v1_kv_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2059,7 +2127,7 @@ func (x *Overwrite) String() string {
 func (*Overwrite) ProtoMessage() {}
 
 func (x *Overwrite) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[19]
+	mi := &file_trilith_v1_kv_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2072,7 +2140,7 @@ func (x *Overwrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Overwrite.ProtoReflect.Descriptor instead.
 func (*Overwrite) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{19}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Overwrite) GetOffset() uint64 {
@@ -2103,7 +2171,7 @@ type ModifyResponse struct {
 
 func (x *ModifyResponse) Reset() {
 	*x = ModifyResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[20]
+	mi := &file_trilith_v1_kv_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2183,7 @@ func (x *ModifyResponse) String() string {
 func (*ModifyResponse) ProtoMessage() {}
 
 func (x *ModifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[20]
+	mi := &file_trilith_v1_kv_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2128,7 +2196,7 @@ func (x *ModifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ModifyResponse.ProtoReflect.Descriptor instead.
 func (*ModifyResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{20}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ModifyResponse) GetApplied() bool {
@@ -2187,7 +2255,7 @@ type CopyRequest struct {
 
 func (x *CopyRequest) Reset() {
 	*x = CopyRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[21]
+	mi := &file_trilith_v1_kv_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2199,7 +2267,7 @@ func (x *CopyRequest) String() string {
 func (*CopyRequest) ProtoMessage() {}
 
 func (x *CopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[21]
+	mi := &file_trilith_v1_kv_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2212,7 +2280,7 @@ func (x *CopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyRequest.ProtoReflect.Descriptor instead.
 func (*CopyRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{21}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CopyRequest) GetTable() string {
@@ -2268,7 +2336,7 @@ type CopyResponse struct {
 
 func (x *CopyResponse) Reset() {
 	*x = CopyResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[22]
+	mi := &file_trilith_v1_kv_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2280,7 +2348,7 @@ func (x *CopyResponse) String() string {
 func (*CopyResponse) ProtoMessage() {}
 
 func (x *CopyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[22]
+	mi := &file_trilith_v1_kv_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2293,7 +2361,7 @@ func (x *CopyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyResponse.ProtoReflect.Descriptor instead.
 func (*CopyResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{22}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CopyResponse) GetApplied() bool {
@@ -2328,7 +2396,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[23]
+	mi := &file_trilith_v1_kv_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2340,7 +2408,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[23]
+	mi := &file_trilith_v1_kv_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2353,7 +2421,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{23}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ClearRequest) GetTable() string {
@@ -2385,7 +2453,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[24]
+	mi := &file_trilith_v1_kv_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2465,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[24]
+	mi := &file_trilith_v1_kv_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2478,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{24}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{25}
 }
 
 type Operation struct {
@@ -2433,7 +2501,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[25]
+	mi := &file_trilith_v1_kv_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2445,7 +2513,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[25]
+	mi := &file_trilith_v1_kv_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2458,7 +2526,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{25}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Operation) GetOperation() isOperation_Operation {
@@ -2628,7 +2696,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	mi := &file_trilith_v1_kv_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +2708,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	mi := &file_trilith_v1_kv_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +2721,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{26}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Result) GetResult() isResult_Result {
@@ -2829,7 +2897,7 @@ type BatchRequest struct {
 
 func (x *BatchRequest) Reset() {
 	*x = BatchRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	mi := &file_trilith_v1_kv_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2841,7 +2909,7 @@ func (x *BatchRequest) String() string {
 func (*BatchRequest) ProtoMessage() {}
 
 func (x *BatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	mi := &file_trilith_v1_kv_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2854,7 +2922,7 @@ func (x *BatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
 func (*BatchRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{27}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *BatchRequest) GetTable() string {
@@ -2895,7 +2963,7 @@ type BatchResponse struct {
 
 func (x *BatchResponse) Reset() {
 	*x = BatchResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	mi := &file_trilith_v1_kv_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2907,7 +2975,7 @@ func (x *BatchResponse) String() string {
 func (*BatchResponse) ProtoMessage() {}
 
 func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	mi := &file_trilith_v1_kv_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2920,7 +2988,7 @@ func (x *BatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
 func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{28}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BatchResponse) GetResults() []*Result {
@@ -2954,7 +3022,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	mi := &file_trilith_v1_kv_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2966,7 +3034,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	mi := &file_trilith_v1_kv_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2979,7 +3047,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{29}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Compare) GetKey() []byte {
@@ -3089,7 +3157,7 @@ type TxnRequest struct {
 
 func (x *TxnRequest) Reset() {
 	*x = TxnRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	mi := &file_trilith_v1_kv_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3101,7 +3169,7 @@ func (x *TxnRequest) String() string {
 func (*TxnRequest) ProtoMessage() {}
 
 func (x *TxnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	mi := &file_trilith_v1_kv_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3114,7 +3182,7 @@ func (x *TxnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnRequest.ProtoReflect.Descriptor instead.
 func (*TxnRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{30}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TxnRequest) GetTable() string {
@@ -3169,7 +3237,7 @@ type TxnResponse struct {
 
 func (x *TxnResponse) Reset() {
 	*x = TxnResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[31]
+	mi := &file_trilith_v1_kv_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3181,7 +3249,7 @@ func (x *TxnResponse) String() string {
 func (*TxnResponse) ProtoMessage() {}
 
 func (x *TxnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[31]
+	mi := &file_trilith_v1_kv_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3194,7 +3262,7 @@ func (x *TxnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResponse.ProtoReflect.Descriptor instead.
 func (*TxnResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{31}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *TxnResponse) GetSucceeded() bool {
@@ -3231,7 +3299,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[32]
+	mi := &file_trilith_v1_kv_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3243,7 +3311,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[32]
+	mi := &file_trilith_v1_kv_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3256,7 +3324,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{32}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ScanRequest) GetTable() string {
@@ -3353,7 +3421,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[33]
+	mi := &file_trilith_v1_kv_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3365,7 +3433,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[33]
+	mi := &file_trilith_v1_kv_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3378,7 +3446,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{33}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ScanResponse) GetItems() []*Item {
@@ -3421,7 +3489,7 @@ type QueryRequest struct {
 
 func (x *QueryRequest) Reset() {
 	*x = QueryRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[34]
+	mi := &file_trilith_v1_kv_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3433,7 +3501,7 @@ func (x *QueryRequest) String() string {
 func (*QueryRequest) ProtoMessage() {}
 
 func (x *QueryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[34]
+	mi := &file_trilith_v1_kv_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3446,7 +3514,7 @@ func (x *QueryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRequest.ProtoReflect.Descriptor instead.
 func (*QueryRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{34}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *QueryRequest) GetTable() string {
@@ -3614,7 +3682,7 @@ type IndexValues struct {
 
 func (x *IndexValues) Reset() {
 	*x = IndexValues{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[35]
+	mi := &file_trilith_v1_kv_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3626,7 +3694,7 @@ func (x *IndexValues) String() string {
 func (*IndexValues) ProtoMessage() {}
 
 func (x *IndexValues) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[35]
+	mi := &file_trilith_v1_kv_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3639,7 +3707,7 @@ func (x *IndexValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexValues.ProtoReflect.Descriptor instead.
 func (*IndexValues) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{35}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *IndexValues) GetValues() []string {
@@ -3659,7 +3727,7 @@ type IndexRange struct {
 
 func (x *IndexRange) Reset() {
 	*x = IndexRange{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[36]
+	mi := &file_trilith_v1_kv_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3671,7 +3739,7 @@ func (x *IndexRange) String() string {
 func (*IndexRange) ProtoMessage() {}
 
 func (x *IndexRange) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[36]
+	mi := &file_trilith_v1_kv_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3684,7 +3752,7 @@ func (x *IndexRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexRange.ProtoReflect.Descriptor instead.
 func (*IndexRange) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{36}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *IndexRange) GetFrom() string {
@@ -3713,7 +3781,7 @@ type QueryResponse struct {
 
 func (x *QueryResponse) Reset() {
 	*x = QueryResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[37]
+	mi := &file_trilith_v1_kv_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3725,7 +3793,7 @@ func (x *QueryResponse) String() string {
 func (*QueryResponse) ProtoMessage() {}
 
 func (x *QueryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[37]
+	mi := &file_trilith_v1_kv_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3738,7 +3806,7 @@ func (x *QueryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryResponse.ProtoReflect.Descriptor instead.
 func (*QueryResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{37}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *QueryResponse) GetItems() []*Item {
@@ -3784,7 +3852,7 @@ type QueryPlan struct {
 
 func (x *QueryPlan) Reset() {
 	*x = QueryPlan{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[38]
+	mi := &file_trilith_v1_kv_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3796,7 +3864,7 @@ func (x *QueryPlan) String() string {
 func (*QueryPlan) ProtoMessage() {}
 
 func (x *QueryPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[38]
+	mi := &file_trilith_v1_kv_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3809,7 +3877,7 @@ func (x *QueryPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryPlan.ProtoReflect.Descriptor instead.
 func (*QueryPlan) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{38}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *QueryPlan) GetIndex() *IndexSettings {
@@ -3875,7 +3943,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[39]
+	mi := &file_trilith_v1_kv_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3887,7 +3955,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[39]
+	mi := &file_trilith_v1_kv_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3900,7 +3968,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{39}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WatchRequest) GetRequest() isWatchRequest_Request {
@@ -3973,7 +4041,7 @@ type BeginWatch struct {
 
 func (x *BeginWatch) Reset() {
 	*x = BeginWatch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[40]
+	mi := &file_trilith_v1_kv_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3985,7 +4053,7 @@ func (x *BeginWatch) String() string {
 func (*BeginWatch) ProtoMessage() {}
 
 func (x *BeginWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[40]
+	mi := &file_trilith_v1_kv_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3998,7 +4066,7 @@ func (x *BeginWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginWatch.ProtoReflect.Descriptor instead.
 func (*BeginWatch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{40}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *BeginWatch) GetTable() string {
@@ -4060,7 +4128,7 @@ type Interest struct {
 
 func (x *Interest) Reset() {
 	*x = Interest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[41]
+	mi := &file_trilith_v1_kv_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4072,7 +4140,7 @@ func (x *Interest) String() string {
 func (*Interest) ProtoMessage() {}
 
 func (x *Interest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[41]
+	mi := &file_trilith_v1_kv_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4085,7 +4153,7 @@ func (x *Interest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interest.ProtoReflect.Descriptor instead.
 func (*Interest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{41}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Interest) GetId() uint64 {
@@ -4175,7 +4243,7 @@ type KeyRange struct {
 
 func (x *KeyRange) Reset() {
 	*x = KeyRange{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[42]
+	mi := &file_trilith_v1_kv_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4187,7 +4255,7 @@ func (x *KeyRange) String() string {
 func (*KeyRange) ProtoMessage() {}
 
 func (x *KeyRange) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[42]
+	mi := &file_trilith_v1_kv_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4200,7 +4268,7 @@ func (x *KeyRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRange.ProtoReflect.Descriptor instead.
 func (*KeyRange) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{42}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *KeyRange) GetStart() []byte {
@@ -4229,7 +4297,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[43]
+	mi := &file_trilith_v1_kv_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4241,7 +4309,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[43]
+	mi := &file_trilith_v1_kv_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4254,7 +4322,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{43}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *WatchResponse) GetEvents() []*Event {
@@ -4303,7 +4371,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[44]
+	mi := &file_trilith_v1_kv_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4315,7 +4383,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[44]
+	mi := &file_trilith_v1_kv_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4328,7 +4396,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{44}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Event) GetKind() Event_Kind {
@@ -4410,7 +4478,7 @@ type StreamRequest struct {
 
 func (x *StreamRequest) Reset() {
 	*x = StreamRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[45]
+	mi := &file_trilith_v1_kv_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4422,7 +4490,7 @@ func (x *StreamRequest) String() string {
 func (*StreamRequest) ProtoMessage() {}
 
 func (x *StreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[45]
+	mi := &file_trilith_v1_kv_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4435,7 +4503,7 @@ func (x *StreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamRequest.ProtoReflect.Descriptor instead.
 func (*StreamRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{45}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *StreamRequest) GetOperations() []*Operation {
@@ -4454,7 +4522,7 @@ type StreamResponse struct {
 
 func (x *StreamResponse) Reset() {
 	*x = StreamResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[46]
+	mi := &file_trilith_v1_kv_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4466,7 +4534,7 @@ func (x *StreamResponse) String() string {
 func (*StreamResponse) ProtoMessage() {}
 
 func (x *StreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[46]
+	mi := &file_trilith_v1_kv_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4479,7 +4547,7 @@ func (x *StreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamResponse.ProtoReflect.Descriptor instead.
 func (*StreamResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{46}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *StreamResponse) GetResults() []*Result {
@@ -4500,7 +4568,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[47]
+	mi := &file_trilith_v1_kv_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4512,7 +4580,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[47]
+	mi := &file_trilith_v1_kv_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4525,7 +4593,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{47}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Failure) GetCode() int32 {
@@ -4580,7 +4648,7 @@ type ErrorDetail struct {
 
 func (x *ErrorDetail) Reset() {
 	*x = ErrorDetail{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[48]
+	mi := &file_trilith_v1_kv_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4592,7 +4660,7 @@ func (x *ErrorDetail) String() string {
 func (*ErrorDetail) ProtoMessage() {}
 
 func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[48]
+	mi := &file_trilith_v1_kv_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4605,7 +4673,7 @@ func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorDetail.ProtoReflect.Descriptor instead.
 func (*ErrorDetail) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{48}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ErrorDetail) GetDetail() isErrorDetail_Detail {
@@ -4919,7 +4987,7 @@ type ConditionNotMet struct {
 
 func (x *ConditionNotMet) Reset() {
 	*x = ConditionNotMet{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	mi := &file_trilith_v1_kv_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4931,7 +4999,7 @@ func (x *ConditionNotMet) String() string {
 func (*ConditionNotMet) ProtoMessage() {}
 
 func (x *ConditionNotMet) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	mi := &file_trilith_v1_kv_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4944,7 +5012,7 @@ func (x *ConditionNotMet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConditionNotMet.ProtoReflect.Descriptor instead.
 func (*ConditionNotMet) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{49}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50}
 }
 
 type SequenceReused struct {
@@ -4955,7 +5023,7 @@ type SequenceReused struct {
 
 func (x *SequenceReused) Reset() {
 	*x = SequenceReused{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
+	mi := &file_trilith_v1_kv_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4967,7 +5035,7 @@ func (x *SequenceReused) String() string {
 func (*SequenceReused) ProtoMessage() {}
 
 func (x *SequenceReused) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
+	mi := &file_trilith_v1_kv_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4980,7 +5048,7 @@ func (x *SequenceReused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SequenceReused.ProtoReflect.Descriptor instead.
 func (*SequenceReused) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{51}
 }
 
 type UniqueViolation struct {
@@ -4993,7 +5061,7 @@ type UniqueViolation struct {
 
 func (x *UniqueViolation) Reset() {
 	*x = UniqueViolation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
+	mi := &file_trilith_v1_kv_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5005,7 +5073,7 @@ func (x *UniqueViolation) String() string {
 func (*UniqueViolation) ProtoMessage() {}
 
 func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
+	mi := &file_trilith_v1_kv_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5018,7 +5086,7 @@ func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UniqueViolation.ProtoReflect.Descriptor instead.
 func (*UniqueViolation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{51}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *UniqueViolation) GetIndex() string {
@@ -5046,7 +5114,7 @@ type IndexNotReady struct {
 
 func (x *IndexNotReady) Reset() {
 	*x = IndexNotReady{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
+	mi := &file_trilith_v1_kv_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5058,7 +5126,7 @@ func (x *IndexNotReady) String() string {
 func (*IndexNotReady) ProtoMessage() {}
 
 func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
+	mi := &file_trilith_v1_kv_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5071,7 +5139,7 @@ func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexNotReady.ProtoReflect.Descriptor instead.
 func (*IndexNotReady) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{52}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *IndexNotReady) GetIndex() string {
@@ -5104,7 +5172,7 @@ type UnknownIndex struct {
 
 func (x *UnknownIndex) Reset() {
 	*x = UnknownIndex{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
+	mi := &file_trilith_v1_kv_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5116,7 +5184,7 @@ func (x *UnknownIndex) String() string {
 func (*UnknownIndex) ProtoMessage() {}
 
 func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
+	mi := &file_trilith_v1_kv_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5129,7 +5197,7 @@ func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownIndex.ProtoReflect.Descriptor instead.
 func (*UnknownIndex) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{53}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *UnknownIndex) GetIndex() string {
@@ -5148,7 +5216,7 @@ type SnapshotExpired struct {
 
 func (x *SnapshotExpired) Reset() {
 	*x = SnapshotExpired{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
+	mi := &file_trilith_v1_kv_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5160,7 +5228,7 @@ func (x *SnapshotExpired) String() string {
 func (*SnapshotExpired) ProtoMessage() {}
 
 func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
+	mi := &file_trilith_v1_kv_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5173,7 +5241,7 @@ func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExpired.ProtoReflect.Descriptor instead.
 func (*SnapshotExpired) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{54}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SnapshotExpired) GetCoveredUpTo() uint32 {
@@ -5192,7 +5260,7 @@ type BadToken struct {
 
 func (x *BadToken) Reset() {
 	*x = BadToken{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
+	mi := &file_trilith_v1_kv_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5204,7 +5272,7 @@ func (x *BadToken) String() string {
 func (*BadToken) ProtoMessage() {}
 
 func (x *BadToken) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
+	mi := &file_trilith_v1_kv_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5217,7 +5285,7 @@ func (x *BadToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadToken.ProtoReflect.Descriptor instead.
 func (*BadToken) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{55}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *BadToken) GetWhy() string {
@@ -5238,7 +5306,7 @@ type Compacted struct {
 
 func (x *Compacted) Reset() {
 	*x = Compacted{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
+	mi := &file_trilith_v1_kv_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5250,7 +5318,7 @@ func (x *Compacted) String() string {
 func (*Compacted) ProtoMessage() {}
 
 func (x *Compacted) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
+	mi := &file_trilith_v1_kv_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5263,7 +5331,7 @@ func (x *Compacted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compacted.ProtoReflect.Descriptor instead.
 func (*Compacted) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Compacted) GetPartition() uint64 {
@@ -5296,7 +5364,7 @@ type Unsuitable struct {
 
 func (x *Unsuitable) Reset() {
 	*x = Unsuitable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
+	mi := &file_trilith_v1_kv_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5308,7 +5376,7 @@ func (x *Unsuitable) String() string {
 func (*Unsuitable) ProtoMessage() {}
 
 func (x *Unsuitable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
+	mi := &file_trilith_v1_kv_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5321,7 +5389,7 @@ func (x *Unsuitable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unsuitable.ProtoReflect.Descriptor instead.
 func (*Unsuitable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Unsuitable) GetWhy() Unsuitable_Why {
@@ -5342,7 +5410,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
+	mi := &file_trilith_v1_kv_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5354,7 +5422,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
+	mi := &file_trilith_v1_kv_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5367,7 +5435,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *NotLeader) GetPartition() uint64 {
@@ -5401,7 +5469,7 @@ type WrongEpoch struct {
 
 func (x *WrongEpoch) Reset() {
 	*x = WrongEpoch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
+	mi := &file_trilith_v1_kv_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5413,7 +5481,7 @@ func (x *WrongEpoch) String() string {
 func (*WrongEpoch) ProtoMessage() {}
 
 func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
+	mi := &file_trilith_v1_kv_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5426,7 +5494,7 @@ func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongEpoch.ProtoReflect.Descriptor instead.
 func (*WrongEpoch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *WrongEpoch) GetPartitions() []*PartitionEntry {
@@ -5454,7 +5522,7 @@ type OverLimit struct {
 
 func (x *OverLimit) Reset() {
 	*x = OverLimit{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5466,7 +5534,7 @@ func (x *OverLimit) String() string {
 func (*OverLimit) ProtoMessage() {}
 
 func (x *OverLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5479,7 +5547,7 @@ func (x *OverLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverLimit.ProtoReflect.Descriptor instead.
 func (*OverLimit) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *OverLimit) GetWhat() string {
@@ -5512,7 +5580,7 @@ type RetryAfter struct {
 
 func (x *RetryAfter) Reset() {
 	*x = RetryAfter{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5524,7 +5592,7 @@ func (x *RetryAfter) String() string {
 func (*RetryAfter) ProtoMessage() {}
 
 func (x *RetryAfter) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5537,7 +5605,7 @@ func (x *RetryAfter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryAfter.ProtoReflect.Descriptor instead.
 func (*RetryAfter) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RetryAfter) GetMilliseconds() uint64 {
@@ -5556,7 +5624,7 @@ type OutcomeUnknown struct {
 
 func (x *OutcomeUnknown) Reset() {
 	*x = OutcomeUnknown{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5568,7 +5636,7 @@ func (x *OutcomeUnknown) String() string {
 func (*OutcomeUnknown) ProtoMessage() {}
 
 func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5581,7 +5649,7 @@ func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeUnknown.ProtoReflect.Descriptor instead.
 func (*OutcomeUnknown) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *OutcomeUnknown) GetWhy() string {
@@ -5599,7 +5667,7 @@ type CrossSlot struct {
 
 func (x *CrossSlot) Reset() {
 	*x = CrossSlot{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5611,7 +5679,7 @@ func (x *CrossSlot) String() string {
 func (*CrossSlot) ProtoMessage() {}
 
 func (x *CrossSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5624,7 +5692,7 @@ func (x *CrossSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CrossSlot.ProtoReflect.Descriptor instead.
 func (*CrossSlot) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
 }
 
 type UnknownTable struct {
@@ -5636,7 +5704,7 @@ type UnknownTable struct {
 
 func (x *UnknownTable) Reset() {
 	*x = UnknownTable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5648,7 +5716,7 @@ func (x *UnknownTable) String() string {
 func (*UnknownTable) ProtoMessage() {}
 
 func (x *UnknownTable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5661,7 +5729,7 @@ func (x *UnknownTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownTable.ProtoReflect.Descriptor instead.
 func (*UnknownTable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *UnknownTable) GetTable() string {
@@ -5680,7 +5748,7 @@ type BadCursor struct {
 
 func (x *BadCursor) Reset() {
 	*x = BadCursor{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5692,7 +5760,7 @@ func (x *BadCursor) String() string {
 func (*BadCursor) ProtoMessage() {}
 
 func (x *BadCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5705,7 +5773,7 @@ func (x *BadCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadCursor.ProtoReflect.Descriptor instead.
 func (*BadCursor) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *BadCursor) GetWhy() string {
@@ -5724,7 +5792,7 @@ type AlreadyExists struct {
 
 func (x *AlreadyExists) Reset() {
 	*x = AlreadyExists{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5736,7 +5804,7 @@ func (x *AlreadyExists) String() string {
 func (*AlreadyExists) ProtoMessage() {}
 
 func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5749,7 +5817,7 @@ func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlreadyExists.ProtoReflect.Descriptor instead.
 func (*AlreadyExists) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AlreadyExists) GetWhat() string {
@@ -5769,7 +5837,7 @@ type WrongCluster struct {
 
 func (x *WrongCluster) Reset() {
 	*x = WrongCluster{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5781,7 +5849,7 @@ func (x *WrongCluster) String() string {
 func (*WrongCluster) ProtoMessage() {}
 
 func (x *WrongCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5794,7 +5862,7 @@ func (x *WrongCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongCluster.ProtoReflect.Descriptor instead.
 func (*WrongCluster) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *WrongCluster) GetExpected() []byte {
@@ -5822,7 +5890,7 @@ type ReplicaEntry struct {
 
 func (x *ReplicaEntry) Reset() {
 	*x = ReplicaEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5834,7 +5902,7 @@ func (x *ReplicaEntry) String() string {
 func (*ReplicaEntry) ProtoMessage() {}
 
 func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5847,7 +5915,7 @@ func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaEntry.ProtoReflect.Descriptor instead.
 func (*ReplicaEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ReplicaEntry) GetReplica() uint64 {
@@ -5886,7 +5954,7 @@ type PartitionEntry struct {
 
 func (x *PartitionEntry) Reset() {
 	*x = PartitionEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
+	mi := &file_trilith_v1_kv_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5898,7 +5966,7 @@ func (x *PartitionEntry) String() string {
 func (*PartitionEntry) ProtoMessage() {}
 
 func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
+	mi := &file_trilith_v1_kv_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5911,7 +5979,7 @@ func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionEntry.ProtoReflect.Descriptor instead.
 func (*PartitionEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *PartitionEntry) GetPartition() uint64 {
@@ -5978,7 +6046,14 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x06values\x18\x04 \x01(\v2\x19.trilith.v1.ValueSettingsR\x06values\x12'\n" +
 	"\x10touch_on_read_ms\x18\x05 \x01(\x04R\rtouchOnReadMs\x12\x1c\n" +
 	"\tunwatched\x18\x06 \x01(\bR\tunwatched\x12!\n" +
-	"\fbackup_after\x18\a \x01(\x04R\vbackupAfter\"\x93\x01\n" +
+	"\fbackup_after\x18\a \x01(\x04R\vbackupAfter\"\xf9\x01\n" +
+	"\fTableOptions\x12)\n" +
+	"\x0edefault_ttl_ms\x18\x01 \x01(\x04H\x00R\fdefaultTtlMs\x88\x01\x01\x125\n" +
+	"\ahistory\x18\x02 \x01(\v2\x1b.trilith.v1.HistorySettingsR\ahistory\x121\n" +
+	"\x06values\x18\x03 \x01(\v2\x19.trilith.v1.ValueSettingsR\x06values\x12,\n" +
+	"\x10touch_on_read_ms\x18\x04 \x01(\x04H\x01R\rtouchOnReadMs\x88\x01\x01B\x11\n" +
+	"\x0f_default_ttl_msB\x13\n" +
+	"\x11_touch_on_read_ms\"\x93\x01\n" +
 	"\rValueSettings\x12D\n" +
 	"\n" +
 	"constraint\x18\x01 \x01(\x0e2$.trilith.v1.ValueSettings.ConstraintR\n" +
@@ -6458,7 +6533,7 @@ func file_trilith_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_trilith_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 70)
+var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
 var file_trilith_v1_kv_proto_goTypes = []any{
 	(IndexType)(0),                // 0: trilith.v1.IndexType
 	(ContentKind)(0),              // 1: trilith.v1.ContentKind
@@ -6469,174 +6544,177 @@ var file_trilith_v1_kv_proto_goTypes = []any{
 	(Event_Kind)(0),               // 6: trilith.v1.Event.Kind
 	(Unsuitable_Why)(0),           // 7: trilith.v1.Unsuitable.Why
 	(*TableSettings)(nil),         // 8: trilith.v1.TableSettings
-	(*ValueSettings)(nil),         // 9: trilith.v1.ValueSettings
-	(*IndexSettings)(nil),         // 10: trilith.v1.IndexSettings
-	(*HistorySettings)(nil),       // 11: trilith.v1.HistorySettings
-	(*Item)(nil),                  // 12: trilith.v1.Item
-	(*GetRequest)(nil),            // 13: trilith.v1.GetRequest
-	(*GetResponse)(nil),           // 14: trilith.v1.GetResponse
-	(*Retry)(nil),                 // 15: trilith.v1.Retry
-	(*Condition)(nil),             // 16: trilith.v1.Condition
-	(*PutRequest)(nil),            // 17: trilith.v1.PutRequest
-	(*PutResponse)(nil),           // 18: trilith.v1.PutResponse
-	(*DeleteRequest)(nil),         // 19: trilith.v1.DeleteRequest
-	(*DeleteResponse)(nil),        // 20: trilith.v1.DeleteResponse
-	(*ExistsRequest)(nil),         // 21: trilith.v1.ExistsRequest
-	(*ExistsResponse)(nil),        // 22: trilith.v1.ExistsResponse
-	(*Lifetime)(nil),              // 23: trilith.v1.Lifetime
-	(*ModifyRequest)(nil),         // 24: trilith.v1.ModifyRequest
-	(*Replace)(nil),               // 25: trilith.v1.Replace
-	(*Renew)(nil),                 // 26: trilith.v1.Renew
-	(*Overwrite)(nil),             // 27: trilith.v1.Overwrite
-	(*ModifyResponse)(nil),        // 28: trilith.v1.ModifyResponse
-	(*CopyRequest)(nil),           // 29: trilith.v1.CopyRequest
-	(*CopyResponse)(nil),          // 30: trilith.v1.CopyResponse
-	(*ClearRequest)(nil),          // 31: trilith.v1.ClearRequest
-	(*ClearResponse)(nil),         // 32: trilith.v1.ClearResponse
-	(*Operation)(nil),             // 33: trilith.v1.Operation
-	(*Result)(nil),                // 34: trilith.v1.Result
-	(*BatchRequest)(nil),          // 35: trilith.v1.BatchRequest
-	(*BatchResponse)(nil),         // 36: trilith.v1.BatchResponse
-	(*Compare)(nil),               // 37: trilith.v1.Compare
-	(*TxnRequest)(nil),            // 38: trilith.v1.TxnRequest
-	(*TxnResponse)(nil),           // 39: trilith.v1.TxnResponse
-	(*ScanRequest)(nil),           // 40: trilith.v1.ScanRequest
-	(*ScanResponse)(nil),          // 41: trilith.v1.ScanResponse
-	(*QueryRequest)(nil),          // 42: trilith.v1.QueryRequest
-	(*IndexValues)(nil),           // 43: trilith.v1.IndexValues
-	(*IndexRange)(nil),            // 44: trilith.v1.IndexRange
-	(*QueryResponse)(nil),         // 45: trilith.v1.QueryResponse
-	(*QueryPlan)(nil),             // 46: trilith.v1.QueryPlan
-	(*WatchRequest)(nil),          // 47: trilith.v1.WatchRequest
-	(*BeginWatch)(nil),            // 48: trilith.v1.BeginWatch
-	(*Interest)(nil),              // 49: trilith.v1.Interest
-	(*KeyRange)(nil),              // 50: trilith.v1.KeyRange
-	(*WatchResponse)(nil),         // 51: trilith.v1.WatchResponse
-	(*Event)(nil),                 // 52: trilith.v1.Event
-	(*StreamRequest)(nil),         // 53: trilith.v1.StreamRequest
-	(*StreamResponse)(nil),        // 54: trilith.v1.StreamResponse
-	(*Failure)(nil),               // 55: trilith.v1.Failure
-	(*ErrorDetail)(nil),           // 56: trilith.v1.ErrorDetail
-	(*ConditionNotMet)(nil),       // 57: trilith.v1.ConditionNotMet
-	(*SequenceReused)(nil),        // 58: trilith.v1.SequenceReused
-	(*UniqueViolation)(nil),       // 59: trilith.v1.UniqueViolation
-	(*IndexNotReady)(nil),         // 60: trilith.v1.IndexNotReady
-	(*UnknownIndex)(nil),          // 61: trilith.v1.UnknownIndex
-	(*SnapshotExpired)(nil),       // 62: trilith.v1.SnapshotExpired
-	(*BadToken)(nil),              // 63: trilith.v1.BadToken
-	(*Compacted)(nil),             // 64: trilith.v1.Compacted
-	(*Unsuitable)(nil),            // 65: trilith.v1.Unsuitable
-	(*NotLeader)(nil),             // 66: trilith.v1.NotLeader
-	(*WrongEpoch)(nil),            // 67: trilith.v1.WrongEpoch
-	(*OverLimit)(nil),             // 68: trilith.v1.OverLimit
-	(*RetryAfter)(nil),            // 69: trilith.v1.RetryAfter
-	(*OutcomeUnknown)(nil),        // 70: trilith.v1.OutcomeUnknown
-	(*CrossSlot)(nil),             // 71: trilith.v1.CrossSlot
-	(*UnknownTable)(nil),          // 72: trilith.v1.UnknownTable
-	(*BadCursor)(nil),             // 73: trilith.v1.BadCursor
-	(*AlreadyExists)(nil),         // 74: trilith.v1.AlreadyExists
-	(*WrongCluster)(nil),          // 75: trilith.v1.WrongCluster
-	(*ReplicaEntry)(nil),          // 76: trilith.v1.ReplicaEntry
-	(*PartitionEntry)(nil),        // 77: trilith.v1.PartitionEntry
+	(*TableOptions)(nil),          // 9: trilith.v1.TableOptions
+	(*ValueSettings)(nil),         // 10: trilith.v1.ValueSettings
+	(*IndexSettings)(nil),         // 11: trilith.v1.IndexSettings
+	(*HistorySettings)(nil),       // 12: trilith.v1.HistorySettings
+	(*Item)(nil),                  // 13: trilith.v1.Item
+	(*GetRequest)(nil),            // 14: trilith.v1.GetRequest
+	(*GetResponse)(nil),           // 15: trilith.v1.GetResponse
+	(*Retry)(nil),                 // 16: trilith.v1.Retry
+	(*Condition)(nil),             // 17: trilith.v1.Condition
+	(*PutRequest)(nil),            // 18: trilith.v1.PutRequest
+	(*PutResponse)(nil),           // 19: trilith.v1.PutResponse
+	(*DeleteRequest)(nil),         // 20: trilith.v1.DeleteRequest
+	(*DeleteResponse)(nil),        // 21: trilith.v1.DeleteResponse
+	(*ExistsRequest)(nil),         // 22: trilith.v1.ExistsRequest
+	(*ExistsResponse)(nil),        // 23: trilith.v1.ExistsResponse
+	(*Lifetime)(nil),              // 24: trilith.v1.Lifetime
+	(*ModifyRequest)(nil),         // 25: trilith.v1.ModifyRequest
+	(*Replace)(nil),               // 26: trilith.v1.Replace
+	(*Renew)(nil),                 // 27: trilith.v1.Renew
+	(*Overwrite)(nil),             // 28: trilith.v1.Overwrite
+	(*ModifyResponse)(nil),        // 29: trilith.v1.ModifyResponse
+	(*CopyRequest)(nil),           // 30: trilith.v1.CopyRequest
+	(*CopyResponse)(nil),          // 31: trilith.v1.CopyResponse
+	(*ClearRequest)(nil),          // 32: trilith.v1.ClearRequest
+	(*ClearResponse)(nil),         // 33: trilith.v1.ClearResponse
+	(*Operation)(nil),             // 34: trilith.v1.Operation
+	(*Result)(nil),                // 35: trilith.v1.Result
+	(*BatchRequest)(nil),          // 36: trilith.v1.BatchRequest
+	(*BatchResponse)(nil),         // 37: trilith.v1.BatchResponse
+	(*Compare)(nil),               // 38: trilith.v1.Compare
+	(*TxnRequest)(nil),            // 39: trilith.v1.TxnRequest
+	(*TxnResponse)(nil),           // 40: trilith.v1.TxnResponse
+	(*ScanRequest)(nil),           // 41: trilith.v1.ScanRequest
+	(*ScanResponse)(nil),          // 42: trilith.v1.ScanResponse
+	(*QueryRequest)(nil),          // 43: trilith.v1.QueryRequest
+	(*IndexValues)(nil),           // 44: trilith.v1.IndexValues
+	(*IndexRange)(nil),            // 45: trilith.v1.IndexRange
+	(*QueryResponse)(nil),         // 46: trilith.v1.QueryResponse
+	(*QueryPlan)(nil),             // 47: trilith.v1.QueryPlan
+	(*WatchRequest)(nil),          // 48: trilith.v1.WatchRequest
+	(*BeginWatch)(nil),            // 49: trilith.v1.BeginWatch
+	(*Interest)(nil),              // 50: trilith.v1.Interest
+	(*KeyRange)(nil),              // 51: trilith.v1.KeyRange
+	(*WatchResponse)(nil),         // 52: trilith.v1.WatchResponse
+	(*Event)(nil),                 // 53: trilith.v1.Event
+	(*StreamRequest)(nil),         // 54: trilith.v1.StreamRequest
+	(*StreamResponse)(nil),        // 55: trilith.v1.StreamResponse
+	(*Failure)(nil),               // 56: trilith.v1.Failure
+	(*ErrorDetail)(nil),           // 57: trilith.v1.ErrorDetail
+	(*ConditionNotMet)(nil),       // 58: trilith.v1.ConditionNotMet
+	(*SequenceReused)(nil),        // 59: trilith.v1.SequenceReused
+	(*UniqueViolation)(nil),       // 60: trilith.v1.UniqueViolation
+	(*IndexNotReady)(nil),         // 61: trilith.v1.IndexNotReady
+	(*UnknownIndex)(nil),          // 62: trilith.v1.UnknownIndex
+	(*SnapshotExpired)(nil),       // 63: trilith.v1.SnapshotExpired
+	(*BadToken)(nil),              // 64: trilith.v1.BadToken
+	(*Compacted)(nil),             // 65: trilith.v1.Compacted
+	(*Unsuitable)(nil),            // 66: trilith.v1.Unsuitable
+	(*NotLeader)(nil),             // 67: trilith.v1.NotLeader
+	(*WrongEpoch)(nil),            // 68: trilith.v1.WrongEpoch
+	(*OverLimit)(nil),             // 69: trilith.v1.OverLimit
+	(*RetryAfter)(nil),            // 70: trilith.v1.RetryAfter
+	(*OutcomeUnknown)(nil),        // 71: trilith.v1.OutcomeUnknown
+	(*CrossSlot)(nil),             // 72: trilith.v1.CrossSlot
+	(*UnknownTable)(nil),          // 73: trilith.v1.UnknownTable
+	(*BadCursor)(nil),             // 74: trilith.v1.BadCursor
+	(*AlreadyExists)(nil),         // 75: trilith.v1.AlreadyExists
+	(*WrongCluster)(nil),          // 76: trilith.v1.WrongCluster
+	(*ReplicaEntry)(nil),          // 77: trilith.v1.ReplicaEntry
+	(*PartitionEntry)(nil),        // 78: trilith.v1.PartitionEntry
 }
 var file_trilith_v1_kv_proto_depIdxs = []int32{
-	11, // 0: trilith.v1.TableSettings.history:type_name -> trilith.v1.HistorySettings
-	10, // 1: trilith.v1.TableSettings.indexes:type_name -> trilith.v1.IndexSettings
-	9,  // 2: trilith.v1.TableSettings.values:type_name -> trilith.v1.ValueSettings
-	3,  // 3: trilith.v1.ValueSettings.constraint:type_name -> trilith.v1.ValueSettings.Constraint
-	0,  // 4: trilith.v1.IndexSettings.type:type_name -> trilith.v1.IndexType
-	4,  // 5: trilith.v1.HistorySettings.keep:type_name -> trilith.v1.HistorySettings.Keep
-	1,  // 6: trilith.v1.Item.content:type_name -> trilith.v1.ContentKind
-	12, // 7: trilith.v1.GetResponse.item:type_name -> trilith.v1.Item
-	16, // 8: trilith.v1.PutRequest.condition:type_name -> trilith.v1.Condition
-	1,  // 9: trilith.v1.PutRequest.content:type_name -> trilith.v1.ContentKind
-	15, // 10: trilith.v1.PutRequest.retry:type_name -> trilith.v1.Retry
-	16, // 11: trilith.v1.DeleteRequest.condition:type_name -> trilith.v1.Condition
-	15, // 12: trilith.v1.DeleteRequest.retry:type_name -> trilith.v1.Retry
-	25, // 13: trilith.v1.ModifyRequest.replace:type_name -> trilith.v1.Replace
-	26, // 14: trilith.v1.ModifyRequest.renew:type_name -> trilith.v1.Renew
-	27, // 15: trilith.v1.ModifyRequest.overwrite:type_name -> trilith.v1.Overwrite
-	15, // 16: trilith.v1.ModifyRequest.retry:type_name -> trilith.v1.Retry
-	16, // 17: trilith.v1.ModifyRequest.condition:type_name -> trilith.v1.Condition
-	1,  // 18: trilith.v1.Replace.content:type_name -> trilith.v1.ContentKind
-	16, // 19: trilith.v1.Replace.condition:type_name -> trilith.v1.Condition
-	23, // 20: trilith.v1.Replace.lifetime:type_name -> trilith.v1.Lifetime
-	23, // 21: trilith.v1.Renew.lifetime:type_name -> trilith.v1.Lifetime
-	5,  // 22: trilith.v1.Renew.only:type_name -> trilith.v1.Renew.Only
-	12, // 23: trilith.v1.ModifyResponse.before:type_name -> trilith.v1.Item
-	15, // 24: trilith.v1.CopyRequest.retry:type_name -> trilith.v1.Retry
-	13, // 25: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
-	17, // 26: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
-	19, // 27: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
-	21, // 28: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
-	35, // 29: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
-	38, // 30: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
-	24, // 31: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
-	29, // 32: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
-	31, // 33: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
-	14, // 34: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
-	18, // 35: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
-	20, // 36: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
-	22, // 37: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
-	36, // 38: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
-	39, // 39: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
-	55, // 40: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
-	28, // 41: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
-	30, // 42: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
-	32, // 43: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
-	33, // 44: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
-	15, // 45: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
-	34, // 46: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
-	37, // 47: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
-	33, // 48: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
-	33, // 49: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
-	15, // 50: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
-	34, // 51: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
-	12, // 52: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
-	43, // 53: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
-	44, // 54: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
-	12, // 55: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
-	46, // 56: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
-	10, // 57: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
-	48, // 58: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
-	49, // 59: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
-	49, // 60: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
-	50, // 61: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
-	52, // 62: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
-	6,  // 63: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
-	12, // 64: trilith.v1.Event.item:type_name -> trilith.v1.Item
-	12, // 65: trilith.v1.Event.before:type_name -> trilith.v1.Item
-	33, // 66: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
-	34, // 67: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
-	56, // 68: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
-	66, // 69: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
-	67, // 70: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
-	68, // 71: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
-	69, // 72: trilith.v1.ErrorDetail.retry_after:type_name -> trilith.v1.RetryAfter
-	70, // 73: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
-	71, // 74: trilith.v1.ErrorDetail.cross_slot:type_name -> trilith.v1.CrossSlot
-	72, // 75: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
-	73, // 76: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
-	74, // 77: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
-	75, // 78: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
-	65, // 79: trilith.v1.ErrorDetail.unsuitable:type_name -> trilith.v1.Unsuitable
-	64, // 80: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
-	63, // 81: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
-	59, // 82: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
-	60, // 83: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
-	61, // 84: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
-	62, // 85: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
-	58, // 86: trilith.v1.ErrorDetail.sequence_reused:type_name -> trilith.v1.SequenceReused
-	57, // 87: trilith.v1.ErrorDetail.condition_not_met:type_name -> trilith.v1.ConditionNotMet
-	7,  // 88: trilith.v1.Unsuitable.why:type_name -> trilith.v1.Unsuitable.Why
-	77, // 89: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
-	2,  // 90: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
-	76, // 91: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
-	92, // [92:92] is the sub-list for method output_type
-	92, // [92:92] is the sub-list for method input_type
-	92, // [92:92] is the sub-list for extension type_name
-	92, // [92:92] is the sub-list for extension extendee
-	0,  // [0:92] is the sub-list for field type_name
+	12, // 0: trilith.v1.TableSettings.history:type_name -> trilith.v1.HistorySettings
+	11, // 1: trilith.v1.TableSettings.indexes:type_name -> trilith.v1.IndexSettings
+	10, // 2: trilith.v1.TableSettings.values:type_name -> trilith.v1.ValueSettings
+	12, // 3: trilith.v1.TableOptions.history:type_name -> trilith.v1.HistorySettings
+	10, // 4: trilith.v1.TableOptions.values:type_name -> trilith.v1.ValueSettings
+	3,  // 5: trilith.v1.ValueSettings.constraint:type_name -> trilith.v1.ValueSettings.Constraint
+	0,  // 6: trilith.v1.IndexSettings.type:type_name -> trilith.v1.IndexType
+	4,  // 7: trilith.v1.HistorySettings.keep:type_name -> trilith.v1.HistorySettings.Keep
+	1,  // 8: trilith.v1.Item.content:type_name -> trilith.v1.ContentKind
+	13, // 9: trilith.v1.GetResponse.item:type_name -> trilith.v1.Item
+	17, // 10: trilith.v1.PutRequest.condition:type_name -> trilith.v1.Condition
+	1,  // 11: trilith.v1.PutRequest.content:type_name -> trilith.v1.ContentKind
+	16, // 12: trilith.v1.PutRequest.retry:type_name -> trilith.v1.Retry
+	17, // 13: trilith.v1.DeleteRequest.condition:type_name -> trilith.v1.Condition
+	16, // 14: trilith.v1.DeleteRequest.retry:type_name -> trilith.v1.Retry
+	26, // 15: trilith.v1.ModifyRequest.replace:type_name -> trilith.v1.Replace
+	27, // 16: trilith.v1.ModifyRequest.renew:type_name -> trilith.v1.Renew
+	28, // 17: trilith.v1.ModifyRequest.overwrite:type_name -> trilith.v1.Overwrite
+	16, // 18: trilith.v1.ModifyRequest.retry:type_name -> trilith.v1.Retry
+	17, // 19: trilith.v1.ModifyRequest.condition:type_name -> trilith.v1.Condition
+	1,  // 20: trilith.v1.Replace.content:type_name -> trilith.v1.ContentKind
+	17, // 21: trilith.v1.Replace.condition:type_name -> trilith.v1.Condition
+	24, // 22: trilith.v1.Replace.lifetime:type_name -> trilith.v1.Lifetime
+	24, // 23: trilith.v1.Renew.lifetime:type_name -> trilith.v1.Lifetime
+	5,  // 24: trilith.v1.Renew.only:type_name -> trilith.v1.Renew.Only
+	13, // 25: trilith.v1.ModifyResponse.before:type_name -> trilith.v1.Item
+	16, // 26: trilith.v1.CopyRequest.retry:type_name -> trilith.v1.Retry
+	14, // 27: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
+	18, // 28: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
+	20, // 29: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
+	22, // 30: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
+	36, // 31: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
+	39, // 32: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
+	25, // 33: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
+	30, // 34: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
+	32, // 35: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
+	15, // 36: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
+	19, // 37: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
+	21, // 38: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
+	23, // 39: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
+	37, // 40: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
+	40, // 41: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
+	56, // 42: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
+	29, // 43: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
+	31, // 44: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
+	33, // 45: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
+	34, // 46: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
+	16, // 47: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
+	35, // 48: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
+	38, // 49: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
+	34, // 50: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
+	34, // 51: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
+	16, // 52: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
+	35, // 53: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
+	13, // 54: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
+	44, // 55: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
+	45, // 56: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
+	13, // 57: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
+	47, // 58: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
+	11, // 59: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
+	49, // 60: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
+	50, // 61: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
+	50, // 62: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
+	51, // 63: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
+	53, // 64: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
+	6,  // 65: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
+	13, // 66: trilith.v1.Event.item:type_name -> trilith.v1.Item
+	13, // 67: trilith.v1.Event.before:type_name -> trilith.v1.Item
+	34, // 68: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
+	35, // 69: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
+	57, // 70: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
+	67, // 71: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
+	68, // 72: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
+	69, // 73: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
+	70, // 74: trilith.v1.ErrorDetail.retry_after:type_name -> trilith.v1.RetryAfter
+	71, // 75: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
+	72, // 76: trilith.v1.ErrorDetail.cross_slot:type_name -> trilith.v1.CrossSlot
+	73, // 77: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
+	74, // 78: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
+	75, // 79: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
+	76, // 80: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
+	66, // 81: trilith.v1.ErrorDetail.unsuitable:type_name -> trilith.v1.Unsuitable
+	65, // 82: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
+	64, // 83: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
+	60, // 84: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
+	61, // 85: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
+	62, // 86: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
+	63, // 87: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
+	59, // 88: trilith.v1.ErrorDetail.sequence_reused:type_name -> trilith.v1.SequenceReused
+	58, // 89: trilith.v1.ErrorDetail.condition_not_met:type_name -> trilith.v1.ConditionNotMet
+	7,  // 90: trilith.v1.Unsuitable.why:type_name -> trilith.v1.Unsuitable.Why
+	78, // 91: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
+	2,  // 92: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
+	77, // 93: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
+	94, // [94:94] is the sub-list for method output_type
+	94, // [94:94] is the sub-list for method input_type
+	94, // [94:94] is the sub-list for extension type_name
+	94, // [94:94] is the sub-list for extension extendee
+	0,  // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_trilith_v1_kv_proto_init() }
@@ -6644,19 +6722,20 @@ func file_trilith_v1_kv_proto_init() {
 	if File_trilith_v1_kv_proto != nil {
 		return
 	}
-	file_trilith_v1_kv_proto_msgTypes[4].OneofWrappers = []any{}
-	file_trilith_v1_kv_proto_msgTypes[8].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[1].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[5].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[9].OneofWrappers = []any{
 		(*Condition_Absent)(nil),
 		(*Condition_Exists)(nil),
 		(*Condition_Version)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[15].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[16].OneofWrappers = []any{
 		(*Lifetime_TtlMs)(nil),
 		(*Lifetime_ExpiresAtMs)(nil),
 		(*Lifetime_Unchanged)(nil),
 		(*Lifetime_NoExpiry)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[16].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[17].OneofWrappers = []any{
 		(*ModifyRequest_Replace)(nil),
 		(*ModifyRequest_Take)(nil),
 		(*ModifyRequest_Renew)(nil),
@@ -6667,7 +6746,7 @@ func file_trilith_v1_kv_proto_init() {
 		(*ModifyRequest_MergePatch)(nil),
 		(*ModifyRequest_JsonPatch)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[25].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[26].OneofWrappers = []any{
 		(*Operation_Get)(nil),
 		(*Operation_Put)(nil),
 		(*Operation_Delete)(nil),
@@ -6678,7 +6757,7 @@ func file_trilith_v1_kv_proto_init() {
 		(*Operation_Copy)(nil),
 		(*Operation_Clear)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[26].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[27].OneofWrappers = []any{
 		(*Result_Get)(nil),
 		(*Result_Put)(nil),
 		(*Result_Delete)(nil),
@@ -6690,32 +6769,32 @@ func file_trilith_v1_kv_proto_init() {
 		(*Result_Copy)(nil),
 		(*Result_Clear)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[29].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[30].OneofWrappers = []any{
 		(*Compare_Absent)(nil),
 		(*Compare_Exists)(nil),
 		(*Compare_VersionEquals)(nil),
 		(*Compare_VersionBelow)(nil),
 		(*Compare_ValueEquals)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[34].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[35].OneofWrappers = []any{
 		(*QueryRequest_Equals)(nil),
 		(*QueryRequest_In)(nil),
 		(*QueryRequest_Prefix)(nil),
 		(*QueryRequest_Range)(nil),
 		(*QueryRequest_Missing)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[36].OneofWrappers = []any{}
-	file_trilith_v1_kv_proto_msgTypes[39].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[37].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[40].OneofWrappers = []any{
 		(*WatchRequest_Begin)(nil),
 		(*WatchRequest_Add)(nil),
 		(*WatchRequest_Remove)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[41].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[42].OneofWrappers = []any{
 		(*Interest_Key)(nil),
 		(*Interest_Prefix)(nil),
 		(*Interest_Range)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[48].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[49].OneofWrappers = []any{
 		(*ErrorDetail_NotLeader)(nil),
 		(*ErrorDetail_WrongEpoch)(nil),
 		(*ErrorDetail_OverLimit)(nil),
@@ -6736,14 +6815,14 @@ func file_trilith_v1_kv_proto_init() {
 		(*ErrorDetail_SequenceReused)(nil),
 		(*ErrorDetail_ConditionNotMet)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[54].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[55].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trilith_v1_kv_proto_rawDesc), len(file_trilith_v1_kv_proto_rawDesc)),
 			NumEnums:      8,
-			NumMessages:   70,
+			NumMessages:   71,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -11,7 +11,8 @@ use e2e::{Scenario, TIMEOUT, until};
 use k8s_openapi::jiff::Timestamp;
 use proto::v1::problem::Kind;
 use proto::v1::{
-    AlterTableRequest, HistorySettings, MarkBackupRequest, RestoreTableRequest, VerifyBackupRequest,
+    AlterTableRequest, HistorySettings, MarkBackupRequest, RestoreTableRequest, TableOptions,
+    VerifyBackupRequest,
 };
 use trilith_client::{Admin, Error, PutOptions, Table};
 
@@ -104,7 +105,13 @@ async fn a_table_is_restored_to_any_time() -> anyhow::Result<()> {
     for backup in [false, true] {
         let history = Some(HistorySettings { backup, ..HistorySettings::default() });
         let name = TABLE.to_owned();
-        admin.alter_table(AlterTableRequest { name, history, ..AlterTableRequest::default() }).await?;
+        admin
+            .alter_table(AlterTableRequest {
+                name,
+                options: Some(TableOptions { history, ..TableOptions::default() }),
+                ..AlterTableRequest::default()
+            })
+            .await?;
         if !backup {
             write(&table, "not saved").await?;
             (gap, _) = state_now(&table).await?;

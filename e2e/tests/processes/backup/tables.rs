@@ -9,7 +9,8 @@ use e2e::index_model::index;
 use e2e::{Scenario, TIMEOUT, key_count};
 use proto::v1::value_settings::Constraint;
 use proto::v1::{
-    CreateTableRequest, DescribeTableRequest, DropTableRequest, IndexType, RestoreTableRequest, ValueSettings,
+    CreateTableRequest, DescribeTableRequest, DropTableRequest, IndexType, RestoreTableRequest, TableOptions,
+    ValueSettings,
 };
 use trilith_client::{ContentKind, Error, Item, PutOptions, QueryFilter, QueryOptions, ScanOptions, Table};
 
@@ -35,10 +36,13 @@ async fn a_dropped_table_returns_completely() -> anyhow::Result<()> {
         name: PEOPLE.to_owned(),
         partitions: 3,
         buckets: 16,
-        default_ttl_ms: 7_200_000,
-        values: Some(values),
         indexes: vec![index("city", "$.city", IndexType::String)],
         wait: true,
+        options: Some(TableOptions {
+            default_ttl_ms: Some(7_200_000),
+            values: Some(values),
+            ..TableOptions::default()
+        }),
         ..CreateTableRequest::default()
     };
     admin.create_table(request).await?;

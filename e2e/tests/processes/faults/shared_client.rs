@@ -3,7 +3,9 @@
 use anyhow::{Context as _, ensure};
 use e2e::{Cluster, ClusterOptions, Scenario};
 use proto::ResultKind;
-use proto::v1::{AlterTableRequest, BatchRequest, ExistsRequest, GetRequest, PutRequest, Retry};
+use proto::v1::{
+    AlterTableRequest, BatchRequest, ExistsRequest, GetRequest, PutRequest, Retry, TableOptions,
+};
 use tonic::Code;
 
 use crate::faults::refusal::expect_error;
@@ -30,7 +32,11 @@ async fn a_write_never_gets_the_stored_response_of_another_one() -> anyhow::Resu
     // Nodes add the table's default TTL to proposals. They learn about this change at different
     // times.
     let name = "default".to_owned();
-    let alter = AlterTableRequest { name, default_ttl_ms: Some(3_600_000), ..AlterTableRequest::default() };
+    let alter = AlterTableRequest {
+        name,
+        options: Some(TableOptions { default_ttl_ms: Some(3_600_000), ..TableOptions::default() }),
+        ..AlterTableRequest::default()
+    };
     cluster.admin_at(0)?.alter_table(alter).await?;
     for node in 0..cluster.node_count() {
         let again = cluster.kv_at(node)?.put(write("first", 1)).await?.into_inner();

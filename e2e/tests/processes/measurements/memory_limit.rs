@@ -16,8 +16,8 @@ use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use proto::v1::modify_request::Change;
 use proto::v1::{
-    BatchRequest, CreateTableRequest, IndexSettings, IndexType, ModifyRequest, PutRequest, ValueSettings,
-    value_settings::Constraint,
+    BatchRequest, CreateTableRequest, IndexSettings, IndexType, ModifyRequest, PutRequest, TableOptions,
+    ValueSettings, value_settings::Constraint,
 };
 use tokio::time::{interval, timeout};
 use trilith_client::PutOptions;
@@ -126,8 +126,12 @@ impl Target {
             constraint: Constraint::JsonOnly.into(),
             schema: r#"{"type":"array"}"#.into(),
         });
-        let checked =
-            CreateTableRequest { name: "checked".to_owned(), values, wait: true, ..Default::default() };
+        let checked = CreateTableRequest {
+            name: "checked".to_owned(),
+            wait: true,
+            options: Some(TableOptions { values, ..TableOptions::default() }),
+            ..Default::default()
+        };
         client.admin().with_deadline(TIMEOUT).create_table(checked).await?;
         fill_caches(&cluster).await?;
         let table = client.table("default").with_deadline(TIMEOUT);

@@ -23,6 +23,10 @@ const FIELDS: Record<Name, Field> = {
   buckets: { label: 'Buckets', empty: '64', hint: 'A power of two up to 1024: the limit for partitions. It can never be changed.', max: 1_024 },
 };
 
+/** The fields that the form for a new table hides at first, and those that can be changed later. */
+export const ADVANCED_FIELDS: Name[] = ['replicas', 'maxPartitions', 'touchOnRead', 'buckets'];
+export const CHANGEABLE_FIELDS: Name[] = ['ttl', 'touchOnRead', 'partitions', 'maxPartitions', 'replicas'];
+
 interface FieldsProps {
   names: Name[];
   values: TableFieldValues;

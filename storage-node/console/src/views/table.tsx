@@ -12,7 +12,7 @@ import { Indexes } from '../parts/indexes';
 import { ChartOptions, METRICS_INTERVAL_MS, OperationCharts, useRange } from '../parts/metrics';
 import { PartitionList } from '../parts/partitions';
 import { SlowOperations } from '../parts/slow-operations';
-import { changesOf, TableFields, valuesOf } from '../parts/table-fields';
+import { CHANGEABLE_FIELDS, changesOf, TableFields, valuesOf } from '../parts/table-fields';
 import { ErrorMessage, Facts, Loaded, tablePath, Tabs, Title } from '../parts/view';
 import { Data } from './data';
 import { LoadTest } from './load-test';
@@ -155,7 +155,7 @@ function SettingsForm({ table, changed }: { table: Schemas['Table']; changed: ()
   };
   return (
     <form class="narrow" onSubmit={submit}>
-      <TableFields names={['ttl', 'touchOnRead', 'partitions', 'maxPartitions', 'replicas']} values={values} change={setValues} />
+      <TableFields names={CHANGEABLE_FIELDS} values={values} change={setValues} />
       <button type="submit" class="main" disabled={busy}>
         Apply
       </button>

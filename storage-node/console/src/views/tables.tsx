@@ -9,7 +9,7 @@ import { useGet } from '../live';
 import { Allowed } from '../parts/cluster';
 import { Dialog, FormButtons, useAction } from '../parts/confirm';
 import { type Column, DataTable } from '../parts/data-table';
-import { changesOf, TableFields, type TableFieldValues } from '../parts/table-fields';
+import { ADVANCED_FIELDS, changesOf, TableFields, type TableFieldValues } from '../parts/table-fields';
 import { Loaded, tablePath, Title } from '../parts/view';
 
 type Table = Schemas['Table'];
@@ -74,7 +74,7 @@ function CreateTable({ close }: { close: () => void }) {
         <TableFields names={['ttl', 'partitions']} {...fields} />
         <details>
           <summary>Advanced</summary>
-          <TableFields names={['replicas', 'maxPartitions', 'touchOnRead', 'buckets']} {...fields} />
+          <TableFields names={ADVANCED_FIELDS} {...fields} />
           <label class="check">
             <input type="checkbox" checked={isJson} onChange={() => setIsJson(!isJson)} /> Accept only JSON values
           </label>

@@ -190,7 +190,7 @@ pub fn count_not_fault_tolerant(
 mod tests {
     use placement::{Leaders, Policy, plan};
     use proto::v1::meta_command::Command;
-    use proto::v1::{AlterTable, GroupReport, ReportRequest};
+    use proto::v1::{AlterTableRequest, GroupReport, ReportRequest};
 
     use super::*;
     use crate::meta::reports::Reports;
@@ -282,7 +282,8 @@ mod tests {
     fn a_drain_also_moves_under_replicated_partitions() {
         let mut state = cluster(5);
         must(&mut state, table("t", &[&[1, 2, 3], &[2, 3, 4]]));
-        let more = AlterTable { name: "t".to_owned(), replicas: Some(5), ..AlterTable::default() };
+        let more =
+            AlterTableRequest { name: "t".to_owned(), replicas: Some(5), ..AlterTableRequest::default() };
         must(&mut state, Command::AlterTable(more));
         must(&mut state, node_state(1, proto::v1::NodeState::Draining));
         let mut orders = plan(state.map(), &Leaders::new(), &Policy::default());

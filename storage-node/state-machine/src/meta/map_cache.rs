@@ -193,10 +193,9 @@ impl MapCache {
         settings.map_or(0, |settings| settings.version)
     }
 
-    /// The TTL in milliseconds that a read gives to an item; 0: reads do not change it.
-    pub fn touch_on_read_ms(&self, table: TableId) -> u64 {
-        let settings = self.tables.get(&table).and_then(|details| details.settings.as_ref());
-        settings.map_or(0, |settings| settings.touch_on_read_ms)
+    /// The settings of a table; none: it has the default ones.
+    pub fn stored_settings(&self, table: TableId) -> Option<&TableSettings> {
+        self.tables.get(&table)?.settings.as_ref()
     }
 
     /// A partition; 0 is the meta group.
@@ -353,7 +352,7 @@ impl MapCache {
 #[cfg(test)]
 mod tests {
     use proto::v1::meta_command::Command;
-    use proto::v1::{AlterTable, DropTable};
+    use proto::v1::{AlterTableRequest, DropTable, TableOptions};
 
     use super::*;
     use crate::meta::testing::{cluster, must, node, table};
@@ -381,8 +380,11 @@ mod tests {
         assert_eq!(followed.bootstrap(PartitionId(2)).unwrap().replicas[0].node, node(2));
         assert_eq!(followed.replicas_on(node(1)).count(), 3, "two partitions and the meta group");
 
-        let change =
-            AlterTable { name: "orders".to_owned(), default_ttl_ms: Some(9), ..AlterTable::default() };
+        let change = AlterTableRequest {
+            name: "orders".to_owned(),
+            options: Some(TableOptions { default_ttl_ms: Some(9), ..TableOptions::default() }),
+            ..AlterTableRequest::default()
+        };
         must(&mut state, Command::AlterTable(change));
         assert!(follow(&mut followed, &state).partitions.is_empty());
         assert_eq!(followed.table(&name).unwrap().default_ttl_ms, 9);

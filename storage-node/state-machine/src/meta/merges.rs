@@ -1,7 +1,7 @@
 //! Merges of partitions: their records, and which partitions are merged next.
 //!
 //! ```text
-//!   AlterTable    lowers the maximum number of partitions of the table
+//!   AlterTableRequest    lowers the maximum number of partitions of the table
 //!        │ next_merges, automatic_merges: two neighbours; the lower survives and absorbs the upper
 //!        ▼
 //!   GATHERING     the upper one's replicas move to the nodes of the lower one ──────────▶ aborted

@@ -1,7 +1,7 @@
 //! Splits of partitions: their records, and which partitions are split next.
 //!
 //! ```text
-//!   AlterTable      raises the minimum number of partitions of the table
+//!   AlterTableRequest      raises the minimum number of partitions of the table
 //!        │ next_splits, automatic_splits: the scheduler starts a few at a time, never on a moving one
 //!        ▼
 //!   StartSplit      ids of the new partition and its replicas, in the old one's bootstrap data

@@ -7,10 +7,9 @@ use placement::{
 };
 use proto::convert;
 use proto::v1::cluster_event::Kind;
-use proto::v1::history_settings::Keep;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    AlterTable, CreateTable, DropTable, HistorySettings, MetaDone, MoveStage, TableEntry, TableRestore,
+    AlterTableRequest, CreateTable, DropTable, MetaDone, MoveStage, TableEntry, TableOptions, TableRestore,
     TableSettings, backup_job,
 };
 
@@ -20,7 +19,7 @@ use super::rejection::Rejection;
 use super::restores::check_existing_restore;
 use super::splits::{check_partition_limits, max_partitions};
 use super::state::{BootstrapData, CommandOutcome, MetaState, MoveId, TableDetails};
-use super::values;
+use super::table_options::with_options;
 
 /// The maximum number of tables in a cluster.
 pub const MAX_TABLES: usize = 4_096;
@@ -28,10 +27,6 @@ pub const MAX_TABLES: usize = 4_096;
 pub const MAX_PARTITIONS: usize = 65_536;
 /// The supported numbers of replicas.
 const REPLICA_COUNTS: [u32; 4] = [1, 3, 5, 7];
-/// The supported retention times of a table's history.
-const HISTORY_RETENTION_MS: std::ops::RangeInclusive<u64> = 1_000..=30 * 24 * 3_600_000;
-/// The supported sizes of the history in each partition.
-const HISTORY_SIZE_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=64 << 30;
 /// The maximum length of an owner.
 const MAX_OWNER_BYTES: usize = 253;
 
@@ -72,7 +67,9 @@ impl MetaState {
                 create.partitions.len()
             )));
         }
-        let settings = initial_settings(create)?;
+        let (default_ttl_ms, settings) = with_options(&TableEntry::default(), create.options.as_ref())?;
+        let settings =
+            Some(with_indexes(settings, &[], &create.indexes)?).filter(|settings| settings.version > 0);
         let min_partitions = match create.min_partitions {
             0 => u32::from(partitions),
             min => min.min(partitions.into()),
@@ -93,7 +90,7 @@ impl MetaState {
         let id = TableId(self.counters.table);
         self.counters.table += 1;
         self.add_creation_event(name.as_str(), restore.as_ref());
-        let table = Table { id, name, buckets, replicas, default_ttl_ms: create.default_ttl_ms };
+        let table = Table { id, name, buckets, replicas, default_ttl_ms };
         self.map.tables.insert(id, table);
         self.tables.insert(
             id,
@@ -150,7 +147,7 @@ impl MetaState {
         }
     }
 
-    fn add_change_events(&mut self, alter: &AlterTable, had: &TableSettings) {
+    fn add_change_events(&mut self, alter: &AlterTableRequest, had: &TableSettings) {
         // An empty name means `default`.
         let table = if alter.name.is_empty() { TableName::DEFAULT } else { alter.name.as_str() };
         for index in &alter.drop_indexes {
@@ -198,17 +195,14 @@ impl MetaState {
             .map_err(|_| Rejection::Invalid(format!("{replicas} replicas are not supported")))
     }
 
-    pub(super) fn alter_table(&mut self, alter: &AlterTable) -> Result<CommandOutcome, Rejection> {
+    pub(super) fn alter_table(&mut self, alter: &AlterTableRequest) -> Result<CommandOutcome, Rejection> {
         let id = self.table_id(&alter.name)?;
         self.check_is_complete(id)?;
         let current = self.map.tables.get(&id).map(|table| (table.replicas, table.default_ttl_ms));
         let (had_replicas, had_ttl) = current.unwrap_or_default();
         let had = self.tables.get(&id).and_then(|details| details.settings.clone()).unwrap_or_default();
-        let settings = match &alter.history {
-            Some(history) => with_history(had.clone(), history)?,
-            None => had.clone(),
-        };
-        let settings = values::with_values(settings, alter.values.as_ref(), alter.touch_on_read_ms)?;
+        let (default_ttl_ms, settings) =
+            with_options(&self.table_entry(id).unwrap_or_default(), alter.options.as_ref())?;
         let settings = with_indexes(settings, &alter.drop_indexes, &alter.add_indexes)?;
         let replicas = match alter.replicas {
             Some(wanted) if wanted != u32::from(had_replicas) => self.check_replicas(wanted)?,
@@ -222,7 +216,6 @@ impl MetaState {
             false => None,
         };
         self.check_room_for_change(id, wanted, replicas)?;
-        let default_ttl_ms = alter.default_ttl_ms.unwrap_or(had_ttl);
         let had_wanted = self.tables.get(&id).map(|details| details.wanted_partitions);
         let cut = wanted.is_none() || wanted == had_wanted;
         let settled = settings == had;
@@ -305,51 +298,6 @@ impl MetaState {
     }
 }
 
-fn initial_settings(create: &CreateTable) -> Result<Option<TableSettings>, Rejection> {
-    let nothing_said = create.history.is_none()
-        && create.values.is_none()
-        && create.touch_on_read_ms == 0
-        && create.indexes.is_empty();
-    if nothing_said {
-        return Ok(None);
-    }
-    let settings = match &create.history {
-        Some(history) => with_history(TableSettings::default(), history)?,
-        None => TableSettings::default(),
-    };
-    let settings = values::with_values(settings, create.values.as_ref(), Some(create.touch_on_read_ms))?;
-    with_indexes(settings, &[], &create.indexes).map(Some)
-}
-
-/// Changes the history settings, and increases the version if they are different.
-fn with_history(settings: TableSettings, history: &HistorySettings) -> Result<TableSettings, Rejection> {
-    check_history(history)?;
-    if settings.history.as_ref().unwrap_or(&HistorySettings::default()) == history {
-        return Ok(settings);
-    }
-    Ok(TableSettings { version: settings.version + 1, history: Some(*history), ..settings })
-}
-
-fn check_history(history: &HistorySettings) -> Result<(), Rejection> {
-    let invalid = |why: String| Err(Rejection::Invalid(why));
-    match Keep::try_from(history.keep) {
-        Err(_) => invalid(format!("{} is not a known history mode", history.keep)),
-        Ok(Keep::Off) if history.backup => {
-            invalid("continuous backup needs the history of changes, which is off".to_owned())
-        }
-        Ok(Keep::Default | Keep::Off) if (history.keep_ms, history.keep_bytes) != (0, 0) => {
-            invalid("retention time and size can only be set for a bounded history".to_owned())
-        }
-        Ok(Keep::Bounded) if !HISTORY_RETENTION_MS.contains(&history.keep_ms) => {
-            invalid("the retention time of the history must be between 1 second and 30 days".to_owned())
-        }
-        Ok(Keep::Bounded) if !HISTORY_SIZE_BYTES.contains(&history.keep_bytes) => {
-            invalid("the history size of each partition must be between 1 MiB and 64 GiB".to_owned())
-        }
-        Ok(_) => Ok(()),
-    }
-}
-
 /// Handles a create request for an existing table. It succeeds if the owner and the definition are
 /// the same.
 fn check_existing_table(
@@ -367,17 +315,11 @@ fn check_existing_table(
         ("partitions at least", create.partitions.len() as u64, u64::from(entry.min_partitions)),
         ("partitions at most", most(create.max_partitions), most(entry.max_partitions)),
         ("replicas", u64::from(create.replicas), u64::from(entry.replicas)),
-        ("milliseconds of default TTL", create.default_ttl_ms, entry.default_ttl_ms),
     ];
     let differs = shapes.into_iter().find(|(_, wanted, actual)| wanted != actual);
-    let history =
-        |settings: Option<&TableSettings>| settings.and_then(|settings| settings.history).unwrap_or_default();
-    let wanted = create.history.unwrap_or_default();
-    if differs.is_none() && wanted != history(entry.settings.as_ref()) {
-        return Err(Rejection::TableExists { name, difference: ", with another history".to_owned() });
-    }
-    if let Some(difference) = values::difference(create, &entry).filter(|_| differs.is_none()) {
-        return Err(Rejection::TableExists { name, difference: difference.to_owned() });
+    let changes = create.options.clone().unwrap_or_default().changes_from(&TableOptions::of(&entry));
+    if let Some(option) = changes.names().next().filter(|_| differs.is_none()) {
+        return Err(Rejection::TableExists { name, difference: format!(", with another {option}") });
     }
     if differs.is_none() && !has_same_indexes(&entry, create) {
         return Err(Rejection::TableExists { name, difference: ", with other indexes".to_owned() });

@@ -9,8 +9,9 @@ use placement::{
 use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    Addresses, AlterTable, CreateTable, FollowerReport, GroupReport, InitCluster, MetaCommand, MetaResult,
-    Move as MoveMessage, NodeEntry, NodeList, RegisterNode, RejectionKind, SetNodeState, StartMoves,
+    Addresses, AlterTableRequest, CreateTable, FollowerReport, GroupReport, InitCluster, MetaCommand,
+    MetaResult, Move as MoveMessage, NodeEntry, NodeList, RegisterNode, RejectionKind, SetNodeState,
+    StartMoves,
 };
 
 use super::state::{MetaState, MoveId};
@@ -130,15 +131,12 @@ pub fn table(name: &str, partitions: &[&[u8]]) -> Command {
         name: name.to_owned(),
         buckets: 64,
         replicas: partitions.first().map_or(0, |nodes| nodes.len() as u32),
-        default_ttl_ms: 0,
         owner: String::new(),
         partitions: partitions.iter().map(list).collect(),
-        history: None,
-        values: None,
-        touch_on_read_ms: 0,
         indexes: Vec::new(),
         max_partitions: 0,
         min_partitions: 0,
+        options: None,
     })
 }
 
@@ -146,7 +144,12 @@ pub fn table(name: &str, partitions: &[&[u8]]) -> Command {
 pub fn set_partitions(partitions: u32) -> Command {
     let name = "orders".to_owned();
     let (partitions, max_partitions) = (Some(partitions), Some(partitions));
-    Command::AlterTable(AlterTable { name, partitions, max_partitions, ..AlterTable::default() })
+    Command::AlterTable(AlterTableRequest {
+        name,
+        partitions,
+        max_partitions,
+        ..AlterTableRequest::default()
+    })
 }
 
 /// The command that changes the state of a node.

@@ -42,8 +42,11 @@ pub struct Retention {
 }
 
 /// The retention of a table that does not configure it.
-pub const DEFAULT_RETENTION: Retention =
-    Retention { time: Duration::from_secs(10 * 60), bytes: 64 << 20, before: false };
+pub const DEFAULT_RETENTION: Retention = Retention {
+    time: Duration::from_millis(HistorySettings::DEFAULT_KEEP_MS),
+    bytes: HistorySettings::DEFAULT_KEEP_BYTES,
+    before: false,
+};
 
 /// The changes of one entry to one bucket, on their way to watchers.
 #[derive(Debug, Clone)]

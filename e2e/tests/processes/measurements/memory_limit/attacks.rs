@@ -5,8 +5,8 @@ use e2e::cluster::security::User;
 use prost::Message;
 use proto::v1::{
     AlterTableRequest, BatchRequest, BeginWatch, Credential, GetRequest, Grants, Interest, Operation,
-    PutRequest, PutUserRequest, ScanRequest, StreamRequest, TxnRequest, ValueSettings, WatchRequest,
-    credential, value_settings, watch_request,
+    PutRequest, PutUserRequest, ScanRequest, StreamRequest, TableOptions, TxnRequest, ValueSettings,
+    WatchRequest, credential, value_settings, watch_request,
 };
 
 use super::wire::{message, open_streams};
@@ -301,6 +301,10 @@ fn many_patterns(user: &User) -> Input {
     unary(
         "Admin/AlterTable",
         user,
-        &AlterTableRequest { name: "checked".to_owned(), values, ..Default::default() },
+        &AlterTableRequest {
+            name: "checked".to_owned(),
+            options: Some(TableOptions { values, ..TableOptions::default() }),
+            ..Default::default()
+        },
     )
 }

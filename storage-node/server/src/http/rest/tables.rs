@@ -5,6 +5,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse as _;
 use proto::v1::{
     AlterTableRequest, CreateTableRequest, DropTableRequest, KeyCounting, ListTablesRequest, TableEntry,
+    TableOptions,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -222,14 +223,16 @@ async fn create(api: Api, request: Request) -> ApiResult {
         partitions: given.partitions.unwrap_or(0),
         replicas: given.replicas.unwrap_or(0),
         buckets: given.buckets.unwrap_or(0),
-        default_ttl_ms: given.ttl.map(values::ttl_ms).transpose()?.unwrap_or(0),
         owner: String::new(),
         wait: true,
-        history: given.history.map(HistoryInput::settings).transpose()?,
-        values: given.constraint.map(ConstraintInput::settings),
-        touch_on_read_ms: given.touch_on_read.map(values::ttl_ms).transpose()?.unwrap_or(0),
         indexes: given.indexes.into_iter().map(NamedIndexInput::settings).collect(),
         max_partitions: given.max_partitions.unwrap_or(0),
+        options: Some(TableOptions {
+            default_ttl_ms: given.ttl.map(values::ttl_ms).transpose()?,
+            history: given.history.map(HistoryInput::settings).transpose()?,
+            values: given.constraint.map(ConstraintInput::settings),
+            touch_on_read_ms: given.touch_on_read.map(values::ttl_ms).transpose()?,
+        }),
     };
     let created = api.admin(request).await?;
     let table = created.table.unwrap_or_default();
@@ -273,13 +276,15 @@ async fn alter(api: Api, request: Request) -> ApiResult {
     let touch_on_read_ms = given.touch_on_read.map(ttl_ms).transpose()?;
     let request = AlterTableRequest {
         name,
-        default_ttl_ms,
         replicas: given.replicas,
-        history,
         partitions: given.partitions,
         max_partitions: given.max_partitions,
-        values: given.constraint.map(ConstraintInput::settings),
-        touch_on_read_ms,
+        options: Some(TableOptions {
+            default_ttl_ms,
+            history,
+            values: given.constraint.map(ConstraintInput::settings),
+            touch_on_read_ms,
+        }),
         ..AlterTableRequest::default()
     };
     let altered = api.admin(request).await?;

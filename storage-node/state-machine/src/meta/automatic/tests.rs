@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use placement::PartitionId;
 use proto::v1::meta_command::Command;
 use proto::v1::pending_merge::Stage;
-use proto::v1::{AdvanceMerge, AlterTable, Descriptor, NodeLoad, RecordSplit, ReportRequest};
+use proto::v1::{AdvanceMerge, AlterTableRequest, Descriptor, NodeLoad, RecordSplit, ReportRequest};
 
 use super::*;
 use crate::meta::reports::Reports;
@@ -143,7 +143,7 @@ impl World {
     fn alter(&mut self, partitions: u32, max_partitions: u32) {
         let (partitions, max_partitions) = (Some(partitions), Some(max_partitions));
         let name = "orders".to_owned();
-        let alter = AlterTable { name, partitions, max_partitions, ..AlterTable::default() };
+        let alter = AlterTableRequest { name, partitions, max_partitions, ..AlterTableRequest::default() };
         must(&mut self.state, Command::AlterTable(alter));
     }
 

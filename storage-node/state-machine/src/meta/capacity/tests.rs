@@ -2,8 +2,8 @@ use placement::{BucketRange, Move, PartitionId, ReplicaId};
 use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    AdvanceMove, AlterTable, Descriptor, GroupReport, MoveStage, NodeEntry, NodeState as StateMessage,
-    RecordSplit, RegisterNode, RejectionKind, ReportRequest, StartMerge, StartSplit,
+    AdvanceMove, AlterTableRequest, Descriptor, GroupReport, MoveStage, NodeEntry, NodeState as StateMessage,
+    RecordSplit, RegisterNode, RejectionKind, ReportRequest, StartMerge, StartSplit, TableOptions,
 };
 
 use super::*;
@@ -36,8 +36,8 @@ fn table_on(name: &str, nodes: &[u8], partitions: usize) -> Command {
     table(name, &vec![nodes; partitions])
 }
 
-fn alter(change: AlterTable) -> Command {
-    Command::AlterTable(AlterTable { name: "orders".to_owned(), ..change })
+fn alter(change: AlterTableRequest) -> Command {
+    Command::AlterTable(AlterTableRequest { name: "orders".to_owned(), ..change })
 }
 
 /// The message of a rejection for lack of room.
@@ -125,7 +125,8 @@ fn automatic_splits_need_room() {
 fn more_replicas_of_each_partition_need_room_and_reserve_it() {
     let mut state = cluster_with_limit(5, 10);
     must(&mut state, table_on("orders", &[1, 2, 3], 8));
-    let set_replicas = |replicas| alter(AlterTable { replicas: Some(replicas), ..AlterTable::default() });
+    let set_replicas =
+        |replicas| alter(AlterTableRequest { replicas: Some(replicas), ..AlterTableRequest::default() });
     must(&mut state, set_replicas(5));
     let message = no_room(&mut state, &table_on("users", &[4, 5, 1], 4));
     assert!(message.contains("the nodes have room for 10."), "{message}");
@@ -141,7 +142,13 @@ fn existing_replicas_moves_drains_repairs_and_merges_are_never_rejected() {
     must(&mut state, table_on("orders", &[1, 2, 3], 8));
     set_limit(&mut state, 1);
     no_room(&mut state, &set_partitions(9));
-    must(&mut state, alter(AlterTable { default_ttl_ms: Some(1_000), ..AlterTable::default() }));
+    must(
+        &mut state,
+        alter(AlterTableRequest {
+            options: Some(TableOptions { default_ttl_ms: Some(1_000), ..TableOptions::default() }),
+            ..AlterTableRequest::default()
+        }),
+    );
     must(&mut state, set_partitions(4));
     must(&mut state, Command::StartMerge(StartMerge { partition: 3, source: 4 }));
 

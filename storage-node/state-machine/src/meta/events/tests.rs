@@ -2,8 +2,9 @@ use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
 use proto::v1::problem::Severity;
 use proto::v1::{
-    AdvanceMove, AlterTable, ChangeSettings, DropTable, GroupReport, IndexReport, IndexSettings, InitCluster,
-    MetaCommand, NodeLoad, NodeState, RegisterNode, ReportRequest, SetNodeState, SettingUpdate, StartMoves,
+    AdvanceMove, AlterTableRequest, ChangeSettings, DropTable, GroupReport, IndexReport, IndexSettings,
+    InitCluster, MetaCommand, NodeLoad, NodeState, RegisterNode, ReportRequest, SetNodeState, SettingUpdate,
+    StartMoves,
 };
 
 use super::*;
@@ -137,7 +138,8 @@ fn repeated_changes_are_counted_and_the_oldest_events_of_a_kind_are_removed() {
 fn tables_have_events_for_their_creation_change_and_end() {
     let mut state = cluster();
     run(&mut state, 10, table("orders", &[&[1]]));
-    let alter = |replicas| AlterTable { name: "orders".to_owned(), replicas, ..AlterTable::default() };
+    let alter =
+        |replicas| AlterTableRequest { name: "orders".to_owned(), replicas, ..AlterTableRequest::default() };
     run(&mut state, 20, Command::AlterTable(alter(Some(3))));
     run(&mut state, 21, Command::AlterTable(alter(Some(3))));
     run(&mut state, 30, Command::DropTable(DropTable { name: "orders".to_owned() }));
@@ -255,7 +257,11 @@ fn an_index_build_is_an_event_until_the_index_is_ready() {
     run(&mut state, 10, table("orders", &[&[1]]));
     let index =
         IndexSettings { name: "by-city".to_owned(), path: "$.city".to_owned(), ..IndexSettings::default() };
-    let alter = AlterTable { name: "orders".to_owned(), add_indexes: vec![index], ..AlterTable::default() };
+    let alter = AlterTableRequest {
+        name: "orders".to_owned(),
+        add_indexes: vec![index],
+        ..AlterTableRequest::default()
+    };
     run(&mut state, 20, Command::AlterTable(alter));
     let building = event("index by-city of table orders is being built", 20, 0, 0);
     assert_eq!(events(&state, Kind::Index), [building]);

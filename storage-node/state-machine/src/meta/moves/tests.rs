@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashSet, VecDeque};
 
 use placement::PartitionId;
-use proto::v1::{AlterTable, CancelMove, FollowerReport, NodeState};
+use proto::v1::{AlterTableRequest, CancelMove, FollowerReport, NodeState};
 
 use super::*;
 use crate::meta::testing::{apply, cluster, must, node, node_state, replicas, start_move, table};
@@ -109,7 +109,8 @@ impl World {
         let nodes: Vec<u8> = (1..=voters).collect();
         must(&mut state, table("t", &[&nodes]));
         if matches!(mv, Move::Remove { .. }) {
-            let fewer = AlterTable { name: "t".to_owned(), replicas: Some(1), ..AlterTable::default() };
+            let fewer =
+                AlterTableRequest { name: "t".to_owned(), replicas: Some(1), ..AlterTableRequest::default() };
             must(&mut state, Command::AlterTable(fewer));
         }
         let id = start_move(&mut state, mv);

@@ -1,8 +1,8 @@
 use placement::{PartitionId, Revision};
 use proto::v1::meta_command::Command;
 use proto::v1::{
-    AlterTable, BackupJob, BackupSource, DropTable, GroupReport, IndexReport, IndexSettings, RejectionKind,
-    ReportRequest, RestoreReport, StartJob, backup_job,
+    AlterTableRequest, BackupJob, BackupSource, DropTable, GroupReport, IndexReport, IndexSettings,
+    RejectionKind, ReportRequest, RestoreReport, StartJob, backup_job,
 };
 
 use super::*;
@@ -109,7 +109,8 @@ fn a_restore_never_replaces_a_table() {
 fn a_table_that_is_being_restored_can_only_be_dropped() {
     let mut state = cluster(3);
     must(&mut state, restore(7, STARTED_MS));
-    let alter = AlterTable { name: "orders".to_owned(), partitions: Some(8), ..AlterTable::default() };
+    let alter =
+        AlterTableRequest { name: "orders".to_owned(), partitions: Some(8), ..AlterTableRequest::default() };
     assert_eq!(rejected(&mut state, Command::AlterTable(alter.clone())), RejectionKind::TableRestore);
     must(&mut state, Command::DropTable(DropTable { name: "orders".to_owned() }));
     assert!(state.map().partitions.is_empty());

@@ -1,7 +1,7 @@
 use placement::Move;
 use proptest::prelude::*;
 use proto::v1::meta_command::Command;
-use proto::v1::{AlterTable, CancelMove, DropTable, MetaCommand, RejectionKind, StartMoves};
+use proto::v1::{AlterTableRequest, CancelMove, DropTable, MetaCommand, RejectionKind, StartMoves};
 
 use super::*;
 use crate::meta::testing::{
@@ -156,7 +156,12 @@ fn the_number_of_partitions_changes_only_if_it_is_outside_of_the_limits() {
     must(&mut state, table("orders", &[&[1, 2, 3][..]; 4]));
     let set = |min, max| {
         let (name, partitions, max_partitions) = ("orders".to_owned(), Some(min), Some(max));
-        Command::AlterTable(AlterTable { name, partitions, max_partitions, ..AlterTable::default() })
+        Command::AlterTable(AlterTableRequest {
+            name,
+            partitions,
+            max_partitions,
+            ..AlterTableRequest::default()
+        })
     };
     for ((min, max), wanted) in [((1, 0), 0), ((1, 2), 2), ((1, 0), 0), ((6, 9), 6), ((2, 4), 0)] {
         must(&mut state, set(min, max));

@@ -7,8 +7,8 @@ use placement::{ClusterId, TableName};
 use proptest::prelude::*;
 use proto::v1::change_meta::Change;
 use proto::v1::{
-    AdvanceMove, AlterTable, CancelMove, ChangeMeta, DropTable, MetaVoters, Move as MoveMessage,
-    NodeState as StateMessage, RegisterNode, RejectionKind, SetNodeState, StartMoves,
+    AdvanceMove, AlterTableRequest, CancelMove, ChangeMeta, DropTable, MetaVoters, Move as MoveMessage,
+    NodeState as StateMessage, RegisterNode, RejectionKind, SetNodeState, StartMoves, TableOptions,
 };
 
 use super::*;
@@ -184,7 +184,7 @@ fn only_the_owner_can_repeat_the_creation_of_a_table() {
     let owned = |owner: &str, ttl: u64| {
         let Command::CreateTable(mut create) = table("t", &[&[1, 2, 3]]) else { unreachable!() };
         owner.clone_into(&mut create.owner);
-        create.default_ttl_ms = ttl;
+        create.options.get_or_insert_default().default_ttl_ms = Some(ttl);
         Command::CreateTable(create)
     };
     must(&mut state, owned("uid-1", 5));
@@ -200,11 +200,11 @@ fn dropping_a_table_cancels_its_moves() {
     let mut state = cluster(4);
     must(&mut state, table("t", &[&[1, 2, 3]]));
     let alter = |ttl: Option<u64>, replicas: Option<u32>| {
-        Command::AlterTable(AlterTable {
+        Command::AlterTable(AlterTableRequest {
             name: "t".to_owned(),
-            default_ttl_ms: ttl,
             replicas,
-            ..AlterTable::default()
+            options: Some(TableOptions { default_ttl_ms: ttl, ..TableOptions::default() }),
+            ..AlterTableRequest::default()
         })
     };
     must(&mut state, alter(Some(7), Some(1)));
@@ -383,9 +383,7 @@ fn command() -> impl Strategy<Value = Command> {
         }),
         2 => (name(), number.clone()).prop_map(|(name, _)| table(name, &[&[1, 2, 3]])),
         1 => name().prop_map(|name| Command::DropTable(DropTable { name: name.to_owned() })),
-        1 => (name(), 0_u64..3).prop_map(|(name, ttl)| Command::AlterTable(AlterTable {
-            name: name.to_owned(), default_ttl_ms: Some(ttl), ..AlterTable::default()
-        })),
+        1 => (name(), 0_u64..3).prop_map(|(name, ttl)| Command::AlterTable(AlterTableRequest {name: name.to_owned(), options: Some(TableOptions { default_ttl_ms: Some(ttl), ..TableOptions::default() }), ..AlterTableRequest::default()})),
         4 => (partition.clone(), 1_u64..20, number.clone(), number.clone())
             .prop_map(|(partition, replica, from, to)| start(&[replace(partition, replica, from, to)], 0)),
         3 => (partition.clone(), number.clone())
