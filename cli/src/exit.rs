@@ -74,7 +74,7 @@ pub fn report(result: &anyhow::Result<Exit>, format: Format) -> Exit {
                 }
                 Format::Json => {
                     let object = json!({
-                        "error": {"message": format!("{error:#}"), "hint": hint, "exit_status": exit as u8}
+                        "error": {"message": format!("{error:#}"), "hint": hint, "exitStatus": exit as u8}
                     });
                     note(object);
                 }

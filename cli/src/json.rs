@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use trilith_client::{ContentKind, Item};
 use units::milliseconds;
-use uuid::Uuid;
+use views::seconds;
 
 use crate::duration::parse_duration;
 
@@ -198,16 +198,6 @@ pub fn read_value(value: &RawValue, encoding: Encoding) -> Result<(Bytes, Conten
 /// Whether a value is a JSON object or array. Numbers and literals could also be plain text.
 pub fn is_document(value: &[u8]) -> bool {
     parse_json(value).is_some_and(|json| json.get().starts_with(['{', '[']))
-}
-
-/// Converts milliseconds to seconds, the unit of times in REST.
-pub fn seconds(milliseconds: u64) -> f64 {
-    milliseconds as f64 / 1_000.0
-}
-
-/// Formats 16 bytes as a UUID. Returns an empty string for an empty ID.
-pub fn id(bytes: &[u8]) -> String {
-    Uuid::from_slice(bytes).map(|id| id.to_string()).unwrap_or_default()
 }
 
 /// The name of a content kind.

@@ -6,7 +6,6 @@ use anstream::adapter::strip_str;
 use anstream::{AutoStream, ColorChoice};
 use clap::ValueEnum;
 use serde::Serialize;
-use serde_json::Value;
 
 use crate::columns::escape_coloured;
 use crate::escape::{escape, escape_field};
@@ -49,7 +48,11 @@ impl Output {
 
     /// Prints the text or the JSON, depending on the format. Colours are removed from the text if
     /// standard output does not show them. Do not print stored data this way: it would be changed.
-    pub fn show(&mut self, text: impl FnOnce() -> String, json: impl FnOnce() -> Value) -> io::Result<()> {
+    pub fn show<V: Serialize>(
+        &mut self,
+        text: impl FnOnce() -> String,
+        json: impl FnOnce() -> V,
+    ) -> io::Result<()> {
         if self.format == Format::Json {
             return self.json(&json());
         }

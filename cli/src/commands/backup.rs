@@ -12,7 +12,7 @@ use proto::v1::{
     DeleteBackupRequest, GetJobRequest, JobStatus, ListBackupsRequest, ListSettingsRequest,
     MarkBackupRequest, StartBackupRequest, TestBackupRequest, VerifyBackupRequest,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use trilith_client::{Admin, Error, Item};
 use units::{show_bytes, show_ms};
 
@@ -23,7 +23,6 @@ use crate::duration::{now_ms, show_age};
 use crate::exit::{Exit, UsageError};
 use crate::interrupt::Interrupt;
 use crate::item_file::{FileFormat, FileItem};
-use crate::json::id;
 use crate::output::{Output, note};
 use crate::progress::{Progress, ShowProgress, WorkDone};
 use crate::quantity::show_count;
@@ -154,14 +153,14 @@ impl BackupCommand {
             }
             Self::List(source) => {
                 let request = ListBackupsRequest { source: Some(source.into()) };
-                let backups = connect(global).await?.list_backups(request.clone()).await?.backups;
+                let listed = connect(global).await?.list_backups(request.clone()).await?;
                 note_cluster(
                     request.source.as_ref(),
-                    backups.first().and_then(|backup| backup.source.as_ref()),
+                    listed.backups.first().and_then(|backup| backup.source.as_ref()),
                 );
                 out.show(
-                    || backup_columns(&backups).to_string(),
-                    || Value::Array(backups.iter().map(backup_json).collect()),
+                    || backup_columns(&listed.backups).to_string(),
+                    || views::Backups::from(listed.clone()),
                 )?;
                 Ok(Exit::Done)
             }
@@ -229,9 +228,10 @@ impl Now {
             }
             started = admin.start_backup(StartBackupRequest {}).await?;
         }
-        let id = started.job.unwrap_or_default().id;
+        let job = started.job.unwrap_or_default();
+        let id = job.id.clone();
         if self.no_wait {
-            out.show(|| format!("started {id}"), || json!({"backup": id}))?;
+            out.show(|| format!("started {id}"), || views::JobView::from(job))?;
             return Ok(Exit::Done);
         }
         let Some(ended) = wait_for_job(global, &admin, &id).await? else {
@@ -240,7 +240,7 @@ impl Now {
         };
         out.show(
             || format!("{id} is complete: {}", show_bytes(ended.bytes)),
-            || json!({"backup": id, "bytes": ended.bytes}),
+            || views::JobView::from(ended.clone()),
         )?;
         Ok(Exit::Done)
     }
@@ -429,7 +429,7 @@ async fn describe(admin: &Admin, mut source: BackupSource, out: &mut Output) -> 
             }
             format!("{}\n\n{tables}", backup_columns(std::slice::from_ref(&backup)))
         },
-        || backup_json(&backup),
+        || views::BackupDetails::from(backup.clone()),
     )?;
     Ok(Exit::Done)
 }
@@ -473,10 +473,10 @@ async fn test(global: &Global, source: BackupSource, out: &mut Output) -> anyhow
         note("the restore test continues: `trilith backup list` shows its result");
         return Ok(Exit::Failed);
     };
-    let took_ms = ended.job.map_or(0, |job| job.ended_ms.saturating_sub(job.started_ms));
+    let took_ms = ended.job.as_ref().map_or(0, |job| job.ended_ms.saturating_sub(job.started_ms));
     out.show(
         || format!("{backup} can be restored: the test took {}", show_ms(took_ms)),
-        || json!({"backup": backup, "took_ms": took_ms}),
+        || views::JobView::from(ended),
     )?;
     Ok(Exit::Done)
 }
@@ -523,36 +523,6 @@ fn test_text(test: &BackupJob) -> String {
         }
         BackupJob { ended_ms, failure, .. } => format!("failed {}: {failure}", show_age(*ended_ms, now_ms())),
     }
-}
-
-fn backup_json(backup: &BackupSummary) -> Value {
-    let source = backup.source.clone().unwrap_or_default();
-    let tables = backup.tables.iter();
-    let tables = tables.map(|table| {
-        json!({
-            "name": table.name,
-            "items": table.items,
-            "bytes": table.bytes,
-            "restorable_until_ms": table.restorable_until_ms,
-        })
-    });
-    json!({
-        "backup": source.backup,
-        "cluster": id(&source.cluster),
-        "store": source.store,
-        "moment_ms": backup.moment_ms,
-        "has_one_moment": backup.has_one_moment,
-        "items": backup.items,
-        "bytes": backup.bytes,
-        "restorable_until_ms": backup.restorable_until_ms,
-        "damage": backup.damage,
-        "tables": tables.collect::<Vec<_>>(),
-        "last_test": backup.last_test.as_ref().map(|test| json!({
-            "started_ms": test.started_ms,
-            "ended_ms": test.ended_ms,
-            "failure": test.failure,
-        })),
-    })
 }
 
 #[cfg(test)]

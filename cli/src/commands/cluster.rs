@@ -7,12 +7,13 @@ use proto::v1::{
     InitRequest, JoinRequest, ListNodesRequest, ListPartitionsRequest, StatusRequest, StatusResponse,
     StatusSource,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use trilith_client::{Admin, Error};
+use views::id;
 
 use self::events::Events;
-use self::nodes::{name_of, node_columns, node_json, status_json, status_text};
-use self::partitions::{partition_columns, partition_json, partitions_from_map};
+use self::nodes::{name_of, node_columns, status_text};
+use self::partitions::{partition_columns, partitions_from_map};
 use self::recover::Recover;
 use self::scrub::Scrub;
 use self::security::security_text;
@@ -23,7 +24,6 @@ use crate::commands::backup::Source;
 use crate::commands::restore::restore_cluster;
 use crate::duration::now_ms;
 use crate::exit::{Exit, StatusFailed, UsageError};
-use crate::json::id;
 use crate::output::{Output, note};
 
 pub mod events;
@@ -143,7 +143,7 @@ impl ClusterCommand {
             Self::Status => {
                 let (_, status, exit) = status_or_local_view(global).await?;
                 let security = security_text(&status.nodes, now_ms());
-                out.show(|| status_text(&status) + &security, || status_json(&status))?;
+                out.show(|| status_text(&status) + &security, || views::StatusView::from(status.clone()))?;
                 return Ok(exit);
             }
             Self::Events(events) => return events.run(global, out).await,
@@ -156,7 +156,7 @@ impl ClusterCommand {
                 };
                 out.show(
                     || node_columns(&nodes).to_string(),
-                    || Value::Array(nodes.iter().map(node_json).collect()),
+                    || views::Nodes { nodes: views::all(nodes.clone()) },
                 )?;
                 return Ok(exit);
             }
@@ -165,7 +165,8 @@ impl ClusterCommand {
                 let is_leader = |node: &&proto::v1::NodeStatus| {
                     node.entry.as_ref().is_some_and(|entry| entry.node == status.meta_leader)
                 };
-                let Some(entry) = status.nodes.iter().find(is_leader).and_then(|node| node.entry.as_ref())
+                let Some(leader @ proto::v1::NodeStatus { entry: Some(entry), .. }) =
+                    status.nodes.iter().find(is_leader)
                 else {
                     note("there is no metadata leader");
                     return Ok(Exit::NotMet);
@@ -173,7 +174,7 @@ impl ClusterCommand {
                 let address = entry.addresses.as_ref().map_or("", |addresses| addresses.grpc.as_str());
                 out.show(
                     || format!("{}  {}  {address}", entry.name, id(&entry.node)),
-                    || json!({"name": entry.name, "node": id(&entry.node), "grpc": address}),
+                    || views::NodeView::from(leader.clone()),
                 )?;
             }
             Self::Version(version) => return version.run(global, out).await,
@@ -189,7 +190,12 @@ impl ClusterCommand {
                 let nodes: Vec<_> = status.nodes.into_iter().filter_map(|node| node.entry).collect();
                 out.show(
                     || partition_columns(&partitions, &nodes).to_string(),
-                    || Value::Array(partitions.iter().map(partition_json).collect()),
+                    || {
+                        let (names, total) = (views::NodeNames::new(&nodes), partitions.len());
+                        let partitions =
+                            partitions.iter().map(|status| views::partition_view(status, &names));
+                        views::Partitions { partitions: partitions.collect(), total, matching: total }
+                    },
                 )?;
                 return Ok(exit);
             }

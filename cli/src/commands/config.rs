@@ -8,7 +8,7 @@ use proto::v1::{
     ChangeSettingsRequest, ListSettingsRequest, ListSettingsResponse, SettingChange, SettingStatus,
     SettingUpdate, SettingsHistoryRequest,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use trilith_client::{Admin, Error};
 
 use self::apply::Apply;
@@ -122,7 +122,7 @@ impl ConfigCommand {
         match self {
             Self::List(List { long }) => {
                 let listed = admin.list_settings(ListSettingsRequest {}).await?;
-                out.show(|| settings_text(&listed, long), || settings_json(&listed))?;
+                out.show(|| settings_text(&listed, long), || views::SettingsView::from(listed.clone()))?;
             }
             Self::Get(Named { name }) => {
                 let listed = admin.list_settings(ListSettingsRequest {}).await?;
@@ -130,7 +130,7 @@ impl ConfigCommand {
                     note(format_args!("there is no setting {name:?}: `trilith config list` lists them"));
                     return Ok(Exit::NotMet);
                 };
-                out.show(|| value(setting).to_owned(), || setting_json(setting))?;
+                out.show(|| value(setting).to_owned(), || views::SettingView::from(setting.clone()))?;
             }
             Self::Set(Set { settings, terms }) => {
                 return change(&admin, out, parse_settings(settings)?, terms).await;
@@ -144,7 +144,7 @@ impl ConfigCommand {
                 let changes = admin.settings_history(SettingsHistoryRequest {}).await?.changes;
                 out.show(
                     || history_text(&changes),
-                    || json!({"changes": changes.iter().map(change_json).collect::<Vec<_>>()}),
+                    || views::SettingsHistory { changes: views::all(changes.clone()) },
                 )?;
             }
             Self::Diff(Diff { version }) => {
@@ -229,7 +229,10 @@ async fn change(
             format!("version {version}: {result}{}", lines.collect::<String>())
         },
         || {
-            let settings = changed.iter().map(|setting| setting_json(setting)).collect::<Vec<_>>();
+            let settings = changed
+                .iter()
+                .map(|setting| views::SettingView::from((*setting).clone()))
+                .collect::<Vec<_>>();
             json!({"version": version, "already": answer.already, "settings": settings})
         },
     )?;
@@ -357,40 +360,6 @@ fn differences_text(differing: &[Difference<'_>]) -> String {
         .iter()
         .map(|(name, before, now)| format!("{name}: {} -> {}", or_default(*before), or_default(*now)));
     lines.collect::<Vec<_>>().join("\n")
-}
-
-fn settings_json(listed: &ListSettingsResponse) -> Value {
-    let settings = listed.settings.iter().map(setting_json).collect::<Vec<_>>();
-    json!({"version": listed.version, "settings": settings})
-}
-
-fn setting_json(setting: &SettingStatus) -> Value {
-    let set = setting.set.as_ref();
-    json!({
-        "name": setting.name,
-        "description": setting.description,
-        "value_format": setting.value_format,
-        "default": Some(&setting.default_value).filter(|value| !value.is_empty()),
-        "value": set.map(|set| &set.value),
-        "by": set.map(|set| &set.by),
-        "at_ms": set.map(|set| set.at_ms),
-        "declared_in": set.map(|set| &set.declared_in).filter(|place| !place.is_empty()),
-        "applies_immediately": setting.applies_immediately,
-        "overridden_on": setting.overridden_on,
-        "pending_restart_on": setting.pending_restart_on,
-    })
-}
-
-fn change_json(change: &SettingChange) -> Value {
-    json!({
-        "version": change.version,
-        "name": change.name,
-        "before": change.before,
-        "after": change.after,
-        "by": change.by,
-        "at_ms": change.at_ms,
-        "declared_in": Some(&change.declared_in).filter(|place| !place.is_empty()),
-    })
 }
 
 #[cfg(test)]

@@ -166,9 +166,9 @@ fn announce(layout: &Layout, has_default_ports: bool, out: &mut Output) -> std::
             json!({
                 "name": node.name, "grpc": node.grpc.to_string(), "peer": node.peer.to_string(),
                 "http": node.http.to_string(), "redis": node.redis.to_string(),
-                "redis_cluster": node.redis_cluster.to_string(), "text": node.text.to_string(),
-                "admin_socket": existing(node.admin_socket()),
-                "redis_socket": existing(node.redis_socket.clone()),
+                "redisCluster": node.redis_cluster.to_string(), "text": node.text.to_string(),
+                "adminSocket": existing(node.admin_socket()),
+                "redisSocket": existing(node.redis_socket.clone()),
                 "data": node.folder,
             })
         });

@@ -13,11 +13,11 @@ use proto::v1::{
 use serde_json::json;
 use trilith_client::Admin;
 use units::{show_bytes, show_duration};
+use views::id;
 
 use super::cluster::nodes::state_name;
 use crate::arguments::Global;
 use crate::exit::Exit;
-use crate::json::id;
 use crate::output::{Output, note};
 use crate::progress::{Progress, ShowProgress, WorkDone};
 
@@ -120,7 +120,7 @@ impl NodeCommand {
                 let answer = admin.can_restart(CanRestartRequest { node: id }).await?;
                 out.show(
                     || if answer.can_restart { "yes".to_owned() } else { format!("no: {}", answer.reason) },
-                    || json!({"can_restart": answer.can_restart, "reason": answer.reason, "blocking": answer.blocking}),
+                    || views::CanRestart::from(answer.clone()),
                 )?;
                 if !answer.can_restart {
                     return Ok(Exit::NotMet);
@@ -246,15 +246,7 @@ fn show_node(answer: &NodeResponse, out: &mut Output) -> std::io::Result<()> {
     let (replicas, leaders) = (answer.replicas_left, answer.leaders_left);
     out.show(
         || format!("{name} is {state}: {replicas} replicas and {leaders} leaders left"),
-        || {
-            json!({
-                "node": id(&entry.node),
-                "name": name,
-                "state": state,
-                "replicas_left": replicas,
-                "leaders_left": leaders,
-            })
-        },
+        || views::DrainProgress::from(answer.clone()),
     )
 }
 

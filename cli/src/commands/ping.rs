@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use proto::v1::{StatusRequest, StatusResponse, StatusSource};
 use serde_json::{Value, json};
+use views::id;
 
 use crate::arguments::Global;
 use crate::columns::Columns;
 use crate::exit::Exit;
-use crate::json::id;
 use crate::output::Output;
 
 /// The default deadline of a ping.

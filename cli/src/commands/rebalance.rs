@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use proto::v1::{ListMovesRequest, MoveStage, MoveStatus, PlanRebalanceRequest, StartMovesRequest};
-use serde_json::json;
 use trilith_client::Admin;
 use units::{show_bytes, show_duration, show_ms};
 
@@ -51,23 +50,18 @@ impl Rebalance {
     }
 
     async fn execute(&self, admin: &Admin, out: &mut Output) -> anyhow::Result<Exit> {
-        let mut done = 0;
         // A plan is based on the current partition map. After its moves, a new plan may have more.
         for _ in 0..MAX_PLANS {
             let plan = admin.plan_rebalance(PlanRebalanceRequest {}).await?;
             if !self.apply || plan.moves.is_empty() {
-                let lines = plan.lines;
-                out.show(
-                    || plan_text(&lines),
-                    || json!({"plan": lines, "map_revision": plan.map_revision, "moved": done}),
-                )?;
+                let nodes = if out.is_json() { admin.map().await?.nodes } else { Vec::new() }; let names = views::NodeNames::new(&nodes);
+                out.show(|| plan_text(&plan.lines), || views::Plan::new(plan.clone(), &names))?;
                 return Ok(Exit::Done);
             }
             note(format_args!("{} moves:\n{}", plan.moves.len(), plan.lines.join("\n")));
             let request = StartMovesRequest { moves: plan.moves, map_revision: plan.map_revision };
             let ids = admin.start_moves(request).await?.moves;
             let ended = await_moves(admin, &ids).await?;
-            done += ended.iter().filter(|stage| **stage == MoveStage::Done).count();
             if ended.iter().any(|stage| *stage != MoveStage::Done) {
                 note("not all moves were done: `trilith rebalance` shows what is left");
                 return Ok(Exit::Failed);

@@ -9,14 +9,13 @@ use proto::restore::{format_time, table_summary};
 use proto::v1::{
     DescribeTableRequest, RestoreClusterRequest, RestoreProgress, RestoreTableRequest, TableRestore,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use trilith_client::{Admin, Error};
 
 use super::backup::{JobDisplay, Source, connect, note_cluster, wait_for_end, wait_unless_interrupted};
 use super::bytes;
 use crate::arguments::Global;
 use crate::exit::Exit;
-use crate::json::id;
 use crate::output::{Output, note};
 
 const EXAMPLES: &str = "\
@@ -115,13 +114,14 @@ pub async fn restore_cluster(
     job.tables.retain(|table| job.failure.is_empty() || table.items.is_some());
     out.show(
         || {
-            let tables = job.tables.iter().map(|table| format!("restored {}: {}", table.name, table_summary(table)));
+            let tables =
+                job.tables.iter().map(|table| format!("restored {}: {}", table.name, table_summary(table)));
             let metadata = format!("restored the users and settings as of {}", format_time(job.time_ms));
             tables.chain([metadata]).chain(job.left_out.iter().cloned()).collect::<Vec<_>>().join("\n")
         },
         || {
             let tables: Vec<_> = job.tables.iter().map(|table| table_json(&table.name, table)).collect();
-            json!({"time_ms": job.time_ms, "tables": tables, "left_out": job.left_out, "failure": job.failure})
+            json!({"time": job.time_ms, "tables": tables, "leftOut": job.left_out, "failure": job.failure})
         },
     )?;
     out.flush()?;
@@ -129,17 +129,8 @@ pub async fn restore_cluster(
     Ok(Exit::Done)
 }
 
-/// The result of a table's restore.
-pub fn table_json(name: &str, table: &TableRestore) -> Value {
-    let source = table.source.clone().unwrap_or_default();
-    json!({
-        "table": name,
-        "cluster": id(&source.cluster),
-        "backup": source.backup,
-        "time_ms": table.time_ms,
-        "items": table.items,
-        "left_out": table.left_out,
-    })
+fn table_json(name: &str, table: &TableRestore) -> views::StartedRestore {
+    views::StartedRestore { table: name.to_owned(), state: table.clone().into() }
 }
 
 /// Waits until a table is restored. Returns `None` if the user interrupts this, or after --timeout. The

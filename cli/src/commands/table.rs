@@ -7,7 +7,7 @@ use proto::v1::{
     AlterTableRequest, CreateTableRequest, DescribeTableRequest, DropTableRequest, HistorySettings, KeyCount,
     KeyCounting, ListTablesRequest, TableEntry, TableOptions,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use trilith_client::Error;
 use units::{milliseconds, show_ms};
 
@@ -15,7 +15,7 @@ use self::dropping::Drop;
 use self::history::HistoryFlags;
 use self::indexes::IndexFlags;
 use self::values::ValueFlags;
-use super::cluster::partitions::{partition_columns, partition_json};
+use super::cluster::partitions::partition_columns;
 use crate::arguments::Global;
 use crate::columns::Columns;
 use crate::duration::parse_duration;
@@ -209,7 +209,7 @@ impl TableCommand {
                 let tables = admin.list_tables(ListTablesRequest {}).await?.tables;
                 out.show(
                     || table_columns(&tables).to_string(),
-                    || Value::Array(tables.iter().map(table_json).collect()),
+                    || views::Tables { tables: views::all(tables.clone()) },
                 )?;
             }
             Self::Describe(Describe { name, exact }) => {
@@ -217,13 +217,14 @@ impl TableCommand {
                 let request = DescribeTableRequest { name, count_keys: counting.into() };
                 let answer = admin.describe_table(request).await?;
                 let nodes = admin.map().await?.nodes;
-                let table = answer.table.unwrap_or_default();
+                let table = answer.table.clone().unwrap_or_default();
                 out.show(
                     || {
                         let tables = table_columns(std::slice::from_ref(&table));
                         let partitions = partition_columns(&answer.partitions, &nodes);
                         let restored = table.restored.as_ref().map(restoring::result_text);
-let restore = answer.restore.as_ref().map(restoring::text).or(restored).unwrap_or_default();
+                        let restore =
+                            answer.restore.as_ref().map(restoring::text).or(restored).unwrap_or_default();
                         let usage = usage_text(answer.keys.as_ref(), answer.operations);
                         match answer.indexes.as_slice() {
                             [] => format!("{restore}{tables}\n\n{usage}\n\n{partitions}"),
@@ -233,20 +234,7 @@ let restore = answer.restore.as_ref().map(restoring::text).or(restored).unwrap_o
                             }
                         }
                     },
-                    || {
-                        let partitions: Vec<_> = answer.partitions.iter().map(partition_json).collect();
-                        let indexes = indexes::as_json(&answer.indexes);
-                        json!({
-                            "table": table_json(&table),
-                            "keys": answer.keys.as_ref().map(|count| count.keys),
-                            "keys_are_estimated": answer.keys.as_ref().is_some_and(|count| count.is_estimate),
-                            "operations": answer.operations,
-                            "restore": answer.restore.as_ref().map(restoring::as_json),
-                            "restored": table.restored.as_ref().map(|from| super::restore::table_json(&from.name, from)),
-                            "indexes": indexes,
-                            "partitions": partitions,
-                        })
-                    },
+                    || views::StatsView::new(answer.clone(), &views::NodeNames::new(&nodes)),
                 )?;
             }
             Self::Alter(alter) => {
@@ -289,7 +277,10 @@ let restore = answer.restore.as_ref().map(restoring::text).or(restored).unwrap_o
 }
 
 fn show_table(table: &TableEntry, out: &mut Output) -> std::io::Result<()> {
-    out.show(|| table_columns(std::slice::from_ref(table)).to_string(), || table_json(table))
+    out.show(
+        || table_columns(std::slice::from_ref(table)).to_string(),
+        || views::TableView::from(table.clone()),
+    )
 }
 
 /// The number of keys, and of operations beside it.
@@ -347,24 +338,4 @@ fn table_columns(tables: &[TableEntry]) -> Columns {
 fn limits(table: &TableEntry) -> String {
     let max = if table.max_partitions > 0 { table.max_partitions } else { table.buckets };
     format!("{} to {max}", table.min_partitions)
-}
-
-fn table_json(table: &TableEntry) -> Value {
-    let settings = table.settings.clone().unwrap_or_default();
-    json!({
-        "name": table.name,
-        "id": table.table,
-        "partitions": table.partitions,
-        "wanted_partitions": (table.wanted_partitions > 0).then_some(table.wanted_partitions),
-        "replicas": table.replicas,
-        "buckets": table.buckets,
-        "default_ttl_ms": table.default_ttl_ms,
-        "history": history::show(settings.history.as_ref()),
-        "values": values::show(settings.values.as_ref()),
-        "touch_on_read_ms": settings.touch_on_read_ms,
-        "indexes": settings.indexes.iter().map(indexes::format_index).collect::<Vec<_>>(),
-        "min_partitions": table.min_partitions,
-        "max_partitions": (table.max_partitions > 0).then_some(table.max_partitions),
-        "owner": table.owner,
-    })
 }

@@ -317,7 +317,7 @@ fn user_columns(users: &[User]) -> Columns {
 fn user_json(user: &User) -> Value {
     let grants: Vec<_> = user.grants.iter().map(grant_text).collect();
     json!({
-        "user": user.name, "max_rate": user.max_rate, "identities": identity_names(user), "grants": grants,
+        "user": user.name, "maxRate": user.max_rate, "identities": identity_names(user), "grants": grants,
     })
 }
 

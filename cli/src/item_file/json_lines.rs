@@ -112,7 +112,7 @@ impl ItemWriter for JsonLineWriter {
             ValueJson::Text(_) => ContentKind::Bytes,
         };
         let content = (item.content != implied).then(|| json::content_name(item.content));
-        let line = OutputLine { key, key64, value, encoding, content, ttl: item.ttl_ms.map(json::seconds) };
+        let line = OutputLine { key, key64, value, encoding, content, ttl: item.ttl_ms.map(views::seconds) };
         serde_json::to_writer(&mut *out, &line).expect("strings and numbers are always written to memory");
         out.push(b'\n');
     }

@@ -95,7 +95,7 @@ async fn lose_namespace(stage: &Stage, runbook: &Runbook, is_graceful: bool) -> 
     until_every("continuous backup has saved writes", POLL_INTERVAL, async || {
         let backups: Value =
             serde_json::from_str(&runbook.run("kubectl trilith backup list -o json").await?)?;
-        ensure!(backups[0]["restorable_until_ms"].as_u64() > Some(until_ms), "{backups}");
+        ensure!(backups["backups"][0]["restorableUntil"].as_u64() > Some(until_ms), "{backups}");
         Ok(())
     })
     .await?;

@@ -25,6 +25,8 @@ async fn commands_work_with_pipes_files_and_a_terminal() -> anyhow::Result<()> {
         .log("control characters of stored data are escaped in a terminal, and long values are truncated");
     json_is_the_same_as_in_rest(&cluster).await?;
     scenario.log("items have the same JSON in REST and with -o json, and can be imported");
+    admin_responses_have_the_json_of_rest(&cluster).await?;
+    scenario.log("so do the responses of admin calls");
     prefixes_and_tables_are_consistent(&endpoints).await?;
     scenario.log("scan accepts a prefix like watch, and -t also filters partitions");
     dropping_a_table_requires_its_name(&endpoints).await?;
@@ -95,6 +97,43 @@ async fn stored_data_cannot_control_a_terminal(endpoints: &str) -> anyhow::Resul
     Ok(())
 }
 
+async fn admin_responses_have_the_json_of_rest(cluster: &Cluster) -> anyhow::Result<()> {
+    /// Sizes and ages change between two calls.
+    fn without_numbers(value: Value) -> Value {
+        match value {
+            Value::Number(_) => 0.into(),
+            Value::Array(list) => list.into_iter().map(without_numbers).collect(),
+            Value::Object(members) => {
+                members.into_iter().map(|(name, value)| (name, without_numbers(value))).collect()
+            }
+            other => other,
+        }
+    }
+    let (endpoint, address) = (cluster.endpoint(0)?, cluster.http_address(0)?);
+    for (command, path) in [
+        ("cluster nodes", "cluster/nodes"),
+        ("cluster leader", "cluster/leader"),
+        ("cluster partitions", "cluster/partitions"),
+        ("cluster events", "cluster/events"),
+        ("config list", "cluster/settings"),
+        ("rebalance", "cluster/rebalance"),
+        ("table list", "tables"),
+        ("table describe default", "tables/default/kv/stats"),
+    ] {
+        let arguments: Vec<_> = command.split(' ').chain(["-o", "json"]).collect();
+        e2e::until(command, async || {
+            let printed =
+                without_numbers(serde_json::from_str(&trilith(&endpoint, &arguments).await?.success()?)?);
+            let served =
+                without_numbers(curl(&[&format!("http://{address}/api/v1/{path}")]).await?.json(200)?);
+            ensure!(printed == served, "REST returns {served}, but the command prints {printed}");
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
 async fn json_is_the_same_as_in_rest(cluster: &Cluster) -> anyhow::Result<()> {
     let endpoints = cluster.endpoints();
     let address = format!("http://{}/api/v1/kv", cluster.http_address(0)?);
@@ -142,7 +181,8 @@ async fn prefixes_and_tables_are_consistent(endpoints: &str) -> anyhow::Result<(
     let partitions = async |arguments: &[&str]| {
         let arguments = [&["cluster", "partitions", "-o", "json"], arguments].concat();
         let listed = trilith(endpoints, &arguments).await?.success()?;
-        let listed: Vec<Value> = serde_json::from_str(&listed)?;
+        let listed: Vec<Value> =
+            serde_json::from_value(serde_json::from_str::<Value>(&listed)?["partitions"].take())?;
         anyhow::Ok(
             listed.iter().filter_map(|entry| entry["table"].as_str().map(str::to_owned)).collect::<Vec<_>>(),
         )

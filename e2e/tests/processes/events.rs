@@ -48,7 +48,7 @@ async fn problems_are_named_while_they_last_and_are_events_afterwards() -> anyho
     cluster.start(0).await?;
     cluster.start(1).await?;
     let lost = await_event(&cluster, "election", "", "no_metadata_leader", true).await?;
-    ensure!(lost.get("observed_by").is_some_and(Value::is_string), "{lost}");
+    ensure!(lost.get("observedBy").is_some_and(Value::is_string), "{lost}");
     scenario.log("the last node has remembered that there was no metadata leader");
     cluster.finish()
 }
@@ -78,7 +78,7 @@ async fn await_recorded(cluster: &Cluster, kind: &str) -> anyhow::Result<()> {
         let status: Value = serde_json::from_str(&status)?;
         let problems = status.get("problems").and_then(Value::as_array).context("no problems")?;
         let lasts = |problem: &&Value| {
-            let age_ms = problem.get("since_ms_ago").and_then(Value::as_u64);
+            let age_ms = problem.get("sinceSecondsAgo").and_then(Value::as_f64).map(|age| (age * 1e3) as u64);
             problem.get("kind") == Some(&kind.into()) && age_ms >= Some(MIN_AGE_MS)
         };
         problems.iter().find(lasts).map(drop).with_context(|| status.to_string())
@@ -97,12 +97,12 @@ async fn await_event(
     until(&format!("there is an event about {problem}"), async || {
         let arguments = ["cluster", "events", "--kind", kind, "-o", "json"];
         let listed = trilith(&cluster.endpoints(), &arguments).await?.success()?;
-        let listed: Value = serde_json::from_str(&listed)?;
+        let listed = serde_json::from_str::<Value>(&listed)?["events"].take();
         let is_wanted = |event: &&Value| {
             let text = |name: &str| event.get(name).and_then(Value::as_str).unwrap_or_default();
             text("subject") == subject
                 && text("problem") == problem
-                && event.get("ended_ms").is_some_and(Value::is_u64) == has_ended
+                && event.get("ended").is_some_and(Value::is_u64) == has_ended
         };
         let found = listed.as_array().context("no list")?.iter().find(is_wanted).cloned();
         found.with_context(|| format!("there is no such event: {listed}"))

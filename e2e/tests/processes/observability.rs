@@ -130,7 +130,7 @@ async fn all_nodes_that_handle_an_operation_add_spans_to_the_callers_trace() -> 
     let name = format!("node-{}", other + 1);
     let endpoint = cluster.endpoint(leader)?;
     let listed = trilith(&endpoint, &["cluster", "slow", "--node", &name, "-o", "json"]).await?.success()?;
-    let expected = format!("\"forwarded_to\":\"node-{}\"", leader + 1);
+    let expected = format!("\"forwardedTo\":\"node-{}\"", leader + 1);
     let listed: String = listed.split_whitespace().collect();
     ensure!(listed.contains(&expected) && listed.contains("\"key\":\"a\""), "{listed}");
     cluster.finish()

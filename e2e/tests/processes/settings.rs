@@ -125,7 +125,7 @@ async fn waits_on(endpoints: &str, name: &str, nodes: usize) -> anyhow::Result<(
         let listed: Value = serde_json::from_str(
             &trilith(endpoints, &["config", "get", name, "--output", "json"]).await?.success()?,
         )?;
-        let waiting = listed.get("pending_restart_on").and_then(Value::as_array).map_or(0, Vec::len);
+        let waiting = listed.get("pendingRestartOn").and_then(Value::as_array).map_or(0, Vec::len);
         ensure!(waiting == nodes, "it is pending on {waiting} nodes");
         Ok(())
     })

@@ -6,7 +6,6 @@ use clap::Args;
 use jiff::Timestamp;
 use proto::v1::cluster_event::Kind;
 use proto::v1::{ClusterEvent, ListEventsRequest};
-use serde_json::{Value, json};
 use units::{milliseconds, show_ms};
 
 use crate::arguments::Global;
@@ -44,8 +43,8 @@ impl Events {
             after_ms: self.since.map_or(0, |since| now_ms().saturating_sub(milliseconds(since))),
             limit: self.limit,
         };
-        let events = global.connect().await?.admin().list_events(request).await?.events;
-        out.show(|| event_text(&events), || Value::Array(events.iter().map(event_json).collect()))?;
+        let listed = global.connect().await?.admin().list_events(request).await?;
+        out.show(|| event_text(&listed.events), || views::EventsView::from(listed.clone()))?;
         Ok(Exit::Done)
     }
 }
@@ -90,22 +89,6 @@ pub(super) fn show_time(at_ms: u64) -> String {
 
 fn kind_name(event: &ClusterEvent) -> String {
     event.kind().as_str_name().to_ascii_lowercase()
-}
-
-fn event_json(event: &ClusterEvent) -> Value {
-    let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    let problem = event.problem().as_str_name().to_ascii_lowercase();
-    json!({
-        "id": event.id,
-        "kind": kind_name(event),
-        "subject": text(&event.subject),
-        "message": event.message,
-        "began_ms": event.began_ms,
-        "ended_ms": (event.ended_ms > 0).then_some(event.ended_ms),
-        "count": event.count,
-        "problem": (event.problem != 0).then_some(problem),
-        "observed_by": text(&event.observed_by),
-    })
 }
 
 #[cfg(test)]

@@ -2,11 +2,10 @@
 
 use proto::v1::problem::Severity;
 use proto::v1::{NodeEntry, NodeLoad, NodeStatus, Problem, StatusResponse};
-use serde_json::{Value, json};
 use units::{show_bytes, show_ms};
+use views::id;
 
 use crate::columns::{Columns, bad, good};
-use crate::json::id;
 
 /// Formats nodes as a table.
 pub fn node_columns(nodes: &[NodeStatus]) -> Columns {
@@ -100,42 +99,6 @@ fn liveness(node: &NodeStatus) -> String {
     }
 }
 
-/// Formats a node as JSON.
-pub fn node_json(node: &NodeStatus) -> Value {
-    let (entry, load) = (node.entry.clone().unwrap_or_default(), node.load.unwrap_or_default());
-    let addresses = entry.addresses.clone().unwrap_or_default();
-    let security = node.security.clone().unwrap_or_default();
-    json!({
-        "node": id(&entry.node),
-        "name": entry.name,
-        "state": state_name(&entry),
-        "alive": node.alive,
-        "last_heartbeat_ms_ago": node.last_heartbeat_ms_ago,
-        "has_meta_replica": node.has_meta_replica,
-        "addresses": {"grpc": addresses.grpc, "peer": addresses.peer, "http": addresses.http},
-        "zone": entry.zone,
-        "host": entry.host,
-        "version": node.version,
-        "supports_version": entry.supports_version,
-        "replicas": load.replicas,
-        "max_replicas": (entry.max_replicas > 0).then_some(entry.max_replicas),
-        "leaders": load.leaders,
-        "entries_behind": node.entries_behind,
-        "disk_used_bytes": load.disk_used_bytes,
-        "disk_free_bytes": load.disk_free_bytes,
-        "disk_total_bytes": load.disk_total_bytes,
-        "disk_nearly_full": load.disk_nearly_full,
-        "disk_failing": node.damage.as_ref().is_some_and(|damage| damage.is_disk_failing),
-        "memory_bytes": load.memory_bytes,
-        "uptime_ms": load.uptime_ms,
-        "security": (!security.mode.is_empty()).then_some(&security.mode),
-        "certificate_expires_ms":
-            (security.certificate_expires_ms > 0).then_some(security.certificate_expires_ms),
-        "insecure_connections": security.insecure_connections,
-        "insecure_clients": security.insecure_clients,
-    })
-}
-
 /// Formats the status of the cluster as text.
 pub fn status_text(status: &StatusResponse) -> String {
     if status.cluster.is_empty() {
@@ -208,42 +171,6 @@ fn health(status: &StatusResponse) -> String {
         Some(problem) if problem.severity() != Severity::Info => bad(&severity_name(problem)),
         _ => good("healthy"),
     }
-}
-
-/// Formats the status of the cluster as JSON.
-pub fn status_json(status: &StatusResponse) -> Value {
-    json!({
-        "cluster": id(&status.cluster),
-        "this_node": id(&status.this_node),
-        "version": status.version,
-        "cluster_version": status.cluster_version,
-        "map_revision": status.map_revision,
-        "meta_leader": id(&status.meta_leader),
-        "tables": status.tables,
-        "partitions": status.partitions,
-        "partitions_without_leader": status.partitions_without_leader,
-        "partitions_under_replicated": status.partitions_under_replicated,
-        "unhealthy_partitions": status.unhealthy_partitions,
-        "active_moves": status.active_moves,
-        "balanced": status.balanced,
-        "local": status.local,
-        "summary": status.summary,
-        "problems": status.problems.iter().map(problem_json).collect::<Vec<_>>(),
-        "nodes": status.nodes.iter().map(node_json).collect::<Vec<_>>(),
-    })
-}
-
-fn problem_json(problem: &Problem) -> Value {
-    json!({
-        "kind": problem.kind().as_str_name().to_ascii_lowercase(),
-        "severity": severity_name(problem),
-        "since_ms_ago": problem.since_ms_ago,
-        "affected": problem.affected,
-        "names": problem.names,
-        "message": problem.message,
-        "advice": problem.advice,
-        "last_reported_ms_ago": problem.last_reported_ms_ago,
-    })
 }
 
 /// The name of a node's state.
@@ -321,10 +248,10 @@ info      1h1m  node-1 applies settings after a restart
         let mut node = unreachable_node();
         node.load = Some(NodeLoad { replicas: 24, ..NodeLoad::default() });
         assert!(!node_columns(std::slice::from_ref(&node)).to_string().contains("24 of"));
-        assert_eq!(node_json(&node)["max_replicas"], Value::Null);
+        assert_eq!(views::NodeView::from(node.clone()).max_replicas, None);
         node.entry.as_mut().unwrap().max_replicas = 430;
         assert!(node_columns(std::slice::from_ref(&node)).to_string().contains("24 of 430"));
-        assert_eq!(node_json(&node)["max_replicas"], 430);
+        assert_eq!(views::NodeView::from(node.clone()).max_replicas, Some(430));
     }
 
     #[test]

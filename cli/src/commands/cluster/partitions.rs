@@ -1,12 +1,11 @@
 //! Formats partitions.
 
 use proto::v1::{MapResponse, NodeEntry, NodeStatus, PartitionEntry, PartitionStatus, ReplicaRole};
-use serde_json::{Value, json};
 use trilith_client::Error;
 use units::show_bytes;
+use views::id;
 
 use crate::columns::Columns;
-use crate::json::id;
 
 /// Formats partitions as a table, with the names of the nodes.
 pub fn partition_columns(partitions: &[PartitionStatus], nodes: &[NodeEntry]) -> Columns {
@@ -81,31 +80,6 @@ pub fn partitions_from_map(
         .map(status)
         .filter(|status| table.is_empty() || status.table_name == table)
         .collect())
-}
-
-/// Formats a partition as JSON.
-pub fn partition_json(partition: &PartitionStatus) -> Value {
-    let entry = partition.entry.clone().unwrap_or_default();
-    let replica = |replica: &proto::v1::ReplicaEntry| {
-        let role = match replica.role() {
-            ReplicaRole::Voter => "voter",
-            ReplicaRole::Learner => "learner",
-        };
-        json!({"replica": replica.replica, "node": id(&replica.node), "role": role})
-    };
-    json!({
-        "partition": entry.partition,
-        "table": partition.table_name,
-        "first_bucket": entry.first_bucket,
-        "last_bucket": entry.last_bucket,
-        "epoch": entry.epoch,
-        "leader": id(&entry.leader),
-        "replicas": entry.replicas.iter().map(replica).collect::<Vec<_>>(),
-        "approximate_bytes": partition.approximate_bytes,
-        "applied_index": partition.applied_index,
-        "expired_keys": partition.expired_keys,
-        "problem": partition.problem,
-    })
 }
 
 #[cfg(test)]

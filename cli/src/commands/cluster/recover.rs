@@ -11,6 +11,7 @@ use proto::v1::{
 use serde_json::{Value, json};
 use trilith_client::Admin;
 use uuid::Uuid;
+use views::id;
 
 use super::nodes::name_of;
 use super::now_ms;
@@ -18,7 +19,6 @@ use crate::arguments::Global;
 use crate::columns::Columns;
 use crate::duration::show_age;
 use crate::exit::{Exit, UsageError};
-use crate::json::id;
 use crate::output::{Output, note};
 
 /// How often the progress of a recovery is polled.
@@ -98,7 +98,7 @@ impl Recover {
         let lost = self.lost.iter().map(|name| node_id(name, &status)).collect::<Result<Vec<_>, _>>()?;
         if !self.accept_data_loss {
             let (text, lost) = (self.metadata_text(address, global), &self.lost);
-            out.show(|| text, || json!({"metadata_from": address, "lost": lost}))?;
+            out.show(|| text, || json!({"metadataFrom": address, "lost": lost}))?;
             return Ok(false);
         }
         admin.recover_metadata(RecoverMetadataRequest { cluster: status.cluster, lost }).await?;
@@ -206,7 +206,7 @@ fn plan_json(response: &RecoverResponse, nodes: &[NodeStatus]) -> Value {
             "partition": partition.partition,
             "table": partition.table,
             "node": (partition.replica != 0).then(|| node_name(partition, nodes)),
-            "last_write_ms": partition.clock_ms,
+            "lastWrite": partition.clock_ms,
         })
     });
     json!({

@@ -97,14 +97,14 @@ fn object(status: &ScrubStatus) -> Value {
     let differences =
         differences.map(|found| json!({"partition": found.partition, "message": found.message}));
     json!({
-        "started_ms": status.started_ms,
-        "ended_ms": (status.ended_ms > 0).then_some(status.ended_ms),
-        "verified_files": status.verified_files,
-        "damaged_files": status.damaged_files,
-        "skipped_nodes": status.skipped_nodes,
-        "equal_partitions": status.equal_partitions,
-        "repaired_partitions": status.repaired_partitions,
-        "skipped_partitions": status.skipped_partitions,
+        "started": status.started_ms,
+        "ended": (status.ended_ms > 0).then_some(status.ended_ms),
+        "verifiedFiles": status.verified_files,
+        "damagedFiles": status.damaged_files,
+        "skippedNodes": status.skipped_nodes,
+        "equalPartitions": status.equal_partitions,
+        "repairedPartitions": status.repaired_partitions,
+        "skippedPartitions": status.skipped_partitions,
         "differences": differences.collect::<Vec<_>>(),
     })
 }

@@ -1,14 +1,13 @@
 //! `trilith cluster slow`
 
 use clap::Args;
-use proto::v1::{ListSlowOperationsRequest, ListSlowOperationsResponse, SlowOperation};
-use serde_json::{Value, json};
+use proto::v1::{ListSlowOperationsRequest, SlowOperation};
 use units::show_ms;
 
 use super::events::show_time;
 use crate::arguments::Global;
 use crate::columns::Columns;
-use crate::escape::{escape, escape_field};
+use crate::escape::escape_field;
 use crate::exit::Exit;
 use crate::output::{Output, note};
 
@@ -40,11 +39,10 @@ impl Slow {
         let table = if global.table_is_given { global.table.clone() } else { String::new() };
         let request = ListSlowOperationsRequest { table, node: self.node, limit: self.limit };
         let listed = global.connect().await?.admin().list_slow_operations(request).await?;
-        let ListSlowOperationsResponse { operations, missing_nodes } = listed;
-        for node in missing_nodes {
+        for node in &listed.missing_nodes {
             note(format!("{node} does not respond: its slow operations are missing"));
         }
-        out.show(|| text(&operations), || Value::Array(operations.iter().map(json_of).collect()))?;
+        out.show(|| text(&listed.operations), || views::SlowOperationsView::from(listed.clone()))?;
         Ok(Exit::Done)
     }
 }
@@ -74,24 +72,6 @@ fn text(operations: &[SlowOperation]) -> String {
     columns.to_string()
 }
 
-fn json_of(operation: &SlowOperation) -> Value {
-    let is_known = operation.attempts > 0;
-    json!({
-        "ended_ms": operation.ended_ms,
-        "node": operation.node,
-        "protocol": operation.protocol,
-        "operation": operation.operation,
-        "outcome": operation.outcome,
-        "table": operation.table,
-        "key": operation.key.as_deref().map(escape),
-        "request_bytes": operation.request_bytes,
-        "took_us": operation.took_us,
-        "waited_us": is_known.then_some(operation.waited_us),
-        "attempts": is_known.then_some(operation.attempts),
-        "forwarded_to": (!operation.forwarded_to.is_empty()).then_some(&operation.forwarded_to),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -119,7 +99,7 @@ mod tests {
             forwarded_to: String::new(),
             ..put.clone()
         };
-        assert_eq!(json_of(&scan)["attempts"], Value::Null);
+        assert_eq!(views::SlowOperationView::from(scan.clone()).attempts, None);
         let shown = anstream::adapter::strip_str(&text(&[put, scan])).to_string();
         let rows: Vec<Vec<&str>> = shown.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(

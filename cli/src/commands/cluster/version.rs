@@ -64,8 +64,8 @@ fn text(status: &StatusResponse, supported: u32) -> String {
 fn object(status: &StatusResponse, supported: u32) -> Value {
     let nodes = members(&status.nodes).map(|(name, version)| json!({"name": name, "supports": version}));
     json!({
-        "cluster_version": status.cluster_version,
-        "supported_by_all": supported,
+        "clusterVersion": status.cluster_version,
+        "supportedByAll": supported,
         "nodes": nodes.collect::<Vec<_>>(),
     })
 }

@@ -119,7 +119,7 @@ impl Apply {
                     .iter()
                     .map(|(name, before, after)| json!({"name": name, "before": before, "after": after}));
                 let settings = settings.collect::<Vec<_>>();
-                json!({"version": version, "dry_run": self.dry_run, "settings": settings})
+                json!({"version": version, "dryRun": self.dry_run, "settings": settings})
             },
         )?;
         Ok(Exit::Done)

@@ -75,7 +75,7 @@ pub fn counts_json(counts: Counts, left_out: &BTreeMap<String, LeftOutKeys>, too
         "present": counts.present,
         "skipped": counts.skipped,
         "unknown": counts.unknown,
-        "left_out": left_out.collect::<Vec<_>>(),
+        "leftOut": left_out.collect::<Vec<_>>(),
         "bytes": counts.bytes,
         "seconds": took.as_secs_f64(),
     })

@@ -4,7 +4,6 @@ use std::str::FromStr;
 
 use clap::Args;
 use proto::v1::{IndexSettings, IndexStatus, IndexType, index_status::State};
-use serde_json::{Value, json};
 
 use crate::columns::Columns;
 
@@ -87,21 +86,6 @@ fn state(status: &IndexStatus) -> String {
         State::Building => format!("building, {} %", status.percent),
         State::Failed => format!("failed: {}", status.failure),
     }
-}
-
-/// Formats the state of each index as JSON.
-pub fn as_json(indexes: &[IndexStatus]) -> Value {
-    let one = |status: &IndexStatus| {
-        let index = status.index.clone().unwrap_or_default();
-        json!({
-            "name": index.name,
-            "definition": format_index(&index),
-            "state": status.state().as_str_name().to_ascii_lowercase(),
-            "percent": status.percent,
-            "failure": (!status.failure.is_empty()).then_some(&status.failure),
-        })
-    };
-    Value::Array(indexes.iter().map(one).collect())
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use proto::restore::table_summary;
 use proto::v1::{RestoreProgress, TableRestore};
-use serde_json::{Value, json};
 use units::{show_bytes, show_ms};
 
 /// Describes the progress, followed by an empty line.
@@ -17,16 +16,6 @@ pub fn text(restore: &RestoreProgress) -> String {
 /// Describes the result, followed by an empty line.
 pub fn result_text(restored: &TableRestore) -> String {
     format!("This table was restored: {}\n\n", table_summary(restored))
-}
-
-/// The progress as JSON.
-pub fn as_json(restore: &RestoreProgress) -> Value {
-    json!({
-        "bytes": restore.bytes,
-        "total_bytes": restore.total_bytes,
-        "left_ms": restore.left_ms,
-        "problem": restore.problem,
-    })
 }
 
 #[cfg(test)]

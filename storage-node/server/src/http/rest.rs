@@ -155,6 +155,10 @@ impl Api {
         Ok(operations.query(&self.context(), request).await?)
     }
 
+    pub fn node_names(&self) -> Result<views::NodeNames, Problem> {
+        Ok(views::NodeNames::new(&self.member()?.map_response().nodes))
+    }
+
     /// Executes an admin call.
     pub async fn admin<C: ReceivedCall>(&self, call: C) -> Result<C::Response, Problem> {
         self.member()?;

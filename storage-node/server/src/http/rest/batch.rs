@@ -338,7 +338,7 @@ impl PendingResult {
     }
 
     fn with_status(&self, status: StatusCode) -> BatchResult {
-        let (key, key64) = values::key_members(&self.key);
+        let (key, key64) = views::key_members(&self.key);
         BatchResult { status: status.as_u16(), key, key64, ..BatchResult::default() }
     }
 

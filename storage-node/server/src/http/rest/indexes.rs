@@ -6,13 +6,14 @@ use axum::response::IntoResponse as _;
 use base64::Engine as _;
 use proto::v1::query_request::Which;
 use proto::v1::{
-    AlterTableRequest, DescribeTableRequest, DescribeTableResponse, IndexRange, IndexSettings, IndexStatus,
-    IndexType, IndexValues, QueryPlan, QueryRequest, index_status,
+    AlterTableRequest, DescribeTableRequest, DescribeTableResponse, IndexRange, IndexSettings, IndexType,
+    IndexValues, QueryPlan, QueryRequest,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
+use views::{IndexDefinition, IndexView, ValueType};
 
 use super::api_docs::{IndexChangeProblems, QueryProblems, Snapshot, Stale};
 use super::body::{self, Media};
@@ -21,21 +22,6 @@ use super::tables::{MAX_ADMIN_BODY_BYTES, TableInPath};
 use super::url::{self, BASE64_URL, Query};
 use super::values::{self, ItemView};
 use super::{Api, ApiResult, json};
-
-/// The type of the values in an index.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-#[schema(as = IndexType)]
-pub enum ValueType {
-    /// Strings, sorted by their bytes.
-    String,
-    /// Numbers.
-    Number,
-    /// Booleans.
-    Bool,
-    /// Timestamps in the format of RFC 3339.
-    Timestamp,
-}
 
 /// A new index.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -74,51 +60,6 @@ pub struct NamedIndexInput {
     /// Whether items without a value are left out of the index.
     #[serde(default)]
     sparse: bool,
-}
-
-/// The definition of an index.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = IndexDefinition)]
-pub struct IndexDefinition {
-    /// The name of the index.
-    pub name: String,
-    /// The JSON path of the indexed values.
-    pub path: String,
-    /// The type of the values.
-    pub r#type: ValueType,
-    /// Whether values must be unique among the keys with the same `{tag}`.
-    pub unique: bool,
-    /// Whether items without a value are left out of the index.
-    pub sparse: bool,
-}
-
-/// An index and the progress of its build.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Index)]
-pub struct IndexView {
-    /// The definition of the index.
-    #[serde(flatten)]
-    pub index: IndexDefinition,
-    /// Whether the index can be queried.
-    pub state: IndexState,
-    /// The progress of the build in percent.
-    #[schema(maximum = 100)]
-    pub percent: u32,
-    /// Why the build failed; null if it did not fail.
-    pub failure: Option<String>,
-}
-
-/// The state of an index.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-#[schema(as = IndexState)]
-pub enum IndexState {
-    /// The existing items are still being indexed. Queries are rejected.
-    Building,
-    /// The index can be queried.
-    Ready,
-    /// The build has failed. The index can only be dropped.
-    Failed,
 }
 
 /// All indexes of a table.
@@ -204,52 +145,12 @@ pub struct QueryPlanView {
     pub returned: u64,
 }
 
-impl From<ValueType> for IndexType {
-    fn from(shown: ValueType) -> Self {
-        match shown {
-            ValueType::String => Self::String,
-            ValueType::Number => Self::Number,
-            ValueType::Bool => Self::Bool,
-            ValueType::Timestamp => Self::Timestamp,
-        }
-    }
-}
-
 impl NamedIndexInput {
     /// Converts to the settings of the `Admin` service.
     pub fn settings(self) -> IndexSettings {
         let Self { name, path, r#type, unique, sparse } = self;
         let kind = IndexType::from(r#type);
         IndexSettings { id: 0, name, path, r#type: kind.into(), unique, sparse }
-    }
-}
-
-impl From<IndexSettings> for IndexDefinition {
-    fn from(settings: IndexSettings) -> Self {
-        let kind = match settings.r#type() {
-            IndexType::String => ValueType::String,
-            IndexType::Number => ValueType::Number,
-            IndexType::Bool => ValueType::Bool,
-            IndexType::Timestamp => ValueType::Timestamp,
-        };
-        let IndexSettings { name, path, unique, sparse, .. } = settings;
-        Self { name, path, r#type: kind, unique, sparse }
-    }
-}
-
-impl From<IndexStatus> for IndexView {
-    fn from(status: IndexStatus) -> Self {
-        let state = match status.state() {
-            index_status::State::Building => IndexState::Building,
-            index_status::State::Ready => IndexState::Ready,
-            index_status::State::Failed => IndexState::Failed,
-        };
-        Self {
-            index: status.index.unwrap_or_default().into(),
-            state,
-            percent: status.percent,
-            failure: (!status.failure.is_empty()).then_some(status.failure),
-        }
     }
 }
 

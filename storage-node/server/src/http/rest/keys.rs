@@ -244,7 +244,7 @@ async fn put(api: &Api, parts: &Parts, body: Body, key: Bytes, query: &Query) ->
     let ttl_ms = ttl.map(values::ttl_ms).transpose()?.unwrap_or(0);
     let retry = api.idempotency_keys().retry(parts, &body)?;
     let must_be_new = is_absent(condition.as_ref());
-    let (shown_key, key64) = values::key_members(&key);
+    let (shown_key, key64) = views::key_members(&key);
     let content = content.into();
     let (applied, version) = if keeps_ttl {
         let lifetime = Some(Lifetime { lasts: Some(Lasts::Unchanged(true)) });
@@ -273,7 +273,7 @@ async fn delete(api: &Api, parts: &Parts, key: Bytes) -> ApiResult {
     }
     let table = url::table_in(url::full_path(parts))?;
     let retry = api.idempotency_keys().retry(parts, &[])?;
-    let (shown_key, key64) = values::key_members(&key);
+    let (shown_key, key64) = views::key_members(&key);
     let conditional = condition.is_some();
     let done = api.run(DeleteRequest { table, key, condition, retry }).await?;
     match (done.deleted, conditional) {

@@ -4,23 +4,23 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse as _;
 use proto::v1::{
-    AlterTableRequest, CreateTableRequest, DropTableRequest, KeyCounting, ListTablesRequest, TableEntry,
-    TableOptions,
+    AlterTableRequest, CreateTableRequest, DropTableRequest, KeyCounting, ListTablesRequest, TableOptions,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
+use views::{StatsView, TableView, Tables};
 
-use self::constraints::{ConstraintInput, ConstraintView};
-use self::history::{HistoryInput, HistoryView};
+use self::constraints::ConstraintInput;
+use self::history::HistoryInput;
 use super::api_docs::{ClusterChangeProblems, ClusterReadProblems};
 use super::body::{self, Media};
-use super::indexes::{IndexDefinition, NamedIndexInput};
+use super::indexes::NamedIndexInput;
 use super::problem::Problem;
-use super::stats::{self, DescribeParams, StatsView};
+use super::stats::{self, DescribeParams};
 use super::url::{self, Query};
-use super::values::{self, seconds};
+use super::values::{self};
 use super::{Api, ApiResult, json};
 
 mod constraints;
@@ -30,42 +30,6 @@ mod history;
 pub const MAX_ADMIN_BODY_BYTES: usize = 64 << 10;
 /// The maximum body size of requests that may include a JSON Schema.
 const MAX_TABLE_BODY_BYTES: usize = MAX_ADMIN_BODY_BYTES + 2 * state_machine::json::schema::MAX_SCHEMA_BYTES;
-
-/// A table.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Table)]
-#[serde(rename_all = "camelCase")]
-pub struct TableView {
-    /// The name of the table.
-    pub name: String,
-    /// The ID of the table.
-    pub id: u32,
-    /// The number of buckets that the keys are hashed into.
-    pub buckets: u32,
-    /// The number of partitions.
-    pub partitions: u32,
-    /// The target number of partitions while a split or merge is active; otherwise null.
-    pub wanted_partitions: Option<u32>,
-    /// The minimum number of partitions.
-    pub min_partitions: u32,
-    /// The maximum number of partitions; null for the number of buckets.
-    pub max_partitions: Option<u32>,
-    /// The number of replicas of each partition.
-    pub replicas: u32,
-    /// The default time to live of items in seconds; null if items do not expire by default.
-    pub ttl: Option<f64>,
-    /// How long the table keeps its history of changes, which watches need.
-    pub history: HistoryView,
-    /// The value constraint.
-    pub constraint: ConstraintView,
-    /// Each read extends the remaining time to live of an item that expires to at least this many
-    /// seconds; null if reads do not change it.
-    pub touch_on_read: Option<f64>,
-    /// The indexes.
-    pub indexes: Vec<IndexDefinition>,
-    /// The resource that manages the table; null if there is none.
-    pub owner: Option<String>,
-}
 
 /// A new table. Members that are left out get a default.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -140,13 +104,6 @@ pub struct TableChangeInput {
     touch_on_read: Option<f64>,
 }
 
-/// A list of tables.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Tables {
-    /// The tables, sorted by ID.
-    pub tables: Vec<TableView>,
-}
-
 /// The table in the path.
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Path)]
@@ -154,28 +111,6 @@ pub struct TableInPath {
     /// The name of the table.
     #[param(min_length = 1, max_length = 128)]
     pub table: String,
-}
-
-impl From<TableEntry> for TableView {
-    fn from(entry: TableEntry) -> Self {
-        let settings = entry.settings.unwrap_or_default();
-        Self {
-            name: entry.name,
-            id: entry.table,
-            buckets: entry.buckets,
-            partitions: entry.partitions,
-            wanted_partitions: (entry.wanted_partitions > 0).then_some(entry.wanted_partitions),
-            min_partitions: entry.min_partitions,
-            max_partitions: (entry.max_partitions > 0).then_some(entry.max_partitions),
-            replicas: entry.replicas,
-            ttl: (entry.default_ttl_ms > 0).then(|| seconds(entry.default_ttl_ms)),
-            constraint: ConstraintView::of(settings.values.as_ref()),
-            touch_on_read: (settings.touch_on_read_ms > 0).then(|| seconds(settings.touch_on_read_ms)),
-            history: HistoryView::of(settings.history),
-            indexes: settings.indexes.into_iter().map(Into::into).collect(),
-            owner: (!entry.owner.is_empty()).then_some(entry.owner),
-        }
-    }
 }
 
 /// The routes.

@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use storage_node::router::read_snapshots;
 use utoipa::ToSchema;
+use views::{key_members, seconds};
 
 use super::problem::{Kind, Problem};
-use super::url::{BASE64_URL, Query};
+use super::url::Query;
 
 /// The maximum time to live, 100 years. A larger number is probably in the wrong unit.
 const MAX_TTL_SECONDS: f64 = 3_153_600_000.0;
@@ -68,14 +69,6 @@ pub struct ItemView {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
 fn is_zero(version: &u64) -> bool {
     *version == 0
-}
-
-/// Returns a key as text if it is UTF-8, otherwise in base64url.
-pub fn key_members(key: &[u8]) -> (Option<String>, Option<String>) {
-    match std::str::from_utf8(key) {
-        Ok(text) => (Some(text.to_owned()), None),
-        Err(_) => (None, Some(BASE64_URL.encode(key))),
-    }
 }
 
 /// Converts an item, with or without its value.
@@ -168,11 +161,6 @@ pub fn snapshot_ms(query: &Query) -> Result<u64, Problem> {
             "the lifetime of a snapshot must be between 0.001 and {longest} seconds: leave it out to read without one"
         ))
     })
-}
-
-/// Converts milliseconds to seconds.
-pub fn seconds(milliseconds: u64) -> f64 {
-    milliseconds as f64 / 1_000.0
 }
 
 /// Parses a JSON body.

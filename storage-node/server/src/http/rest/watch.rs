@@ -24,11 +24,12 @@ use tokio_util::sync::CancellationToken;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
+use views::key_members;
 
 use super::api_docs::WatchProblems;
 use super::problem::Problem;
 use super::url::{self, BASE64_URL, Query};
-use super::values::{self, ItemView, key_members};
+use super::values::{self, ItemView};
 use super::{Api, ApiResult};
 use crate::connection_memory::MemoryReservation;
 use crate::http::connection::MemoryAccount;

@@ -2,69 +2,17 @@
 
 use axum::extract::Request;
 use axum::http::StatusCode;
+use proto::v1::ListEventsRequest;
 use proto::v1::cluster_event::Kind;
-use proto::v1::{ClusterEvent, ListEventsRequest};
-use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
+use views::EventsView;
 
 use crate::http::rest::api_docs::ClusterReadProblems;
 use crate::http::rest::problem::Problem;
 use crate::http::rest::url::Query;
 use crate::http::rest::{Api, ApiResult, json};
-
-/// Events of the cluster.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Events)]
-pub struct EventsView {
-    /// The events, newest first.
-    pub events: Vec<EventView>,
-}
-
-/// Something that happened to the cluster. Repetitions within ten minutes are one event.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = ClusterEvent)]
-pub struct EventView {
-    /// The ID. Later events have higher ones.
-    pub id: u64,
-    /// The kind, such as `node`. Later versions may add kinds.
-    pub kind: String,
-    /// The name of the node, table or setting, `table/index` for an index, or the ID of a backup; null if
-    /// the event has no single subject.
-    pub subject: Option<String>,
-    /// A description in one sentence.
-    pub message: String,
-    /// When it began, in milliseconds since 1970.
-    pub began: u64,
-    /// When it ended, in milliseconds since 1970; null if it continues.
-    pub ended: Option<u64>,
-    /// How often it happened. For a drain, the number of moves that are done.
-    pub count: u64,
-    /// The kind of the problem that the event is about; null if it is a change.
-    pub problem: Option<String>,
-    /// The node that observed the event while no metadata leader responded; null if the metadata leader did.
-    pub observed_by: Option<String>,
-}
-
-impl From<ClusterEvent> for EventView {
-    fn from(event: ClusterEvent) -> Self {
-        let text = |text: String| Some(text).filter(|text| !text.is_empty());
-        let problem = event.problem().as_str_name().to_ascii_lowercase();
-        Self {
-            id: event.id,
-            kind: event.kind().as_str_name().to_ascii_lowercase(),
-            began: event.began_ms,
-            ended: Some(event.ended_ms).filter(|ended_ms| *ended_ms > 0),
-            count: event.count,
-            problem: (event.problem != 0).then_some(problem),
-            subject: text(event.subject),
-            message: event.message,
-            observed_by: text(event.observed_by),
-        }
-    }
-}
 
 /// The parameters for listing events.
 #[derive(Debug, IntoParams)]
@@ -105,7 +53,7 @@ async fn events(api: Api, request: Request) -> ApiResult {
         limit: limit.unwrap_or(0),
     };
     let listed = api.admin(request).await?;
-    json(StatusCode::OK, &EventsView { events: listed.events.into_iter().map(EventView::from).collect() })
+    json(StatusCode::OK, &EventsView::from(listed))
 }
 
 fn parse_kind(name: &str) -> Result<i32, Problem> {

@@ -3,139 +3,17 @@
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
-use bytes::Bytes;
-use proto::v1::r#move::Kind as MoveKind;
-use proto::v1::{
-    AddReplica, CancelMoveRequest, ListMovesRequest, Move, MoveStage, MoveStatus, PlanRebalanceRequest,
-    RemoveReplica, ReplaceReplica, StartMovesRequest, TransferLeader,
-};
+use proto::v1::{CancelMoveRequest, ListMovesRequest, PlanRebalanceRequest, StartMovesRequest};
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
+use views::{MoveView, Moves, Plan};
 
 use crate::http::rest::api_docs::{ClusterChangeProblems, ClusterReadProblems};
 use crate::http::rest::problem::{Kind, Problem};
-use crate::http::rest::stats::{NodeName, NodeNames};
 use crate::http::rest::url::{self, Query};
-use crate::http::rest::values::seconds;
 use crate::http::rest::{Api, ApiResult, json};
-
-/// The stage of a move.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = MoveStage)]
-pub enum Stage {
-    /// The move waits for other moves.
-    Queued,
-    /// The new replica is catching up with the leader.
-    CatchingUp,
-    /// The new replica becomes a voter and replaces the old one.
-    Switching,
-    /// The old replica is being deleted.
-    CleaningUp,
-    /// The move has succeeded.
-    Done,
-    /// The move has failed.
-    Failed,
-    /// The move was cancelled.
-    Cancelled,
-    /// A stage that this version of the node does not know.
-    Unknown,
-}
-
-/// A move of a replica or of the leadership of a partition.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = Move)]
-pub struct MoveView {
-    /// The ID of the move.
-    pub id: u64,
-    /// The ID of the partition.
-    pub partition: u64,
-    /// The current stage.
-    pub stage: Stage,
-    /// A description of the move.
-    pub description: String,
-    /// Details of the current stage, such as the reason of a failure; may be empty.
-    pub detail: String,
-    /// The progress of the snapshot transfer to the new replica; null if none is active.
-    pub snapshot_transfer: Option<SnapshotProgress>,
-    /// The number of log entries that the new replica still has to apply.
-    pub entries_behind: u64,
-}
-
-/// The progress of a snapshot transfer.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = SnapshotProgress)]
-pub struct SnapshotProgress {
-    /// The size of the snapshot in bytes.
-    pub bytes: u64,
-    /// The number of bytes sent so far.
-    pub sent_bytes: u64,
-    /// The estimated remaining time in seconds; null if it is not known yet.
-    pub seconds_left: Option<f64>,
-}
-
-/// A list of moves.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Moves {
-    /// Active moves first, then recently ended ones.
-    pub moves: Vec<MoveView>,
-}
-
-/// A plan for rebalancing the cluster.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Plan {
-    /// The revision of the partition map that the plan is based on.
-    pub map_revision: u64,
-    /// Whether the cluster is balanced, so that the plan is empty.
-    pub balanced: bool,
-    /// A description of each move.
-    pub moves: Vec<String>,
-    /// The same moves in machine-readable form.
-    pub changes: Vec<Change>,
-}
-
-/// The change that a planned move makes.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = PlannedChange)]
-pub struct Change {
-    /// The ID of the partition.
-    pub partition: u64,
-    /// Whether a replica or the leadership moves.
-    pub kind: MovedPart,
-    /// The source node; null if a replica is added.
-    pub from: Option<NodeName>,
-    /// The destination node; null if a replica is removed.
-    pub to: Option<NodeName>,
-}
-
-/// The part of a partition that moves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-#[schema(as = MovedPart)]
-pub enum MovedPart {
-    /// A replica.
-    Replica,
-    /// The leadership.
-    Leadership,
-}
-
-impl Change {
-    fn of(order: &Move, names: &NodeNames) -> Option<Self> {
-        let (what, from, to) = match order.kind.as_ref()? {
-            MoveKind::Replace(ReplaceReplica { from, to, .. }) => (MovedPart::Replica, Some(from), Some(to)),
-            MoveKind::Add(AddReplica { to }) => (MovedPart::Replica, None, Some(to)),
-            MoveKind::Remove(RemoveReplica { from, .. }) => (MovedPart::Replica, Some(from), None),
-            MoveKind::Transfer(TransferLeader { from, to }) => (MovedPart::Leadership, Some(from), Some(to)),
-        };
-        let named = |node: Option<&Bytes>| node.map(|node| names.required_node(node));
-        Some(Self { partition: order.partition, kind: what, from: named(from), to: named(to) })
-    }
-}
 
 /// A rebalance that has started.
 #[derive(Debug, Serialize, ToSchema)]
@@ -161,38 +39,6 @@ pub struct MoveInPath {
 /// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list)).routes(routes!(cancel)).routes(routes!(plan, apply))
-}
-
-impl From<MoveStatus> for MoveView {
-    fn from(status: MoveStatus) -> Self {
-        let stage = match MoveStage::try_from(status.stage) {
-            Ok(MoveStage::Queued) => Stage::Queued,
-            Ok(MoveStage::CatchingUp) => Stage::CatchingUp,
-            Ok(MoveStage::Switching) => Stage::Switching,
-            Ok(MoveStage::CleaningUp) => Stage::CleaningUp,
-            Ok(MoveStage::Done) => Stage::Done,
-            Ok(MoveStage::Failed) => Stage::Failed,
-            Ok(MoveStage::Cancelled) => Stage::Cancelled,
-            Err(_) => Stage::Unknown,
-        };
-        let partition = status.r#move.map_or(0, |order| order.partition);
-        let copying = status.snapshot_transfer.map(|copy| SnapshotProgress {
-            bytes: copy.bytes,
-            sent_bytes: copy.sent_bytes,
-            seconds_left: (copy.left_ms > 0).then(|| seconds(copy.left_ms)),
-        });
-        let entries_behind = status.entries_behind;
-        let (description, detail) = (status.line, status.detail);
-        Self {
-            id: status.id,
-            partition,
-            stage,
-            description,
-            detail,
-            snapshot_transfer: copying,
-            entries_behind,
-        }
-    }
 }
 
 /// List moves
@@ -232,10 +78,7 @@ async fn cancel(api: Api, request: Request) -> ApiResult {
 async fn plan(api: Api, request: Request) -> ApiResult {
     Query::parse(&request.into_parts().0, &[])?;
     let plan = api.admin(PlanRebalanceRequest {}).await?;
-    let names = NodeNames::load(&api)?;
-    let changes = plan.moves.iter().filter_map(|order| Change::of(order, &names)).collect();
-    let balanced = plan.moves.is_empty();
-    json(StatusCode::OK, &Plan { map_revision: plan.map_revision, balanced, moves: plan.lines, changes })
+    json(StatusCode::OK, &Plan::new(plan, &api.node_names()?))
 }
 
 /// The parameters for starting a rebalance.

@@ -6,28 +6,16 @@ use std::collections::HashMap;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use proto::v1::ListPartitionsRequest;
-use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
+use views::{PartitionView, Partitions, partition_view};
 
 use super::metrics::operations_in_last_minute;
 use crate::http::rest::api_docs::ClusterReadProblems;
 use crate::http::rest::problem::Problem;
-use crate::http::rest::stats::{NodeNames, PartitionView, partition_view};
 use crate::http::rest::url::Query;
 use crate::http::rest::{Api, ApiResult, json};
-
-/// A part of the list of partitions.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct Partitions {
-    /// The selected partitions.
-    pub partitions: Vec<PartitionView>,
-    /// The number of partitions of the cluster, or of the table.
-    pub total: usize,
-    /// The number of partitions that match the filter.
-    pub matching: usize,
-}
 
 /// The parameters for listing partitions.
 #[derive(Debug, IntoParams)]
@@ -97,7 +85,7 @@ async fn partitions(api: Api, request: Request) -> ApiResult {
         Some(Column::Load) => operations_in_last_minute(&*api.member()?).await,
         _ => HashMap::new(),
     };
-    let names = NodeNames::load(&api)?;
+    let names = api.node_names()?;
     let all = listed.partitions.iter().map(|status| partition_view(status, &names)).collect();
     json(StatusCode::OK, &selection.apply(all, &loads))
 }
@@ -187,7 +175,7 @@ fn node_names(partition: &PartitionView) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::rest::stats::{NodeName, ReplicaView};
+    use views::{NodeName, PartitionView, ReplicaView};
 
     const WITHOUT_LEADER: u64 = 7_777;
 

@@ -2,31 +2,10 @@
 
 use proto::v1::ValueSettings;
 use proto::v1::value_settings::Constraint;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
-
-/// The allowed type of values.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-#[schema(as = AllowedValues)]
-pub enum AllowedValues {
-    /// Any bytes.
-    Any,
-    /// Only JSON.
-    Json,
-}
-
-/// The value constraint of a table.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = ValueConstraint)]
-pub struct ConstraintView {
-    /// The allowed type of values.
-    pub values: AllowedValues,
-    /// The JSON Schema that values must match; null if there is none.
-    #[schema(value_type = Option<serde_json::Value>)]
-    pub schema: Option<Box<RawValue>>,
-}
+use views::AllowedValues;
 
 /// A new value constraint. Existing values are not checked.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -39,20 +18,6 @@ pub struct ConstraintInput {
     /// internal and not recursive.
     #[schema(value_type = Option<serde_json::Value>)]
     schema: Option<Box<RawValue>>,
-}
-
-impl ConstraintView {
-    /// Converts the settings of a table.
-    pub fn of(settings: Option<&ValueSettings>) -> Self {
-        let settings = settings.cloned().unwrap_or_default();
-        let values = match settings.constraint() {
-            Constraint::Any => AllowedValues::Any,
-            Constraint::JsonOnly => AllowedValues::Json,
-        };
-        let schema = std::str::from_utf8(&settings.schema).ok();
-        let schema = schema.and_then(|schema| RawValue::from_string(schema.to_owned()).ok());
-        Self { values, schema }
-    }
 }
 
 impl ConstraintInput {

@@ -2,30 +2,16 @@
 
 use proto::v1::HistorySettings;
 use proto::v1::history_settings::Keep;
-use serde::{Deserialize, Serialize};
-use state_machine::partition::history::{DEFAULT_RETENTION, configured_retention};
+use serde::Deserialize;
+use state_machine::partition::history::DEFAULT_RETENTION;
 use utoipa::ToSchema;
+use views::seconds;
 
 use crate::http::rest::problem::Problem;
-use crate::http::rest::values::{seconds, ttl_ms};
+use crate::http::rest::values::ttl_ms;
 
 /// The maximum retention: 30 days.
 const MAX_RETENTION_SECONDS: f64 = 2_592_000.0;
-
-/// The retention of the history of changes.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = History)]
-pub struct HistoryView {
-    /// The retention in seconds; null if the history is disabled, so that the table cannot be
-    /// watched.
-    pub seconds: Option<f64>,
-    /// The maximum size of the history in each partition in bytes.
-    pub bytes: Option<u64>,
-    /// Whether changes include the previous item.
-    pub before: bool,
-    /// Whether changes are also saved in the backup store, so that the table can be restored to any time.
-    pub backup: bool,
-}
 
 /// A new retention of the history of changes. An empty object restores the default.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -43,19 +29,6 @@ pub struct HistoryInput {
     /// Whether changes are also saved in the backup store, so that the table can be restored to any time.
     /// Default: false.
     backup: Option<bool>,
-}
-
-impl HistoryView {
-    /// Converts the settings of a table.
-    pub fn of(settings: Option<HistorySettings>) -> Self {
-        let retention = configured_retention(settings.as_ref());
-        Self {
-            seconds: retention.map(|kept| kept.time.as_secs_f64()),
-            bytes: retention.map(|kept| kept.bytes),
-            before: settings.is_some_and(|settings| settings.before),
-            backup: settings.is_some_and(|settings| settings.backup),
-        }
-    }
 }
 
 impl HistoryInput {
