@@ -54,12 +54,7 @@ pub enum ClusterError {
     },
     /// A program could not be started.
     #[error("cannot start {program}: {source}")]
-    Spawn {
-        /// The path of the program.
-        program: PathBuf,
-        /// The cause.
-        source: std::io::Error,
-    },
+    Spawn { program: PathBuf, source: std::io::Error },
     /// A process exited unexpectedly.
     #[error("{name} exited ({status}); the end of its log:\n{log}")]
     Exited {
@@ -83,7 +78,6 @@ pub enum ClusterError {
     Io {
         /// What failed.
         what: String,
-        /// The cause.
         source: std::io::Error,
     },
     /// Unexpected output or state of a cluster.

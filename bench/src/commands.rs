@@ -179,7 +179,6 @@ impl Launcher {
 /// A running cluster and its data folder. The cluster is the first field: it must stop before the
 /// folder is removed.
 pub struct RunningCluster<C> {
-    /// The cluster.
     pub cluster: C,
     /// The data folder, removed on drop.
     #[expect(dead_code, reason = "removes the data folder on drop")]

@@ -18,7 +18,6 @@ pub struct Report {
     pub baseline: String,
     /// The machine and the programs.
     pub machine: Machine,
-    /// The metrics.
     pub metrics: Vec<Metric>,
     /// How the metrics were measured.
     pub notes: Vec<String>,

@@ -50,7 +50,6 @@ pub enum TargetError {
     Connect {
         /// The address of the server.
         endpoint: String,
-        /// The cause.
         source: tonic::transport::Error,
     },
     /// The connection failed.
@@ -77,21 +76,12 @@ pub enum TargetError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     /// Writes a value.
-    Put {
-        /// The key.
-        key: Bytes,
-        /// Its new value.
-        value: Bytes,
-    },
+    Put { key: Bytes, value: Bytes },
     /// Reads a key, linearizably.
-    Get {
-        /// The key.
-        key: Bytes,
-    },
+    Get { key: Bytes },
 }
 
 impl Operation {
-    /// The key.
     pub fn key(&self) -> &Bytes {
         match self {
             Self::Put { key, .. } | Self::Get { key } => key,
@@ -109,7 +99,6 @@ pub struct Ticket {
 /// An operation to be sent, with its ticket.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// The operation.
     pub operation: Operation,
     /// The ticket, returned with the response.
     pub ticket: Ticket,

@@ -57,12 +57,9 @@ pub enum FileFormat {
     Binary,
 }
 
-/// An item in a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileItem {
-    /// The key.
     pub key: Bytes,
-    /// The value.
     pub value: Bytes,
     /// The content kind of the value.
     pub content: ContentKind,

@@ -32,7 +32,6 @@ pub enum Encoding {
     /// As plain text.
     #[default]
     Text,
-    /// As base64.
     Base64,
     /// The value is a JSON string, stored with its quotes.
     Json,
@@ -110,7 +109,6 @@ impl Encoding {
         if self.is_text() { "" } else { "base64" }
     }
 
-    /// Whether the encoding is text.
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
     pub fn is_text(&self) -> bool {
         *self == Self::Text

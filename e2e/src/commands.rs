@@ -6,7 +6,6 @@ use tokio::process::Command;
 
 use crate::programs;
 
-/// The result of a command.
 #[derive(Debug)]
 pub struct CommandResult {
     /// The command line, for messages.

@@ -6,7 +6,6 @@ use tokio::process::Command;
 
 use crate::programs::run_to_end;
 
-/// An HTTP response.
 #[derive(Debug)]
 pub struct HttpResponse {
     /// The command line, for messages.
@@ -15,7 +14,6 @@ pub struct HttpResponse {
     pub status: u16,
     /// The headers, with names in lower case.
     pub headers: Vec<(String, String)>,
-    /// The body.
     pub body: Vec<u8>,
 }
 

@@ -38,7 +38,6 @@ pub struct Call {
     results: mpsc::UnboundedReceiver<Value>,
 }
 
-/// The error of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallError {
     /// Its name in the contract.

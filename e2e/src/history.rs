@@ -86,7 +86,6 @@ pub struct Counts {
     pub not_applied: usize,
     /// Writes with an unknown outcome.
     pub unknown: usize,
-    /// Reads.
     pub reads: usize,
 }
 

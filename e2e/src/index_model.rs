@@ -45,7 +45,6 @@ pub fn index(name: &str, path: &str, kind: IndexType) -> IndexSettings {
     IndexSettings { name, path, r#type: kind.into(), ..IndexSettings::default() }
 }
 
-/// Options of the writers.
 #[derive(Debug, Clone, Copy)]
 pub struct WriterOptions {
     /// The maximum clock skew between nodes. Items may expire this much later.

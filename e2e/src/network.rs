@@ -26,9 +26,7 @@ pub struct NodeAddresses {
     pub grpc: SocketAddr,
     /// Connections of other nodes.
     pub peer: SocketAddr,
-    /// HTTP.
     pub http: SocketAddr,
-    /// Redis.
     pub redis: SocketAddr,
     /// Redis in cluster mode.
     pub redis_cluster: SocketAddr,

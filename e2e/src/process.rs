@@ -64,7 +64,6 @@ impl Process {
         self.signal(Signal::CONT)
     }
 
-    /// The process id.
     pub fn id(&self) -> anyhow::Result<Pid> {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         pid.with_context(|| format!("{} has no process id", self.name))

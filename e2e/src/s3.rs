@@ -76,7 +76,6 @@ impl S3Server {
         Ok(fs::write(self.credentials().join("aws_secret_access_key"), secret_key)?)
     }
 
-    /// The address of the server.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

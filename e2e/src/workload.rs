@@ -23,7 +23,6 @@ const ERROR_PAUSE: Duration = Duration::from_millis(20);
 /// The parameters of the workload.
 #[derive(Debug, Clone)]
 pub struct Load {
-    /// The table.
     pub table: String,
     /// The number of keys that the workers share.
     pub keys: u32,
@@ -39,7 +38,6 @@ pub struct Load {
     pub bug: Option<ClientBug>,
 }
 
-/// A client bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientBug {
     /// It treats stale reads as linearizable.

@@ -6,7 +6,6 @@
 pub struct Rule {
     /// The API group. An empty string is the core group.
     pub group: &'static str,
-    /// The resource.
     pub resource: &'static str,
     /// The allowed verbs.
     pub verbs: &'static [&'static str],

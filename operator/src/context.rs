@@ -31,7 +31,6 @@ pub struct Context {
     pub events: Events,
     /// The metrics of the operator.
     pub metrics: Metrics,
-    /// The namespace of the operator.
     pub operator_namespace: String,
     /// The default image of storage nodes.
     pub node_image: String,

@@ -40,9 +40,7 @@ pub enum Error {
     /// The HTTP port for metrics and health is not available.
     #[error("cannot serve on {address}: {source}")]
     Http {
-        /// The address.
         address: std::net::SocketAddr,
-        /// The cause.
         #[source]
         source: std::io::Error,
     },

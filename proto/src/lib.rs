@@ -4,8 +4,8 @@
 //! `codegen/tests/generated.rs` writes `src/generated/` and checks it. This crate adds the file
 //! descriptors for reflection, [`convert`] to and from the types of `placement`, [`failure`], which
 //! converts between [`v1::ErrorDetail`] and gRPC statuses, [`operation`], which has the properties of
-//! operations and the types of their responses, the same for [`admin`] calls, the limit of nested [`json`],
-//! histograms of [`latencies`], and the result of a [`restore`] in words.
+//! operations and the types of their responses, the tables of [`admin`] calls and [`settings`](mod@settings),
+//! the limit of nested [`json`], histograms of [`latencies`], and the result of a [`restore`] in words.
 
 #[expect(clippy::all, clippy::pedantic, reason = "generated code")]
 pub mod v1 {

@@ -53,17 +53,18 @@ macro_rules! settings {
                 /// The folder with the certificates, as `trilith cert` creates it. Changed files are loaded
                 /// without a restart. Default: `certificates` in the data folder.
                 Node certificates: Folder;
-                /// The Unix socket for Redis clients on this machine. Only the user who runs the node can access
-                /// it. Default: `redis.sock` in the data folder.
+                /// The Unix socket for Redis clients on this machine. Only the user who runs the node can
+                /// access it. Default: `redis.sock` in the data folder.
                 Node redis_socket: File;
-                /// The gRPC address that clients and other nodes connect to. Default: the listen address, or the
-                /// host name if the node listens on all addresses.
+                /// The gRPC address that clients and other nodes connect to. Default: the listen address, or
+                /// the host name if the node listens on all addresses.
                 Node advertise_grpc: Address;
                 /// The address that other nodes use to reach this one. Default: as for gRPC.
                 Node advertise_peer: Address;
                 /// The HTTP address that clients connect to. Default: as for gRPC.
                 Node advertise_http: Address;
-                /// The address in redirects to this node for Redis clients in cluster mode. Default: as for gRPC.
+                /// The address in redirects to this node for Redis clients in cluster mode. Default: as for
+                /// gRPC.
                 Node advertise_redis_cluster: OrEmpty<Address>;
                 /// This number is added to every listen port, so that several nodes can share a machine.
                 Node port_offset: u16 = "0";
@@ -73,9 +74,10 @@ macro_rules! settings {
                 /// Origins of web pages that may use the REST API, such as `https://shop.example`; `*`: any.
                 /// Default: only the node's own origin.
                 Restart cors_origins: CorsOrigins = "";
-                /// Allowed host names for the HTTP port, such as `kv.example.com`, or `.example.com` for a whole
-                /// domain. `*` allows any name, which makes DNS rebinding attacks possible. IP addresses, names
-                /// without a dot, `.localhost`, `.svc` and the node's own names are always allowed.
+                /// Allowed host names for the HTTP port, such as `kv.example.com`, or `.example.com` for a
+                /// whole domain. `*` allows any name, which makes DNS rebinding attacks possible. IP
+                /// addresses, names without a dot, `.localhost`, `.svc` and the node's own names are always
+                /// allowed.
                 Restart allowed_hosts: AllowedHosts = "";
             }
             Timing {
@@ -89,8 +91,8 @@ macro_rules! settings {
                 /// The maximum election delay, and the duration of the leader lease. A restarted node does not
                 /// vote for this long.
                 Node election_timeout_max: Time = "400ms";
-                /// A partition hibernates after it was unused for this long. It then sends no heartbeats until it
-                /// is used again or the node of its leader fails.
+                /// A partition hibernates after it was unused for this long. It then sends no heartbeats
+                /// until it is used again or the node of its leader fails.
                 Restart hibernate_after: Time = "5s";
             }
             Limits {
@@ -109,33 +111,34 @@ macro_rules! settings {
                 Restart scan_page_items: usize = "10000";
                 /// A page of a scan ends with the first item that makes it exceed this size.
                 Restart scan_page_bytes: Size = "4MiB";
-                /// The maximum number of open connections. Redis and text clients share one limit; gRPC and HTTP
-                /// have one each, so that health probes are always served. Further connections are closed with an
-                /// error. The default is at most two for each MiB of `memory`.
+                /// The maximum number of open connections. Redis and text clients share one limit; gRPC and
+                /// HTTP have one each, so that health probes are always served. Further connections are
+                /// closed with an error. The default is at most two for each MiB of `memory`.
                 Restart max_connections: usize = "10000";
-                /// The maximum memory for requests and unread responses. Redis and text clients share one limit,
-                /// and a connection that exceeds it is closed. HTTP and gRPC each have a limit of the same size;
-                /// a request that exceeds it is rejected. Default: a part of `memory`, or 256MiB.
+                /// The maximum memory for requests and unread responses. Redis and text clients share one
+                /// limit, and a connection that exceeds it is closed. HTTP and gRPC each have a limit of the
+                /// same size; a request that exceeds it is rejected. Default: a part of `memory`, or 256MiB.
                 Restart max_connection_bytes: Size;
                 /// An idle Redis or text connection is closed after this time. 0s: never.
                 Restart connection_idle_timeout: Time = "0s";
             }
             Storage {
-                /// The memory limit of this node. All caches and buffers whose size is not set individually get a
-                /// part of it, and it determines the number of replicas that the node can hold. Default: the
-                /// memory limit of the container or control group, or else its memory request, or else a quarter
-                /// of the machine's memory. off: each has a fixed default size, and replicas are not limited.
+                /// The memory limit of this node. All caches and buffers whose size is not set individually
+                /// get a part of it, and it determines the number of replicas that the node can hold.
+                /// Default: the memory limit of the container or control group, or else its memory request,
+                /// or else a quarter of the machine's memory. off: each has a fixed default size, and
+                /// replicas are not limited.
                 Restart memory: OrOff<Size>;
-                /// Writes to partitions with a replica on this node are rejected while less than this percentage
-                /// of its disk is free. Reads and deletes continue. Small disks need more free space for
-                /// compactions: 20 % of 1 GiB, 9 % of 10 GiB. 0: never.
+                /// Writes to partitions with a replica on this node are rejected while less than this
+                /// percentage of its disk is free. Reads and deletes continue. Small disks need more free
+                /// space for compactions: 20 % of 1 GiB, 9 % of 10 GiB. 0: never.
                 Live min_free_disk_percent: Percent = "5";
                 /// The size of the read caches: the block cache and, with one eighth of it, a cache of single
                 /// items. Default: the rest of `memory`, or 256MiB.
                 Restart block_cache_bytes: Size;
-                /// The size of one RocksDB memtable, shared by all partitions. There are up to four: one active,
-                /// and three that wait to be flushed. Default: a part of `memory`, or 128MiB. On disks smaller
-                /// than 32 GiB, at most 1/512 of the disk.
+                /// The size of one RocksDB memtable, shared by all partitions. There are up to four: one
+                /// active, and three that wait to be flushed. Default: a part of `memory`, or 128MiB. On
+                /// disks smaller than 32 GiB, at most 1/512 of the disk.
                 Restart write_buffer_bytes: Size;
                 /// One quarter of the memory for Raft log entries that are not purged yet. Entries that do not
                 /// fit are kept only in files. Default: a part of `memory`, or 64MiB. At most 1/64 of the disk.
@@ -147,12 +150,12 @@ macro_rules! settings {
                 Restart compression: Compression = "lz4";
                 /// Bits per key in the Bloom filters of SST files. 0: no filters. Applies to new files.
                 Restart bloom_bits: u8 = "10";
-                /// A file with a key that encrypts the data folder: one line, as `openssl rand -base64 32` prints
-                /// it. Only new nodes can be encrypted. To replace the key, write the new one above it and
-                /// restart.
+                /// A file with a key that encrypts the data folder: one line, as `openssl rand -base64 32`
+                /// prints it. Only new nodes can be encrypted. To replace the key, write the new one above it
+                /// and restart.
                 Node encryption_key: OrEmpty<File> = "";
-                /// Whether SST files are memory-mapped, instead of being read with system calls. Encrypted files
-                /// never are.
+                /// Whether SST files are memory-mapped, instead of being read with system calls. Encrypted
+                /// files never are.
                 Restart memory_mapped_reads: Switch = "off";
                 /// The rate limit of flushes and compactions, per second. 0: none.
                 Restart background_bytes_per_second: Rate = "0";
@@ -174,11 +177,11 @@ macro_rules! settings {
                 /// tables, and compares them with it.
                 Live backup_test_schedule: OrOff<Schedule> = "off";
                 /// Which backups are kept, such as `last=7,weekly=4,monthly=12`. Each rule keeps the newest
-                /// backups, or the newest one of each of the last days, weeks or months that have one. The others
-                /// are deleted after the next successful backup. Off: all are kept.
+                /// backups, or the newest one of each of the last days, weeks or months that have one. The
+                /// others are deleted after the next successful backup. Off: all are kept.
                 Live backup_keep: OrOff<Retention> = "off";
-                /// The name of the cluster in its backups. Give a cluster the name of the one that it replaces: a
-                /// restore then takes the last of them. The operator sets it to `NAMESPACE/NAME`.
+                /// The name of the cluster in its backups. Give a cluster the name of the one that it
+                /// replaces: a restore then takes the last of them. The operator sets it to `NAMESPACE/NAME`.
                 Live backup_name: OrOff<Name> = "off";
                 /// A folder with the credentials of object stores, and optionally with the key that encrypts
                 /// backups: one file for each value, such as `aws_access_key_id`. Changed files apply without a
@@ -206,8 +209,8 @@ macro_rules! settings {
                 /// balancers stop sending connections to it. Set it if a load balancer checks `/readyz`, to at
                 /// most 30s. 0s: the node closes its connections as soon as its leaders are transferred.
                 Node shutdown_delay: Time = "0s";
-                /// Exit when standard input is closed, so that the node does not outlive the process that started
-                /// it.
+                /// Exit when standard input is closed, so that the node does not outlive the process that
+                /// started it.
                 Node exit_with_parent: Flag = "false";
             }
         }

@@ -122,7 +122,6 @@ pub enum ConfigError {
     Invalid {
         /// The setting.
         name: &'static str,
-        /// The reason.
         reason: String,
     },
 }
@@ -156,8 +155,8 @@ impl CommandLine {
             None => Settings::default(),
         };
         let own = self.settings.or(file);
-        let kept = own.data.as_deref().map(CachedSettings::read).unwrap_or_default();
-        let configured = Configured { create: self.create, ..Configured::new(own, kept, machine)? };
+        let cached = own.data.as_deref().map(CachedSettings::read).unwrap_or_default();
+        let configured = Configured { create: self.create, ..Configured::new(own, cached, machine)? };
         if self.create && !configured.config.join.is_empty() {
             let reason = "the node cannot create a cluster and join another one: remove --create or join";
             return Err(ConfigError::Invalid { name: "create", reason: reason.to_owned() });
@@ -172,17 +171,17 @@ impl CommandLine {
 impl Configured {
     /// Cluster settings that conflict with the node's own are ignored, so a change of the cluster
     /// settings never keeps a node from starting.
-    fn new(own: Settings, kept: CachedSettings, machine: &dyn Machine) -> Result<Self, ConfigError> {
+    fn new(own: Settings, cached: CachedSettings, machine: &dyn Machine) -> Result<Self, ConfigError> {
         let with_cluster = |cluster| Ok(validate(cluster_settings::merge(own.clone(), cluster), machine)?);
-        let (config, left_out) = match cluster_settings::parse(&kept.settings).and_then(with_cluster) {
+        let (config, left_out) = match cluster_settings::parse(&cached.settings).and_then(with_cluster) {
             Ok(config) => (config, None),
             Err(error) => {
                 let mut config = validate(own.clone(), machine)?;
-                config.security = kept.security().unwrap_or(config.security);
+                config.security = cached.security().unwrap_or(config.security);
                 (config, Some(error))
             }
         };
-        Ok(Self { config, node_settings: own, cached: kept, cluster_settings_error: left_out, create: false })
+        Ok(Self { config, node_settings: own, cached, cluster_settings_error: left_out, create: false })
     }
 }
 

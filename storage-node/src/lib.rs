@@ -6,6 +6,8 @@
 //!                            └─▶ raft::log, raft::network ──▶ the other replicas
 //!
 //!   control ──▶ state_machine::meta (cluster state and decisions) ──▶ replicas on this node
+//!
+//!   node (start, stop) ──▶ admin ──▶ backup, repair ──▶ control
 //! ```
 //!
 //! Start reading at [`router`] for the path of an operation, and at [`control`] for the path of a

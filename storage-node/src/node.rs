@@ -7,7 +7,7 @@ use std::time::Duration;
 use encryption::Cipher;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
-use placement::{ClusterId, NodeId, NodeState, PartitionId, ReplicaId, Revision, TableId};
+use placement::{ClusterId, NodeId, NodeState, ReplicaId, Revision, TableId};
 use proto::Code;
 use proto::failure;
 use proto::v1::meta_command::Command;
@@ -69,15 +69,12 @@ const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 /// A storage node.
 pub struct Node {
-    /// The configuration.
     pub config: Arc<NodeConfig>,
-    /// The metrics.
     pub metrics: Arc<Metrics>,
     /// The log of slow operations.
     pub slow: Arc<SlowOperations>,
     /// The trace exporter.
     pub traces: Arc<Traces>,
-    /// The data folder.
     pub folder: Arc<DataFolder>,
     /// Encrypts the data. None: the data folder is not encrypted.
     pub cipher: Option<Cipher>,
@@ -119,7 +116,6 @@ pub struct Node {
 
 /// Dependencies of a node on its machine. Simulations replace them.
 pub struct Environment {
-    /// The wall clock.
     pub clock: WallClock,
     /// Opens the databases.
     pub storage: Arc<dyn Storage>,
@@ -286,9 +282,9 @@ impl Node {
     ) -> Result<InitResponse, Failure> {
         self.check_data()?;
         let _becoming = self.membership_lock.lock().await;
-        let founding = self.cluster_in_creation()?;
+        let creating = self.cluster_in_creation()?;
         if let Ok(member) = self.member() {
-            if founding.is_some() && requested.is_none_or(|requested| requested == member.cluster) {
+            if creating.is_some() && requested.is_none_or(|requested| requested == member.cluster) {
                 self.create_cluster(&member).await?;
                 return Ok(init_response(&member, false));
             }
@@ -304,12 +300,12 @@ impl Node {
             return Err(Failure::new(Code::AlreadyExists, message, Some(detail)));
         }
         if let Some((current, requested)) =
-            founding.zip(requested).filter(|(current, requested)| current != requested)
+            creating.zip(requested).filter(|(current, requested)| current != requested)
         {
             let message = format!("this node is already creating cluster {current}, not {requested}");
             return Err(Failure::new(Code::FailedPrecondition, message, None));
         }
-        let cluster = requested.or(founding).unwrap_or_else(|| ClusterId(runtime::random_uuid()));
+        let cluster = requested.or(creating).unwrap_or_else(|| ClusterId(runtime::random_uuid()));
         // Write the identity first. If the process crashes before the meta group has its first
         // record, the next start resumes the creation.
         let identity = self.new_identity(Some(cluster), default_table)?;
@@ -328,12 +324,12 @@ impl Node {
         let known = self.folder.identity().map_err(folder_failed)?;
         let node = known.map_or_else(|| NodeId(runtime::random_uuid()), |identity| identity.node);
         let lease_ms = self.config.election_timeout_max.as_millis() as u64;
-        let founding = cluster.is_some();
+        let creating = cluster.is_some();
         let identity = Identity {
             node,
             cluster,
             known_nodes: Vec::new(),
-            is_creating_cluster: founding,
+            is_creating_cluster: creating,
             granted_lease_ms: lease_ms,
             lost_nodes: BTreeSet::new(),
             default_table,
@@ -607,15 +603,13 @@ impl Member {
         tokio::time::timeout(MAP_TIMEOUT, known).await.is_ok_and(|known| known.is_ok())
     }
 
-    /// Finds a node that was not removed, by its UUID or name. Returns its id and peer address.
-    pub fn find_node(&self, text: &str) -> Option<(NodeId, String)> {
-        let map = self.router.map();
-        let found = map.map().find_node(text).filter(|node| node.state != NodeState::Removed)?;
-        Some((found.id, map.node_details(found.id)?.addresses.peer.clone()))
-    }
-
-    /// Whether this node holds a replica of the meta group.
-    pub fn has_meta_replica(&self) -> bool {
-        self.groups.get(PartitionId::META).is_some()
+    /// Finds a node that was not removed, by its UUID or name.
+    pub fn find_node(&self, text: &str) -> Option<NodeId> {
+        self.router
+            .map()
+            .map()
+            .find_node(text)
+            .filter(|node| node.state != NodeState::Removed)
+            .map(|node| node.id)
     }
 }

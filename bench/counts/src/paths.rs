@@ -43,7 +43,6 @@ const TOGETHER: usize = 50;
 const JSON: &[u8] =
     br#"{"name":"Ada","address":{"city":"London","zip":"N1"},"tags":["a","b","c"],"age":36,"note":"a b c d e f g"}"#;
 
-/// A hot path.
 pub struct HotPath {
     /// Its name in the recorded counts.
     pub name: &'static str,
@@ -51,7 +50,6 @@ pub struct HotPath {
     pub run: fn(),
 }
 
-/// All hot paths.
 pub const ALL: &[HotPath] = &[
     HotPath { name: "redis-request", run: redis_request },
     HotPath { name: "redis-reply", run: redis_reply },

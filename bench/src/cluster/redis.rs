@@ -75,7 +75,6 @@ impl RedisServer {
         kill_and_restart(std::slice::from_mut(&mut self.process)).await
     }
 
-    /// Stops it.
     pub async fn stop(mut self) -> Result<(), ClusterError> {
         self.process.stop().await
     }

@@ -11,7 +11,6 @@ use super::{
 /// Server processes, each with a loopback port for clients.
 #[derive(Debug)]
 pub struct Servers {
-    /// The processes.
     pub processes: Vec<Process>,
     /// The client port of each process.
     pub ports: Vec<u16>,
@@ -49,7 +48,6 @@ impl Servers {
 
 /// A cluster of [`Servers`] with one leader.
 pub trait SingleLeaderCluster: Sized {
-    /// The servers.
     fn servers(&self) -> &Servers;
 
     /// The servers, mutable.

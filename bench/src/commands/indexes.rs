@@ -111,7 +111,6 @@ fn by_age() -> IndexSettings {
     IndexSettings { name, path, r#type: IndexType::Number.into(), ..IndexSettings::default() }
 }
 
-/// The end of a load.
 #[derive(Debug, Clone, Copy)]
 enum LoadEnd {
     /// After every key is written once.

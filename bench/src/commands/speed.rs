@@ -55,7 +55,6 @@ pub struct SpeedOptions {
 /// The result of the comparison.
 #[derive(Debug, Default)]
 pub struct Speed {
-    /// The metrics.
     pub metrics: Vec<Metric>,
     /// How the metrics were measured.
     pub notes: Vec<String>,

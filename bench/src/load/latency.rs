@@ -75,7 +75,6 @@ impl Latencies {
 /// A summary of latencies, in microseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct LatencySummary {
-    /// The mean.
     pub mean_us: f64,
     /// The median.
     pub p50_us: u64,

@@ -33,7 +33,6 @@ pub enum LoadError {
     Client(#[from] tokio::task::JoinError),
 }
 
-/// The result of a load.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct LoadResult {
     /// Successful operations that started within the measured time.

@@ -51,7 +51,6 @@ impl Unit {
 /// The value of a metric for one system in one round.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Sample {
-    /// The value.
     pub value: f64,
     /// The latencies under the same load, corrected for coordinated omission.
     pub latency: Option<LatencySummary>,
@@ -94,9 +93,7 @@ impl fmt::Display for Goal {
 /// A metric: one row of a report. It is measured for Trilith, and for a baseline if there is one.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Metric {
-    /// The name of the metric.
     pub name: String,
-    /// The unit.
     pub unit: Unit,
     /// The values of Trilith, by round.
     pub trilith: Vec<Sample>,

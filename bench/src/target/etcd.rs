@@ -106,12 +106,10 @@ impl Caller for EtcdCaller {
     }
 }
 
-/// The status of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
     /// The etcd version.
     pub version: String,
-    /// Whether the member is the leader.
     pub is_leader: bool,
     /// Whether the member knows a leader, itself or another.
     pub knows_leader: bool,

@@ -141,7 +141,6 @@ pub(super) struct JobDisplay {
 }
 
 impl BackupCommand {
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         match self {
             Self::Store(store) => store.run(&connect(global).await?, out).await,

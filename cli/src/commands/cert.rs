@@ -94,7 +94,6 @@ pub struct User {
 }
 
 impl CertCommand {
-    /// Runs the command.
     pub fn run(self) -> anyhow::Result<Exit> {
         match self {
             Self::Init(Init { folder }) => {

@@ -112,7 +112,6 @@ pub struct Partitions {
 }
 
 impl ClusterCommand {
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         match self {
             Self::Init(Init { restore, backup, to }) => {

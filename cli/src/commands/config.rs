@@ -116,7 +116,6 @@ pub struct Diff {
 }
 
 impl ConfigCommand {
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let admin = global.connect().await?.admin();
         match self {

@@ -87,7 +87,6 @@ pub struct Named {
 }
 
 impl NodeCommand {
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let admin = global.connect().await?.admin();
         match self {

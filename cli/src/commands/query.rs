@@ -89,7 +89,6 @@ pub struct Query {
 }
 
 impl Query {
-    /// Runs the query.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let (keys_only, explain, index) = (self.keys_only, self.explain, self.index.clone());
         let (table, count) = (global.open_table().await?, self.count);

@@ -58,7 +58,6 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let admin = connect(global).await?;
         let name = self.new_name.unwrap_or_else(|| self.table_name.clone());

@@ -68,7 +68,6 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// Runs the scan.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let (keys_only, by_path) = (self.keys_only, !self.paths.is_empty());
         let options = self.options()?;

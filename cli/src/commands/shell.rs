@@ -57,7 +57,6 @@ pub struct Shell {
     keep_going: bool,
 }
 
-/// The result of a line.
 enum LineResult {
     /// The command ended with this status.
     Exited(Exit),

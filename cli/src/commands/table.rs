@@ -170,7 +170,6 @@ impl OptionFlags {
 }
 
 impl TableCommand {
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         if let Self::Drop(drop) = &self {
             drop.confirm()?;

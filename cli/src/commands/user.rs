@@ -144,7 +144,6 @@ impl UserCommand {
         )
     }
 
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let admin = global.connect().await?.admin();
         match self {

@@ -48,7 +48,6 @@ pub struct BlockReader<R> {
     items: Bytes,
     /// The position of the current block.
     block: Position,
-    /// The position of the next block.
     next: Position,
     /// Whether the number of items before the next block is known.
     is_count_known: bool,

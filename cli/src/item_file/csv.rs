@@ -32,7 +32,6 @@ pub struct CsvWriter;
 /// The columns of a file that another program has written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChosenColumns {
-    /// The column with the key.
     pub key: String,
     /// The column with the value. `None`: the value is a JSON object of all columns.
     pub value: Option<String>,

@@ -15,7 +15,6 @@ pub struct CsvRecord {
 /// The state of a record after a line.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RecordState {
-    /// The record is complete.
     Complete,
     /// The record continues on the next line.
     Incomplete,

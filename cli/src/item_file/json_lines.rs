@@ -29,7 +29,6 @@ struct OutputLine<'a> {
     ttl: Option<f64>,
 }
 
-/// A line in the input.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct InputLine<'a> {

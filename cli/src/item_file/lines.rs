@@ -41,7 +41,6 @@ impl<R: BufRead> Lines<R> {
         &mut self.input
     }
 
-    /// Reads the next line.
     pub fn next_line(&mut self) -> io::Result<Line<'_>> {
         self.text.clear();
         let mut taken = self.read_bounded()?;

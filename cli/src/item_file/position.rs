@@ -43,21 +43,14 @@ pub enum ReadError {
     Item {
         /// The location of the item.
         at: Location,
-        /// The reason.
         why: String,
     },
     /// The rest of the file cannot be read.
     #[error("{at}: {why}")]
-    File {
-        /// The location of the error.
-        at: Location,
-        /// The reason.
-        why: String,
-    },
+    File { at: Location, why: String },
     /// The key cannot be imported, and is reported at the end. The next item can be read.
     #[error("the key {}: {why}", show_key(.key))]
     LeftOut {
-        /// The key.
         key: Bytes,
         /// What distinguishes the key from others, such as "of type hash".
         why: String,

@@ -97,7 +97,7 @@ impl Client {
     }
 
     fn start(core: Arc<Core>) -> Self {
-        let follower = core.options.watch_map.then(|| Arc::new(MapWatcher::start(&core)));
-        Self { core, sequences: Sequences::new_client(), _map_watcher: follower }
+        let map_watcher = core.options.watch_map.then(|| Arc::new(MapWatcher::start(&core)));
+        Self { core, sequences: Sequences::new_client(), _map_watcher: map_watcher }
     }
 }

@@ -24,9 +24,7 @@ use crate::store::Store;
 /// How a node handles a request.
 #[derive(Debug, Clone)]
 pub enum Step {
-    /// Runs it.
     Run,
-    /// Rejects it with this failure.
     Reject(Failure),
     /// Closes its connections without running it.
     DisconnectBefore,

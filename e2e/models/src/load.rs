@@ -23,7 +23,6 @@ pub struct Load {
     pub cost_ms: u64,
 }
 
-/// The model.
 #[derive(Debug, Clone)]
 pub struct LoadModel {
     /// The thresholds of the decisions.
@@ -52,10 +51,8 @@ pub struct State {
     merged: bool,
 }
 
-/// A step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The load changes.
     Change(Load),
     /// A partition is split, and a node leads the upper part.
     Split {

@@ -78,7 +78,6 @@ pub struct Cluster {
     /// The number of compacted entries before the log.
     compacted: usize,
     next_id: u8,
-    /// Delayed actions of schedulers.
     delayed: Vec<SchedulerAction>,
     /// The report of a leader that does not know that it was deposed.
     deposed: Option<LeaderReport>,
@@ -128,7 +127,6 @@ enum Stage {
     Ended,
 }
 
-/// An action of a scheduler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum SchedulerAction {
     /// Records a stage in the meta group (`AdvanceMove`).

@@ -147,7 +147,6 @@ struct Read {
     acknowledged: u8,
 }
 
-/// An action of a scheduler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 enum SchedulerAction {
     Record { from: Stage, to: Stage, attempt: u8 },

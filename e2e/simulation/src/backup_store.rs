@@ -23,7 +23,6 @@ use crate::bugs::Bug;
 /// The maximum latency without a fault, in each direction.
 const MAX_LATENCY: Duration = Duration::from_millis(20);
 
-/// A fault of the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreFault {
     /// Requests and responses take up to this long.

@@ -102,7 +102,6 @@ impl Disk {
         self.state().memory.flush()
     }
 
-    /// The state.
     pub fn state(&self) -> Arc<StateDisk> {
         Arc::clone(&self.state.lock())
     }

@@ -44,7 +44,6 @@ pub struct ScheduledFault {
     pub from: Duration,
     /// The end.
     pub to: Duration,
-    /// The fault.
     pub fault: Fault,
 }
 

@@ -22,7 +22,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pinned state of all nodes at one moment.
 #[derive(Debug)]
 pub struct Moment {
-    /// Its id.
     pub id: Bytes,
     /// The buckets for which the state of a node counts.
     pub held: Vec<(NodeId, Vec<BucketRun>)>,

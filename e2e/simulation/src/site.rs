@@ -43,7 +43,6 @@ const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(0x7411_1174));
 pub struct Site {
     /// The name of the node, which is also its host name.
     pub name: String,
-    /// The disk.
     pub disk: Arc<Disk>,
     /// Whether its data was ever damaged.
     pub may_have_damage: Cell<bool>,
@@ -167,13 +166,13 @@ impl Site {
             Some(store) => Arc::new(store.clone()),
             None => Arc::new(RealStores),
         };
-        let around = Environment {
+        let environment = Environment {
             clock,
             storage: Arc::clone(&self.disk) as _,
             stores,
             startup_settings: StartupSettings::default(),
         };
-        let node = Node::start(self.config()?, self.addresses(), began, around).await?;
+        let node = Node::start(self.config()?, self.addresses(), began, environment).await?;
         *self.node.borrow_mut() = Arc::downgrade(&node);
         let peer_service = PeerService::new(Arc::clone(&node));
         let connections = peer_service.clone().accept_simulated(peers);

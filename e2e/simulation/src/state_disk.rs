@@ -41,7 +41,6 @@ struct Faults {
     damage: Arc<Damage>,
 }
 
-/// All keys.
 pub fn all_keys() -> KeyRange {
     KeyRange { start: Bytes::new(), end: Bytes::from_static(&[0xff; 8]) }
 }

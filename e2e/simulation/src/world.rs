@@ -27,7 +27,6 @@ use crate::{network, panics};
 pub mod restores;
 mod silent_change;
 
-/// The duration of the workload.
 pub const WORKLOAD_DURATION: Duration = Duration::from_secs(30);
 /// There are no faults after this time.
 const FAULT_DURATION: Duration = Duration::from_secs(22);

@@ -270,7 +270,6 @@ impl Cluster {
         self.await_scrub().await
     }
 
-    /// Starts a scrub.
     pub async fn start_scrub(&self) -> anyhow::Result<()> {
         self.client()?.admin().scrub(ScrubRequest { start: true, force: false }).await?;
         Ok(())

@@ -111,7 +111,6 @@ pub fn replace(file: &Path, text: &str) -> anyhow::Result<()> {
 /// A user with a secret.
 #[derive(Debug, Clone)]
 pub struct User {
-    /// The name.
     pub name: String,
     /// The token or password.
     pub secret: String,

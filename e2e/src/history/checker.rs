@@ -10,9 +10,7 @@ use super::{Attempt, KeyHistory, Outcome, Write};
 /// A contradiction in the history of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The key.
     pub key: String,
-    /// A description.
     pub description: String,
 }
 

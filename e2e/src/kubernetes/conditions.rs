@@ -9,7 +9,6 @@ use kube::ResourceExt as _;
 pub trait HasConditions {
     /// The kind, for messages.
     const KIND: &'static str;
-    /// The conditions.
     fn conditions(&self) -> &[Condition];
     /// The generation of the spec.
     fn generation(&self) -> i64;

@@ -41,7 +41,6 @@ pub enum Fault {
     MachineDrained(usize),
     /// A machine is available again.
     MachineRestored(usize),
-    /// The operator is killed.
     OperatorKilled,
     /// The cluster gets this number of nodes.
     Scaled(i32),

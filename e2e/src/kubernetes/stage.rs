@@ -396,7 +396,6 @@ impl Stage {
         DeletionAuditor::start(&self.kube.client, &self.namespace, cluster, checker)
     }
 
-    /// Deletes the namespace.
     pub async fn delete_namespace(&self) -> anyhow::Result<()> {
         let api: Api<Namespace> = Api::all(self.kube.client.clone());
         api.delete(&self.namespace, &DeleteParams::background()).await?;

@@ -8,11 +8,8 @@ use std::time::Duration;
 pub struct ScenarioResult {
     /// Its number and name.
     pub scenario: String,
-    /// The duration.
     pub duration: Duration,
-    /// The outcome.
     pub outcome: Outcome,
-    /// The measurements.
     pub measurements: Vec<(String, String)>,
 }
 

@@ -62,7 +62,6 @@ pub struct Command {
 pub struct Pipeline {
     /// The number of the connection, from 0.
     pub connection: usize,
-    /// The commands.
     pub commands: Vec<Command>,
 }
 

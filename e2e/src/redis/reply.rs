@@ -61,7 +61,6 @@ impl Reply {
         }
     }
 
-    /// The items of an array.
     pub fn array_items(self) -> anyhow::Result<Vec<Self>> {
         match self {
             Self::Array(Some(items)) => Ok(items),

@@ -66,7 +66,6 @@ impl RedisServer {
         self.address
     }
 
-    /// The process id.
     pub fn process_id(&self) -> anyhow::Result<Pid> {
         self.process.id()
     }

@@ -15,7 +15,6 @@ const AGES: u64 = 100;
 /// A request to write items.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Load {
-    /// The table.
     pub table: String,
     /// The number of items.
     pub items: u64,
@@ -24,7 +23,6 @@ pub struct Load {
 /// A request to count items by index.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct IndexQuery {
-    /// The table.
     pub table: String,
     /// `city` or `age`.
     pub index: String,

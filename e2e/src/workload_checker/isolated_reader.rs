@@ -14,12 +14,10 @@ use super::checker::{COUNTER_KEY, unix_millis};
 use super::report::{CounterValue, IsolatedReaderReport};
 use crate::history::guarded::Unpoisoned;
 
-/// The timeout of a read.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after each read.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// An isolated reader.
 pub struct IsolatedReader {
     table: String,
     client: KvClient<Channel>,

@@ -15,7 +15,6 @@ pub struct Report {
     pub not_done: u64,
     /// Writes with an unknown outcome, including pending ones.
     pub unknown: u64,
-    /// Reads.
     pub reads: u64,
     /// Requests that failed after all retries of the client.
     pub failed_requests: u64,
@@ -58,7 +57,6 @@ pub struct ClusterReport {
     pub cluster: String,
     /// The name of the metadata leader.
     pub meta_leader: Option<String>,
-    /// The nodes.
     pub nodes: Vec<NodeReport>,
     /// The active moves and the last finished ones.
     pub moves: Vec<MoveReport>,
@@ -72,7 +70,6 @@ pub struct ClusterReport {
     pub without_leader: u64,
 }
 
-/// A node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct NodeReport {
     /// The UUID.
@@ -93,7 +90,6 @@ pub struct NodeReport {
     pub leaders: u64,
 }
 
-/// A move.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveReport {
     /// The id. Ids increase.
@@ -106,10 +102,8 @@ pub struct MoveReport {
     pub line: String,
 }
 
-/// A partition.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct PartitionReport {
-    /// The id.
     pub id: u64,
     /// The UUIDs of the nodes with a replica.
     pub nodes: Vec<String>,

@@ -55,7 +55,6 @@ pub fn checker_routes(state: ServerState) -> Router {
         .with_state(state)
 }
 
-/// The routes of the isolated reader.
 pub fn isolated_reader_routes(reader: Arc<IsolatedReader>) -> Router {
     let observations = async |State(reader): State<Arc<IsolatedReader>>| json(&reader.report());
     Router::new().route("/observations", get(observations)).with_state(reader)

@@ -1,6 +1,7 @@
-//! Scenario 26. The emergency commands of `docs/operating/backup.md` work on Kubernetes. A dropped table does not return
-//! empty. A deleted `KVCluster` keeps its CA. A lost one does not start empty because of its store or key, and
-//! can be restored to a mark. That choice can be corrected, and does not apply after the next loss.
+//! Scenario 26. The emergency commands of `docs/operating/backup.md` work on Kubernetes. A dropped table does
+//! not return empty. A deleted `KVCluster` keeps its CA. A lost one does not start empty because of its store
+//! or key, and can be restored to a mark. That choice can be corrected, and does not apply after the next
+//! loss.
 
 use anyhow::{Context as _, ensure};
 use crds::{KVCluster, KVTable};

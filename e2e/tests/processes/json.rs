@@ -47,7 +47,6 @@ async fn json_is_read_and_changed_by_path() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// Creates a table.
 async fn table(cluster: &Cluster, name: &str) -> anyhow::Result<Table> {
     cluster.create_table(name, 4).await?;
     Ok(cluster.client()?.table(name).with_deadline(TIMEOUT))

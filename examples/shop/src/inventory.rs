@@ -27,7 +27,6 @@ use crate::store::{Stored, parse, put, put_with_ttl, read};
 /// be longer than any retry of an order.
 const RELEASED_TTL: Duration = Duration::from_hours(24);
 
-/// A product.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Product {
     pub name: String,

@@ -45,11 +45,9 @@ pub struct Outcome {
 /// A step that could not be executed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlockedStep {
-    /// The step.
     pub step: Step,
     /// The explanation for humans.
     pub why: String,
-    /// What blocked the step.
     pub by: BlockedBy,
 }
 
@@ -73,7 +71,6 @@ pub enum BlockedBy {
 pub struct Executor<'a> {
     /// The shared state of the reconcilers.
     pub context: &'a Context,
-    /// The resource.
     pub resource: &'a KVCluster,
     /// The validated spec. None while the resource is being deleted.
     pub cluster: Option<&'a ValidCluster>,

@@ -108,8 +108,8 @@ pub async fn observe(pass: &Pass<'_>, cluster: &KVCluster) -> Option<Certificate
     Some(secrets)
 }
 
-/// Plans and applies steps until the certificates are current, or wait for the nodes. Returns the last plan. After
-/// a failure, the previous certificates stay in use.
+/// Plans and applies steps until the certificates are current, or wait for the nodes. Returns the last plan.
+/// After a failure, the previous certificates stay in use.
 pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&ClusterView>) -> Plan {
     let (mut last, mut has_written) = (Plan::default(), false);
     let pods = caches::of_cluster(&pass.context.caches.pods, &pass.cluster);

@@ -71,7 +71,8 @@ async fn reconcile_spec(
     let (context, key, now) = (pass.context, &pass.cluster, pass.now);
     let tls = certificates::observe(pass, resource).await.and_then(|secrets| secrets.tls);
     observe::query_data_plane(&context.connections, key, tls, &mut found).await;
-    // Certificates have a plan of their own. Otherwise a mistake in the spec would stop the cluster once they expire.
+    // Certificates have a plan of their own. Otherwise a mistake in the spec would stop the cluster once they
+    // expire.
     let certified = certificates::reconcile(pass, resource, found.observed.data.known()).await;
     let recorded = recorded_image(resource, &found);
     let cluster = match validate(resource, &context.node_image, recorded.as_deref()) {
@@ -88,10 +89,10 @@ async fn reconcile_spec(
     let intent = Intent::from(&cluster);
     if let Some(Restore::Searching(own)) = restore_state(&intent, &found.observed) {
         found.observed.predecessor =
-            Box::pin(observe::find_predecessor(&context.connections, &key, &own)).await;
+            Box::pin(observe::find_predecessor(&context.connections, key, &own)).await;
     }
     let plan = plan(&intent, &found.observed);
-    let (outcome, refused) = Box::pin(execute(&resource, context, &cluster, &found, &plan)).await;
+    let (outcome, refused) = Box::pin(execute(resource, context, &cluster, &found, &plan)).await;
     let refused = refused.or_else(|| Some((Reason::CertificatesMissing, certified.problem?)));
 
     let facts = Facts {
@@ -104,15 +105,15 @@ async fn reconcile_spec(
     };
     let before = resource.status.clone().unwrap_or_default();
     let after = status(&before, facts, now);
-    publish_new_problems(&resource, context, &plan, (&before, &after)).await;
+    publish_new_problems(resource, context, &plan, (&before, &after)).await;
     if let Some(view) = found.observed.data.known() {
-        publish_past_problems(&resource, context, &key, &view.events).await;
+        publish_past_problems(resource, context, key, &view.events).await;
     }
     let stale = metrics_refresh_in(&after, &found, now);
     // Most problems end without a change of any object.
     let view = found.observed.data.known();
     let unsolved = view.filter(|view| !view.problems.is_empty()).map(|_| PROBLEM_REQUEUE_SECONDS);
-    update_status(context, &resource, &before, after).await?;
+    update_status(context, resource, &before, after).await?;
     let planned = plan.requeue.into_iter().chain(stale).chain(unsolved).chain(certified.requeue).min();
     Ok(next_reconcile(planned, &outcome, refused.is_some()))
 }

@@ -54,10 +54,8 @@ pub struct Intent {
     pub settings: BTreeMap<String, String>,
 }
 
-/// A pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolIntent {
-    /// The name of the pool.
     pub name: String,
     /// The number of nodes.
     pub replicas: u32,

@@ -83,7 +83,6 @@ pub struct FailedChange {
 /// then by ordinal as a number.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Seat {
-    /// The pool.
     pub pool: String,
     /// The ordinal in the pool's `StatefulSet`.
     pub ordinal: u32,
@@ -96,7 +95,6 @@ impl Seat {
     }
 }
 
-/// A pod.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Pod {
@@ -104,7 +102,6 @@ pub struct Pod {
     pub name: String,
     /// The UID, a precondition for deletion.
     pub uid: String,
-    /// The seat of the pod.
     pub seat: Seat,
     /// The machine that the pod runs on.
     pub machine: Option<String>,
@@ -170,14 +167,10 @@ pub enum Identity {
     OtherCluster(ClusterId),
 }
 
-/// A claim.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Claim {
-    /// The name of the claim.
     pub name: String,
-    /// The UID of the claim.
     pub uid: String,
-    /// The seat of the claim.
     pub seat: Seat,
     /// The cluster that owns the data, from the label.
     pub cluster: Option<ClusterId>,
@@ -245,7 +238,6 @@ pub struct Set {
     pub tried_machines: BTreeSet<String>,
 }
 
-/// A machine.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Machine {
     /// Its zone, or an empty string.

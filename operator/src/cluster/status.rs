@@ -32,7 +32,6 @@ pub struct Facts<'a> {
     pub intent: &'a Intent,
     /// The observed state.
     pub found: &'a ClusterState,
-    /// The plan.
     pub plan: &'a Plan,
     /// The result of executing the plan.
     pub outcome: &'a Outcome,

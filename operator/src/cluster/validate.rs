@@ -38,7 +38,6 @@ pub use backup::{BACKUP_NAME, BACKUP_STORE, RestoreChoice, RestoreSources};
 pub struct ValidCluster {
     /// The name: a DNS label that is short enough to append pool names.
     pub name: String,
-    /// Its namespace.
     pub namespace: String,
     /// The UID of the `KVCluster`. It becomes the id of a new cluster, unless existing claims carry
     /// another id.
@@ -49,9 +48,7 @@ pub struct ValidCluster {
     pub generation: i64,
     /// The image of the nodes.
     pub image: String,
-    /// The image pull policy.
     pub image_pull_policy: ImagePullPolicy,
-    /// The image pull secrets.
     pub image_pull_secrets: Vec<LocalObjectReference>,
     /// The pools in the order of the spec. Names are unique, and at least one pool has replicas.
     pub pools: Vec<ValidPool>,
@@ -123,7 +120,6 @@ pub enum Setting {
     Bool(bool),
     /// An integer.
     Number(i64),
-    /// A string.
     Text(String),
 }
 

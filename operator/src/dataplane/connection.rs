@@ -35,7 +35,6 @@ const MAX_EVENTS: u32 = 20;
 /// The identity of a node, as it reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReportedIdentity {
-    /// A node of a cluster.
     Node(NodeId, ClusterId),
     /// The node belongs to no cluster.
     NoCluster,
@@ -283,7 +282,6 @@ impl Connection {
         self.admin().start_moves(request).await.map(drop)
     }
 
-    /// Cancels a move.
     pub async fn cancel_move(&self, id: u64) -> Result<(), Error> {
         self.admin().cancel_move(v1::CancelMoveRequest { id }).await.map(drop)
     }

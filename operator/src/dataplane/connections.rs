@@ -26,9 +26,7 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(15);
 /// The namespace and name of a resource.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NamespacedName {
-    /// The namespace.
     pub namespace: String,
-    /// The name.
     pub name: String,
 }
 

@@ -60,7 +60,6 @@ impl Member {
         self.store_admin().restore_cluster(request).await.map(drop)
     }
 
-    /// Starts a backup.
     pub async fn start_backup(&self) -> Result<v1::StartBackupResponse, Error> {
         self.store_admin().start_backup(v1::StartBackupRequest {}).await
     }

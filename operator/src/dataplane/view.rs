@@ -21,7 +21,6 @@ pub enum DataPlane {
 /// The meta group's view of a cluster.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ClusterView {
-    /// The id of the cluster.
     pub cluster: ClusterId,
     /// The version of the data formats and of the protocol between nodes.
     pub cluster_version: u32,
@@ -31,7 +30,6 @@ pub struct ClusterView {
     pub nodes: BTreeMap<NodeId, NodeView>,
     /// Known removed nodes. Tombstones are permanent, so they never become outdated.
     pub tombstones: BTreeSet<NodeId>,
-    /// The tables.
     pub tables: Vec<TableView>,
     /// The cluster-wide settings, by name.
     pub settings: BTreeMap<String, SettingView>,
@@ -68,7 +66,6 @@ pub struct ClusterView {
 #[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeView {
-    /// The id of the node.
     pub id: NodeId,
     /// The name of the node and its pod.
     pub name: String,
@@ -108,12 +105,10 @@ pub struct NodeView {
     pub requires_security: bool,
 }
 
-/// A table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableView {
     /// The id of the table. Ids are never reused.
     pub id: u32,
-    /// The name of the table.
     pub name: String,
     /// The number of replicas of each partition.
     pub replicas: u32,
@@ -153,7 +148,6 @@ pub struct Index {
 /// A cluster-wide setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettingView {
-    /// The value.
     pub value: String,
     /// The resource that declares the setting, or an empty string.
     pub declared_in: String,
@@ -164,18 +158,14 @@ pub struct SettingView {
 /// An active move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MoveView {
-    /// The id of the move.
     pub id: u64,
-    /// The move.
     pub order: Move,
     /// A description for humans.
     pub line: String,
 }
 
-/// A proposed move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProposedMove {
-    /// The move.
     pub order: Move,
     /// A description for humans.
     pub line: String,

@@ -58,9 +58,7 @@ impl WatchScope {
 /// Caches of cluster-scoped resources. They are watched once, for all namespaces.
 #[derive(Clone)]
 pub struct ClusterScopedCaches {
-    /// Machines.
     pub machines: Store<Node>,
-    /// Storage classes.
     pub classes: Store<StorageClass>,
     /// Volumes, with the machines that can mount them.
     pub volumes: Store<PersistentVolume>,
@@ -70,7 +68,6 @@ pub struct ClusterScopedCaches {
 /// One table or all tables of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TableSelector {
-    /// The cluster.
     pub cluster: NamespacedName,
     /// The name of the table for clients. None: all tables.
     pub table: Option<String>,
@@ -79,9 +76,7 @@ pub struct TableSelector {
 /// The caches of all watched objects.
 #[derive(Clone)]
 pub struct Caches {
-    /// Clusters.
     pub clusters: Store<KVCluster>,
-    /// Tables.
     pub tables: Store<KVTable>,
     /// The `StatefulSets` of clusters.
     pub sets: Store<StatefulSet>,
@@ -99,9 +94,7 @@ pub struct Caches {
     pub budgets: Store<PodDisruptionBudget>,
     /// The `NetworkPolicies` of clusters.
     pub policies: Store<NetworkPolicy>,
-    /// Machines.
     pub machines: Store<Node>,
-    /// Storage classes.
     pub classes: Store<StorageClass>,
     /// Volumes, with the machines that can mount them.
     pub volumes: Store<PersistentVolume>,
@@ -234,7 +227,6 @@ impl Caches {
         self.classes.wait_until_ready().await
     }
 
-    /// A cluster.
     pub fn cluster(&self, key: &NamespacedName) -> Option<std::sync::Arc<KVCluster>> {
         self.clusters.get(&ObjectRef::new(&key.name).within(&key.namespace))
     }

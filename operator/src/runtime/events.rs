@@ -31,12 +31,10 @@ impl Events {
         Self { client, identity: identity.to_owned() }
     }
 
-    /// Publishes a Normal Event.
     pub async fn publish_normal(&self, reference: &ObjectReference, reason: &str, note: &str) {
         self.publish("Normal", reference, reason, note).await;
     }
 
-    /// Publishes a Warning Event.
     pub async fn publish_warning(&self, reference: &ObjectReference, reason: &str, note: &str) {
         self.publish("Warning", reference, reason, note).await;
     }

@@ -19,7 +19,6 @@ const LEASE_DURATION: Duration = Duration::from_secs(15);
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay after a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The timeout of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The leader exits if it could not renew the Lease for this long. This is shorter than the
 /// duration of the Lease.
@@ -38,16 +37,10 @@ pub struct LeaderElection {
 pub enum LeaseLost {
     /// Another replica holds the Lease.
     #[error("the lease {name} is now held by {holder}")]
-    Taken {
-        /// The name of the Lease.
-        name: String,
-        /// The new holder.
-        holder: String,
-    },
+    Taken { name: String, holder: String },
     /// The Lease could not be renewed in time.
     #[error("the lease {name} could not be renewed for {} s", RENEW_DEADLINE.as_secs())]
     Unrenewed {
-        /// The name of the Lease.
         name: String,
         /// The last error.
         #[source]

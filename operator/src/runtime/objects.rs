@@ -26,18 +26,11 @@ pub const DECLARED_HASH: &str = "kv.trilith.dev/declared";
 pub enum ObjectError {
     /// An object with this name has another owner.
     #[error("{kind} {name} already exists and belongs to another owner: delete or rename it")]
-    NameConflict {
-        /// The kind of the object.
-        kind: String,
-        /// The name of the object.
-        name: String,
-    },
+    NameConflict { kind: String, name: String },
     /// The API server rejected the object.
     #[error("{kind} {name} was rejected: {}", api_error_message(source))]
     Rejected {
-        /// The kind of the object.
         kind: String,
-        /// The name of the object.
         name: String,
         /// The error of the API server.
         #[source]
@@ -45,20 +38,12 @@ pub enum ObjectError {
     },
     /// The object was changed since it was read.
     #[error("{kind} {name} was changed in the meantime")]
-    Stale {
-        /// The kind of the object.
-        kind: String,
-        /// The name of the object.
-        name: String,
-    },
+    Stale { kind: String, name: String },
     /// The object cannot be serialized.
     #[error("{kind} {name} cannot be serialized: {source}")]
     NotSerializable {
-        /// The kind of the object.
         kind: String,
-        /// The name of the object.
         name: String,
-        /// The cause.
         #[source]
         source: serde_json::Error,
     },

@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
-/// An event of a watch.
 pub enum WatchEvent<K> {
     /// The object was created or changed.
     Applied(K),

@@ -18,7 +18,6 @@ use crate::dataplane::{TableView, restore_target};
 /// One step of a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Creates the table.
     Create(ValidTable),
     /// Starts to create the table from a backup.
     Restore {
@@ -69,8 +68,7 @@ pub fn plan(table: &ValidTable, observed: &Observed, cluster: &str) -> Plan {
     if observed.paused {
         return paused();
     }
-    let mut plan = Plan::default();
-    plan.problem = match &observed.cluster {
+    let problem = match &observed.cluster {
         Cluster::Missing => {
             Some((Reason::ClusterNotFound, format!("there is no KVCluster {cluster} in this namespace")))
         }
@@ -80,6 +78,7 @@ pub fn plan(table: &ValidTable, observed: &Observed, cluster: &str) -> Plan {
         }
         Cluster::Reachable => None,
     };
+    let mut plan = Plan { steps: Vec::new(), problem };
     if plan.problem.is_some() {
         return plan;
     }

@@ -42,14 +42,12 @@ impl BucketCount {
         Bucket(slot.number() / (Slot::COUNT / self.0))
     }
 
-    /// The slots of a bucket.
     pub fn slots_of(self, bucket: Bucket) -> std::ops::RangeInclusive<u16> {
         let each = Slot::COUNT / self.0;
         let first = bucket.0 * each;
         first..=first + (each - 1)
     }
 
-    /// The bucket of a key.
     pub fn bucket_of_key(self, key: &[u8]) -> Bucket {
         self.bucket_of(Slot::of_key(key))
     }
@@ -68,14 +66,11 @@ impl BucketCount {
 /// A range of buckets, including both ends. It is never empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketRange {
-    /// The first bucket.
     pub first: Bucket,
-    /// The last bucket.
     pub last: Bucket,
 }
 
 impl BucketRange {
-    /// Whether the range contains a bucket.
     pub fn contains(self, bucket: Bucket) -> bool {
         self.first <= bucket && bucket <= self.last
     }

@@ -13,7 +13,6 @@ use crate::moves::{Leaders, Move, Policy};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{mv}: {fault}")]
 pub struct Violation {
-    /// The move.
     pub mv: Move,
     /// The rule that it violates.
     #[source]
@@ -96,7 +95,6 @@ pub enum Fault {
     /// The node is not the known leader.
     #[error("node {0} is not the known leader")]
     NotLeader(NodeId),
-    /// The new leader is already the leader.
     #[error("node {0} is already the leader")]
     AlreadyLeader(NodeId),
     /// The new leader has no voting replica.

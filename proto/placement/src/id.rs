@@ -61,10 +61,7 @@ uuid!(
     /// The id of a cluster. A node rejects messages with another cluster's id.
     ClusterId
 );
-number!(
-    /// The id of a table.
-    TableId(u32)
-);
+number!(TableId(u32));
 number!(
     /// The id of a partition and of its Raft group. Group 0 is the meta group.
     PartitionId(u64)

@@ -12,7 +12,6 @@ pub struct PartitionMap {
     pub revision: Revision,
     /// The nodes, including removed ones.
     pub nodes: BTreeMap<NodeId, Node>,
-    /// The tables.
     pub tables: BTreeMap<TableId, Table>,
     /// The partitions of all tables, without the meta group.
     pub partitions: BTreeMap<PartitionId, Partition>,
@@ -55,12 +54,10 @@ impl NodeState {
     }
 }
 
-/// A table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
     /// The table's id. It is part of the table's keys on disk.
     pub id: TableId,
-    /// The name.
     pub name: TableName,
     /// The number of buckets. It never changes.
     pub buckets: BucketCount,
@@ -75,13 +72,11 @@ pub struct Table {
 pub struct Partition {
     /// The id of the partition and of its Raft group.
     pub id: PartitionId,
-    /// The table.
     pub table: TableId,
     /// The buckets that it owns.
     pub buckets: BucketRange,
     /// The epoch. It increases when the buckets or the replicas change.
     pub epoch: Epoch,
-    /// The replicas.
     pub replicas: Vec<Replica>,
 }
 

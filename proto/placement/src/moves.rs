@@ -14,7 +14,6 @@ pub enum Move {
     /// Moves a replica to another node. The new replica catches up and becomes a voter before the
     /// old one is removed. If the old replica is the leader, leadership is transferred first.
     Replace {
-        /// The partition.
         partition: PartitionId,
         /// The replica to remove.
         replica: ReplicaId,
@@ -25,14 +24,12 @@ pub enum Move {
     },
     /// Adds a replica.
     Add {
-        /// The partition.
         partition: PartitionId,
         /// The node of the new replica.
         to: NodeId,
     },
     /// Removes a replica.
     Remove {
-        /// The partition.
         partition: PartitionId,
         /// The replica to remove.
         replica: ReplicaId,
@@ -41,7 +38,6 @@ pub enum Move {
     },
     /// Transfers leadership to another voter.
     TransferLeader {
-        /// The partition.
         partition: PartitionId,
         /// The current leader.
         from: NodeId,

@@ -22,7 +22,6 @@ impl Slot {
         Self(crc16(partition_key(key)) % Self::COUNT)
     }
 
-    /// The slot as a number.
     pub fn number(self) -> u16 {
         self.0
     }

@@ -20,6 +20,7 @@ pub struct Nodes {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Node)]
 #[serde(rename_all = "camelCase")]
+#[expect(clippy::struct_excessive_bools, reason = "each is a member of the JSON")]
 pub struct NodeView {
     /// The UUID of the node.
     pub id: String,

@@ -15,7 +15,6 @@ pub const LAST: u64 = u64::MAX;
 /// Why a block cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BlockError {
-    /// The block is damaged.
     Damaged(&'static str),
     /// The block is intact, but encrypted with another key.
     Key,

@@ -45,7 +45,6 @@ impl Catalog {
         &self.store
     }
 
-    /// The cluster.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }

@@ -54,9 +54,7 @@ pub struct SavedMetadata {
     pub increment: u64,
     /// When it was saved.
     pub time_ms: u64,
-    /// The cluster settings.
     pub settings: ClusterSettings,
-    /// The users.
     pub users: Users,
     tables: Vec<TableEntry>,
 }

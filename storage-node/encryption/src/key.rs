@@ -60,7 +60,6 @@ impl UserKeys {
 /// The cipher of a data folder, and the new contents of its key file if that must be written.
 #[derive(Debug)]
 pub struct OpenedKey {
-    /// The cipher.
     pub cipher: Cipher,
     /// The data key, encrypted with the current key of the user. None: it is stored already.
     pub unsaved: Option<Vec<u8>>,

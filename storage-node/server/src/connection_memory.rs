@@ -30,7 +30,6 @@ impl ConnectionMemory {
         Self { client: Arc::clone(&slot.client), shared: Arc::new(Mutex::new((slot, 0))) }
     }
 
-    /// The client of the connection.
     pub fn client(&self) -> &Arc<ClientConnection> {
         &self.client
     }
@@ -40,7 +39,6 @@ impl ConnectionMemory {
         MemoryReservation { connection: self.clone(), bytes: 0 }
     }
 
-    /// Reserves memory.
     pub fn reserve(&self, bytes: usize) -> Result<MemoryReservation, MemoryLimitReached> {
         let mut reservation = self.empty_reservation();
         reservation.resize(bytes).map(|()| reservation)
@@ -95,7 +93,6 @@ impl MemoryReservation {
         self.bytes
     }
 
-    /// The connection.
     pub fn connection(&self) -> &ConnectionMemory {
         &self.connection
     }

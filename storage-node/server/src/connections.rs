@@ -50,12 +50,9 @@ pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Duplex for T {}
 
-/// The client of a connection.
 #[derive(Debug)]
 pub struct ClientConnection {
-    /// The protocol.
     pub protocol: Protocol,
-    /// The address of the client.
     pub address: String,
     /// Whether others can read the secrets that the client sends.
     pub transport: Arc<Transport>,
@@ -231,7 +228,6 @@ pub struct ConnectionPermit {
     reserved: usize,
     /// The connection ID, unique within this process.
     pub id: u64,
-    /// The client.
     pub client: Arc<ClientConnection>,
 }
 

@@ -40,7 +40,6 @@ impl Operations {
         &self.caller
     }
 
-    /// The node.
     pub fn node(&self) -> &Arc<Node> {
         &self.node
     }

@@ -26,13 +26,13 @@ pub struct Cluster {
 impl Cluster {
     pub async fn status(&self, _: StatusRequest) -> Result<StatusResponse, Failure> {
         let state = self.meta.state().await?;
-        let answering = Responder { node: self.node, version: env!("CARGO_PKG_VERSION").to_owned() };
+        let responder = Responder { node: self.node, version: env!("CARGO_PKG_VERSION").to_owned() };
         let problems = self.meta.problems().ok_or_else(not_leader)?;
         let mut status = status::status(
             &state,
             &self.meta.view().observed(),
             problems,
-            &answering,
+            &responder,
             &mut self.balance.lock(),
         );
         status.meta_leader = convert::node_bytes(self.node);

@@ -1,4 +1,5 @@
-//! Starts restores. [`backup_store::Inventory`] plans them; the [`super::job_driver`] and the nodes do the work.
+//! Starts restores. [`backup_store::Inventory`] plans them; the [`super::job_driver`] and the nodes do the
+//! work.
 
 use backup_store::{BackupError, Catalog, ClusterPlan, Inventory, TablePlan};
 use placement::TableName;

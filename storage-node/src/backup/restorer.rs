@@ -342,10 +342,10 @@ impl Target {
     /// None: the partition does not begin with data of a backup on this node, or its table is visible.
     fn of(map: &MapCache, node: NodeId, group: PartitionId) -> Option<Self> {
         // After a split or merge, the first state of a partition is no longer that of the backup.
-        let birth = map.bootstrap(group).filter(|birth| birth.reshaped_at == 0)?;
-        let restore = map.restore(birth.table).filter(|_| map.has_initial_state(group, node))?;
+        let bootstrap = map.bootstrap(group).filter(|bootstrap| bootstrap.reshaped_at == 0)?;
+        let restore = map.restore(bootstrap.table).filter(|_| map.has_initial_state(group, node))?;
         let owned = first_descriptor(map, group)?;
-        Some(Self { group, owned, replicas: birth.replicas.clone(), restore: restore.clone() })
+        Some(Self { group, owned, replicas: bootstrap.replicas.clone(), restore: restore.clone() })
     }
 
     /// Whether the partition belongs to a restore test.

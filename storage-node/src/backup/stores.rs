@@ -7,7 +7,6 @@ use backup_store::{BackupError, Store, StoreUrl};
 
 use crate::config::{LiveConfig, NodeConfig};
 
-/// Opens stores.
 pub trait OpenStore: Send + Sync {
     /// Opens a store with the credentials in a folder, if there are any.
     fn open(&self, url: &StoreUrl, credentials: Option<&Path>) -> Result<Store, BackupError>;

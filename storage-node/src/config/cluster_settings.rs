@@ -56,7 +56,6 @@ impl ClusterSettingError {
 /// The copy of the cluster settings that the node last received.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CachedSettings {
-    /// The version of the settings.
     pub version: u64,
     /// The values that are set.
     pub settings: SettingValues,
@@ -106,7 +105,6 @@ impl CachedSettings {
     }
 }
 
-/// Whether it is a cluster setting.
 pub fn is_cluster_setting(name: &str) -> bool {
     scope_of(name).is_some_and(|scope| scope != Scope::Node)
 }

@@ -35,15 +35,12 @@ const MIN_SESSION_DIVISOR: u64 = 8;
 /// The maximum size of each part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryBudget {
-    /// The block cache.
     pub block_cache: ByteSize,
     /// One memtable of the state.
     pub write_buffer: ByteSize,
     /// One memtable of the log.
     pub log_buffer: ByteSize,
-    /// The Raft entry cache.
     pub raft_entry_cache: ByteSize,
-    /// Pending writes.
     pub pending_writes: ByteSize,
     /// Buffers of connections, for each of the two limits.
     pub connections: ByteSize,
@@ -54,15 +51,12 @@ pub struct MemoryBudget {
 /// Parts whose size is set individually.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MemoryOverrides {
-    /// The block cache.
     pub block_cache: Option<ByteSize>,
     /// One memtable of the state.
     pub write_buffer: Option<ByteSize>,
     /// One memtable of the log.
     pub log_buffer: Option<ByteSize>,
-    /// The Raft entry cache.
     pub raft_entry_cache: Option<ByteSize>,
-    /// Pending writes.
     pub pending_writes: Option<ByteSize>,
     /// Buffers of connections, for each of the two limits.
     pub connections: Option<ByteSize>,

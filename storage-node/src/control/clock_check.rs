@@ -21,11 +21,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Compares clocks until the node's clock agrees with the others, here or in a response of the
 /// metadata leader. A cluster of one node has nothing to compare with.
-pub async fn confirm_clock(link: Arc<MetaClient>, clocks: NodeClock) {
+pub async fn confirm_clock(meta_client: Arc<MetaClient>, clocks: NodeClock) {
     while clocks.agreed_ms().is_none() {
-        let addresses = link.candidates();
+        let addresses = meta_client.candidates();
         let began = clock::now();
-        let responses = future::join_all(addresses.iter().map(|address| request_time(&link, address))).await;
+        let responses =
+            future::join_all(addresses.iter().map(|address| request_time(&meta_client, address))).await;
         let times: Vec<(u64, u64)> =
             responses.into_iter().flatten().map(|response| (response.wall_ms, response.agreed_ms)).collect();
         if !times.is_empty() {
@@ -37,8 +38,8 @@ pub async fn confirm_clock(link: Arc<MetaClient>, clocks: NodeClock) {
     }
 }
 
-async fn request_time(link: &MetaClient, address: &str) -> Option<ClockResponse> {
-    let call = link.call_at(address, ClockRequest::NAME, Bytes::new(), REQUEST_TIMEOUT);
+async fn request_time(meta_client: &MetaClient, address: &str) -> Option<ClockResponse> {
+    let call = meta_client.call_at(address, ClockRequest::NAME, Bytes::new(), REQUEST_TIMEOUT);
     let reply = tokio::time::timeout(REQUEST_TIMEOUT, call).await.ok()?.ok()?;
     ClockResponse::decode(reply.response).ok().filter(|times| times.wall_ms > 0)
 }

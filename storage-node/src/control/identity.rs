@@ -53,12 +53,7 @@ const NODE_FILES: [&str; 6] = [IDENTITY, SETTINGS, "raft", "state", "scratch", "
 pub enum FolderError {
     /// An I/O error.
     #[error("cannot access {path} in the data folder: {source}", path = path.display())]
-    Io {
-        /// The path.
-        path: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
     /// Another process uses it.
     #[error("the data folder {path} is in use by another node process: each node needs its own folder", path = .0.display())]
     InUse(PathBuf),
@@ -100,26 +95,15 @@ pub enum FolderError {
     NotEncrypted(PathBuf),
     /// The key file cannot be read.
     #[error("cannot read the encryption key {file}: {source}", file = file.display())]
-    KeyFile {
-        /// The file.
-        file: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
+    KeyFile { file: PathBuf, source: io::Error },
     /// The key is not valid for this folder.
     #[error("cannot use the encryption key {file}: {source}", file = file.display())]
-    Key {
-        /// The file.
-        file: PathBuf,
-        /// The reason.
-        source: KeyError,
-    },
+    Key { file: PathBuf, source: KeyError },
     /// The folder belongs to another cluster.
     #[error("the data folder {path} belongs to cluster {mine}, not to {other}: use a separate folder for each cluster", path = path.display())]
     OtherCluster {
         /// The folder.
         path: PathBuf,
-        /// The cluster of the folder.
         mine: ClusterId,
         /// The cluster that the node tried to use.
         other: ClusterId,
@@ -129,7 +113,6 @@ pub enum FolderError {
 /// The identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The node id.
     pub node: NodeId,
     /// The cluster id, once the node belongs to a cluster.
     pub cluster: Option<ClusterId>,
@@ -257,7 +240,6 @@ impl DataFolder {
         }
     }
 
-    /// The path of the folder.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -267,7 +249,6 @@ impl DataFolder {
         self.path.join("raft")
     }
 
-    /// The folder of the state.
     pub fn state(&self) -> PathBuf {
         self.path.join("state")
     }
@@ -349,7 +330,6 @@ impl DataFolder {
         }))
     }
 
-    /// Writes the identity.
     pub fn write_identity(&self, identity: &Identity) -> Result<(), FolderError> {
         let _writing = self.writing.lock();
         self.write(identity)

@@ -21,7 +21,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A cluster, as seen by a node that does not belong to it yet.
 #[derive(Debug, Clone)]
 pub struct ClusterInfo {
-    /// The id of the cluster.
     pub cluster: ClusterId,
     /// The peer addresses of its nodes.
     pub peers: Vec<String>,

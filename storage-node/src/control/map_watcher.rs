@@ -23,7 +23,6 @@ const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Keeps a node's map cache up to date.
 pub struct MapWatcher {
-    /// The cluster.
     pub cluster: ClusterId,
     /// This node.
     pub node: NodeId,
@@ -31,7 +30,6 @@ pub struct MapWatcher {
     pub meta_client: Arc<MetaClient>,
     /// This node's replicas.
     pub groups: Arc<Groups>,
-    /// The map cache.
     pub map: watch::Sender<Arc<MapCache>>,
     /// Requests for a refresh of the map.
     pub map_refresh: Arc<MapRefresh>,

@@ -310,7 +310,7 @@ mod tests {
     use crate::raft::tests::replica_node::members;
     use crate::raft::tests::{DEADLINE, eventually};
 
-    fn link_of(host: &Host, known: Vec<String>) -> Arc<MetaClient> {
+    fn client_of(host: &Host, known: Vec<String>) -> Arc<MetaClient> {
         let map = watch::Sender::new(Arc::default()).subscribe();
         MetaClient::new(
             ClusterId::from_bytes(&[1; 16]).unwrap(),
@@ -332,10 +332,10 @@ mod tests {
             hosts.push(host);
         }
         hosts[0].groups.get(PartitionId::META).unwrap().initialize(members(1..=3)).await.unwrap();
-        let links: Vec<_> = hosts.iter().map(|host| link_of(host, Vec::new())).collect();
+        let clients: Vec<_> = hosts.iter().map(|host| client_of(host, Vec::new())).collect();
         let mut leader = None;
         eventually("there is a leader", || {
-            leader = links.iter().position(|link| link.is_leader());
+            leader = clients.iter().position(|client| client.is_leader());
             leader.is_some()
         })
         .await;
@@ -350,7 +350,7 @@ mod tests {
         for (_, other) in hosts.iter().enumerate().filter(|(at, _)| *at != leader) {
             other.stop().await;
         }
-        eventually("it has noticed the lost quorum", || !links[leader].is_leader()).await;
+        eventually("it has noticed the lost quorum", || !clients[leader].is_leader()).await;
         assert!(groups.get(PartitionId::META).unwrap().is_leader(), "Raft still reports it as the leader");
         assert!(
             gathered.view().reports().last_report(node).is_some(),
@@ -363,12 +363,12 @@ mod tests {
     #[tokio::test]
     async fn a_replica_that_a_repair_has_replaced_is_not_the_metadata_leader() {
         let host = Host::start(1, &Arc::default()).await;
-        let (groups, link) = (&host.groups, link_of(&host, Vec::new()));
+        let (groups, client) = (&host.groups, client_of(&host, Vec::new()));
         let replica = || groups.get(PartitionId::META).unwrap();
         groups.create_meta(ReplicaId(1)).await.unwrap();
         replica().initialize(members(1..=1)).await.unwrap();
         let old = replica().applied().meta();
-        eventually("it is the leader", || link.is_leader_with(&old)).await;
+        eventually("it is the leader", || client.is_leader_with(&old)).await;
 
         let ownership = groups.stop_damaged(&[PartitionId::META].into(), &[]).await.unwrap();
         groups.erase_stopped(&[]).await.unwrap();
@@ -378,8 +378,8 @@ mod tests {
         groups.install(&damaged, copy).await.unwrap();
 
         let new = replica().applied().meta();
-        eventually("the new replica is the leader", || link.is_leader_with(&new)).await;
-        assert!(!link.is_leader_with(&old));
+        eventually("the new replica is the leader", || client.is_leader_with(&new)).await;
+        assert!(!client.is_leader_with(&old));
         host.stop().await;
     }
 
@@ -387,9 +387,9 @@ mod tests {
     #[tokio::test]
     async fn a_node_does_not_call_itself_if_others_name_it_as_the_leader() {
         let host = Host::start(1, &Arc::default()).await;
-        let link = link_of(&host, vec!["127.0.0.1:1".to_owned()]);
-        link.note_leader("127.0.0.1:2");
-        assert_eq!(link.candidates(), ["127.0.0.1:1"]);
+        let client = client_of(&host, vec!["127.0.0.1:1".to_owned()]);
+        client.note_leader("127.0.0.1:2");
+        assert_eq!(client.candidates(), ["127.0.0.1:1"]);
         host.stop().await;
     }
 
@@ -397,10 +397,10 @@ mod tests {
     async fn a_call_ends_when_this_node_becomes_the_metadata_leader() {
         let host = Host::start(1, &Arc::default()).await;
         let meta = host.groups.create_meta(ReplicaId(1)).await.unwrap();
-        let link = link_of(&host, vec!["127.0.0.1:1".to_owned()]);
+        let client = client_of(&host, vec!["127.0.0.1:1".to_owned()]);
         let began = clock::now();
         // The call starts first, when there is no leader yet.
-        let call = link.call("Status", Bytes::new(), &Effect::ReadOnly, began + DEADLINE);
+        let call = client.call("Status", Bytes::new(), &Effect::ReadOnly, began + DEADLINE);
         let (result, initialized) = tokio::join!(call, meta.initialize(members([1])));
         initialized.unwrap();
         assert!(is_not_leader(&result.unwrap_err()));

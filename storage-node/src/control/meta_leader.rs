@@ -73,7 +73,6 @@ impl ClusterView {
         self.observed().alive()
     }
 
-    /// The reports.
     pub fn reports(&self) -> &Reports {
         &self.reports
     }
@@ -150,16 +149,16 @@ impl MetaLeader {
         let leading = self.groups.get(PartitionId::META).and_then(|group| group.leading_term());
         let term = leading.unwrap_or_default();
         let now_ms = self.now_ms();
-        let mut gathered = self.reports.lock();
-        if gathered.term != term {
+        let mut current = self.reports.lock();
+        if current.term != term {
             // Reports from an earlier term are discarded.
-            *gathered = TermReports {
+            *current = TermReports {
                 reports: Reports::starting_at(now_ms),
                 problems: ProblemList::continuing(self.reported_problems(), now_ms),
                 term,
             };
         }
-        ClusterView { reports: gathered.reports.clone(), now_ms }
+        ClusterView { reports: current.reports.clone(), now_ms }
     }
 
     /// Updates the list of problems, and returns it. This must happen regularly, because the list
@@ -278,13 +277,13 @@ impl MetaLeader {
 
     async fn wait_until(&self, deadline: Instant, condition: impl Fn(&ClusterView) -> bool) {
         loop {
-            let heard = self.report_received.notified();
+            let notified = self.report_received.notified();
             if condition(&self.view()) || clock::now() >= deadline {
                 return;
             }
             // Check again without a new report too, because nodes become silent.
             let next_check = deadline.min(clock::now() + Duration::from_millis(100));
-            let _ = tokio::time::timeout_at(next_check, heard).await;
+            let _ = tokio::time::timeout_at(next_check, notified).await;
         }
     }
 
@@ -304,9 +303,9 @@ impl MetaLeader {
         let known = report.leaders_known;
         let view = self.view();
         let problems = {
-            let mut gathered = self.reports.lock();
-            gathered.reports.record(node, report, self.now_ms());
-            gathered.problems.problems().to_vec()
+            let mut current = self.reports.lock();
+            current.reports.record(node, report, self.now_ms());
+            current.problems.problems().to_vec()
         };
         self.report_received.notify_waiters();
         let alive = view.alive();

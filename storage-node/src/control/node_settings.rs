@@ -61,15 +61,15 @@ impl SharedSettings {
     pub fn update(
         &self,
         running: &NodeConfig,
-        kept: &CachedSettings,
+        cached: &CachedSettings,
     ) -> Result<NodeConfig, cluster_settings::ClusterSettingError> {
         let next = cluster_settings::config_after_restart(
             running,
             &self.at_start.node_settings,
-            &kept.settings,
+            &cached.settings,
             &ThisMachine,
         )?;
-        let named: BTreeSet<_> = kept.settings.keys().chain(self.at_start.cached.settings.keys()).collect();
+        let named: BTreeSet<_> = cached.settings.keys().chain(self.at_start.cached.settings.keys()).collect();
         self.report.lock().pending_restart = cluster_settings::pending_restart(running, &next, &named);
         Ok(next)
     }

@@ -39,7 +39,7 @@ mod splitting;
 /// The scheduler of a cluster.
 pub struct Scheduler {
     meta: Arc<MetaLeader>,
-    link: Arc<MetaClient>,
+    meta_client: Arc<MetaClient>,
     groups: Arc<Groups>,
     node_calls: Arc<NodeCalls>,
     policy: MovePolicy,
@@ -58,13 +58,13 @@ impl Scheduler {
     /// Creates a scheduler. It is active while this node is the metadata leader.
     pub fn new(
         meta: Arc<MetaLeader>,
-        link: Arc<MetaClient>,
+        meta_client: Arc<MetaClient>,
         groups: Arc<Groups>,
         node_calls: Arc<NodeCalls>,
     ) -> Self {
         Self {
             meta,
-            link,
+            meta_client,
             groups,
             node_calls,
             policy: MovePolicy::default(),
@@ -168,7 +168,7 @@ impl Scheduler {
         gone: &BTreeSet<NodeId>,
     ) -> (&'a MoveRecord, bool) {
         let group = match leader {
-            Some(leader) => self.link.observe(leader, record.partition()).await,
+            Some(leader) => self.meta_client.observe(leader, record.partition()).await,
             None => None,
         };
         let attempts = self.attempts.get(&(record.id, record.stage)).copied().unwrap_or(0);
@@ -217,7 +217,7 @@ impl Scheduler {
             let group = self.groups.get(PartitionId(request.group))?;
             return Some(change_replicas(&group, request).await);
         }
-        self.link.change_replicas(leader, request).await
+        self.meta_client.change_replicas(leader, request).await
     }
 
     /// Starts the moves that drain nodes and replace lost ones, and records which nodes are drained.
@@ -274,7 +274,7 @@ impl Scheduler {
             let Some(step) = moves::repair_step(state, partition, &observed, &self.policy) else { continue };
             let Some(leader) = known.leader(partition.id) else { continue };
             // The report may be older than the end of the last move, so read the current state.
-            let Some(now) = self.link.observe(leader, partition.id).await else { continue };
+            let Some(now) = self.meta_client.observe(leader, partition.id).await else { continue };
             let observed = Observed { group: Some(&now), ..observed };
             if moves::repair_step(state, partition, &observed, &self.policy).as_ref() == Some(&step) {
                 tracing::info!(partition = %partition.id, ?step, "restoring the replicas of a group as in the map");

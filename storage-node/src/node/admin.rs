@@ -140,7 +140,7 @@ impl CalledNode<'_> {
         call: v1::TransferLeadersRequest,
     ) -> Result<v1::TransferLeadersResponse, Failure> {
         let member = self.member?;
-        let (node, _) = member.find_node(&call.node).ok_or_else(|| failure::unknown_node(&call.node))?;
+        let node = member.find_node(&call.node).ok_or_else(|| failure::unknown_node(&call.node))?;
         member.node_calls.call(node, &call, LEADER_TRANSFER_TIMEOUT * 2).await
     }
 

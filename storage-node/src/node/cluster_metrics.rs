@@ -56,7 +56,7 @@ impl Member {
             self.node_ids()
         } else {
             let found = self.find_node(&request.node);
-            vec![found.ok_or_else(|| failure::unknown_node(&request.node))?.0]
+            vec![found.ok_or_else(|| failure::unknown_node(&request.node))?]
         };
         let (table, limit) = (request.table.clone(), request.limit as usize);
         let responses: Vec<(NodeId, Option<ListSlowOperationsResponse>)> =

@@ -27,7 +27,6 @@ pub struct Databases {
     pub log: Arc<Log>,
     /// The applied state of all Raft groups.
     pub state: Arc<dyn StateEngine>,
-    /// The files of the state.
     pub files: Arc<dyn StateFiles>,
 }
 

@@ -7,7 +7,6 @@ use crate::raft::Groups;
 use crate::seams::clock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The timeout of a step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum pause after a step.
 const MIN_PAUSE: Duration = Duration::from_millis(1);

@@ -89,9 +89,7 @@ pub enum MemberError {
 
 /// A node's membership in its cluster.
 pub struct Member {
-    /// The cluster id.
     pub cluster: ClusterId,
-    /// The node id.
     pub node: NodeId,
     /// The replicas on this node.
     pub groups: Arc<Groups>,

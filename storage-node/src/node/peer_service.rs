@@ -63,15 +63,15 @@ impl PeerService {
         self,
         incoming: impl Stream<Item = io::Result<C>> + Send,
     ) -> impl Stream<Item = io::Result<PeekedConnection<C>>> + Send {
-        accept(incoming, move |link| {
-            tokio::spawn(self.clone().serve_connection(link));
+        accept(incoming, move |transport| {
+            tokio::spawn(self.clone().serve_connection(transport));
         })
     }
 
-    async fn serve_connection(self, link: FramedTransport) {
+    async fn serve_connection(self, transport: FramedTransport) {
         match self.member() {
-            Ok(member) => member.inbound.serve(link).await,
-            Err(status) => link.reject(status.message()).await,
+            Ok(member) => member.inbound.serve(transport).await,
+            Err(status) => transport.reject(status.message()).await,
         }
     }
 
@@ -143,14 +143,14 @@ impl Peer for PeerService {
         };
         let changes = group.applied().meta();
         let initial = (changes, Revision(request.from_revision), true);
-        let link = Arc::clone(&member.meta_client);
+        let meta_client = Arc::clone(&member.meta_client);
         let responses = stream::unfold(initial, move |(mut changes, known, first)| {
-            let link = Arc::clone(&link);
+            let meta_client = Arc::clone(&meta_client);
             async move {
                 if !first {
                     let _ = tokio::time::timeout(MAX_MAP_INTERVAL, changes.changed()).await;
                 }
-                if !link.is_leader_with(&changes) {
+                if !meta_client.is_leader_with(&changes) {
                     return None;
                 }
                 let state = changes.borrow_and_update().clone()?;

@@ -41,7 +41,6 @@ const REPORT_PAUSE_FACTOR: u32 = 10;
 
 /// Sends the reports of a node.
 pub struct Reporter {
-    /// The cluster.
     pub cluster: ClusterId,
     /// This node.
     pub node: NodeId,

@@ -68,7 +68,7 @@ impl Member {
         if map.revision() == Revision(0) {
             map = self.map_on_disk().map_or(map, Arc::new);
         }
-        let answering = Responder { node: self.node, version: env!("CARGO_PKG_VERSION").to_owned() };
+        let responder = Responder { node: self.node, version: env!("CARGO_PKG_VERSION").to_owned() };
         let (peers, reported) = (self.router.peers(), self.meta.reported_problems());
         let silence_ms = |node| {
             let milliseconds = |silence: Duration| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
@@ -77,7 +77,7 @@ impl Member {
             (!peers.is_responsive(node)).then(|| silence.unwrap_or(reported.ms_ago))
         };
         let own = self.meta.own_report();
-        local::status(&map, self.cluster, &answering, silence_ms, &own, reported.clone())
+        local::status(&map, self.cluster, &responder, silence_ms, &own, reported.clone())
     }
 
     /// The map in this node's replica of the metadata group. After a restart, there is no other one

@@ -9,7 +9,6 @@ use tracing_subscriber::{EnvFilter, reload};
 
 use crate::config::LogFormat;
 
-/// Logging.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Logging {
     /// The format of a log line.

@@ -72,7 +72,6 @@ pub struct Metrics {
     pub disk_usage_bytes: Gauge,
     /// The free space of the disk.
     pub disk_free_bytes: Gauge,
-    /// The size of the disk.
     pub disk_size_bytes: Gauge,
     /// 1 while writes are rejected because the disk is nearly full.
     pub disk_nearly_full: Gauge,

@@ -11,7 +11,6 @@ pub enum Protocol {
     Redis,
     /// The Redis protocol for clients that support Redis Cluster.
     RedisCluster,
-    /// The text protocol.
     Text,
 }
 

@@ -22,7 +22,6 @@ const MAX_RECENT: usize = 200;
 const MAX_RECENT_KEY_BYTES: usize = 256;
 /// The maximum number of lines per interval.
 const MAX_LINES: u32 = 10;
-/// The interval.
 const LINES_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum length of a key in a line.
 const MAX_KEY_BYTES: usize = 64;
@@ -46,13 +45,11 @@ pub struct SlowOperation<'a> {
     pub protocol: Protocol,
     /// The type of the operation.
     pub operation: Operation,
-    /// The table.
     pub table: &'a str,
     /// The key. Of several keys: the first.
     pub key: &'a [u8],
     /// The size of the request.
     pub bytes: usize,
-    /// The outcome.
     pub outcome: Outcome,
     /// The total duration.
     pub took: Duration,

@@ -73,7 +73,6 @@ pub enum Trace {
     /// No trace yet.
     #[default]
     None,
-    /// A trace that is not sampled.
     NotSampled,
     /// A sampled trace, with the parent span.
     Sampled(Box<SpanContext>),
@@ -217,7 +216,6 @@ impl Span {
         self.span.set_attribute(KeyValue::new(name, value));
     }
 
-    /// Ends the span.
     pub fn end(mut self, outcome: Outcome) {
         self.set_attribute("trilith.outcome", outcome.label());
         if matches!(outcome, Outcome::Failed | Outcome::Unknown) {

@@ -31,7 +31,6 @@ pub enum BadEntry {
     Damaged(&'static str),
 }
 
-/// Encodes an entry.
 pub fn encode_entry(entry: &Entry) -> Bytes {
     let length = match &entry.payload {
         EntryPayload::Normal(data) => data.0.len(),

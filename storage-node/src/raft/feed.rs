@@ -89,7 +89,7 @@ struct QueueState {
 pub struct Subscription {
     feed: Arc<Feed>,
     queue: Arc<Queue>,
-    follower: u64,
+    subscriber: u64,
 }
 
 impl Feed {
@@ -138,7 +138,6 @@ impl Feed {
         self.index.lock().queues().for_each(|queue| queue.wake());
     }
 
-    /// Whether the feed is closed.
     pub fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
     }
@@ -169,7 +168,7 @@ impl Feed {
         if !std::mem::replace(&mut index.running, true) {
             tokio::spawn(Arc::clone(self).dispatch());
         }
-        Subscription { feed: Arc::clone(self), queue, follower: subscriber }
+        Subscription { feed: Arc::clone(self), queue, subscriber }
     }
 
     /// Dispatches changes as long as there are subscribers.
@@ -211,10 +210,10 @@ impl Feed {
         }
     }
 
-    fn unsubscribe(&self, queue: &Arc<Queue>, follower: u64) {
+    fn unsubscribe(&self, queue: &Arc<Queue>, subscriber: u64) {
         let mut index = self.index.lock();
         let mut state = queue.state.lock();
-        state.subscribers.remove(&follower);
+        state.subscribers.remove(&subscriber);
         if state.subscribers.is_empty() {
             state.clear();
             drop(state);
@@ -378,7 +377,7 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.feed.unsubscribe(&self.queue, self.follower);
+        self.feed.unsubscribe(&self.queue, self.subscriber);
     }
 }
 

@@ -105,9 +105,7 @@ impl From<StateError> for GroupError {
 
 /// The configuration and dependencies of a replica.
 pub struct StartOptions {
-    /// The id of its group.
     pub group: PartitionId,
-    /// The id of the replica.
     pub replica: ReplicaId,
     /// The initial state, used if the replica has no records yet.
     pub bootstrap: Bootstrap,
@@ -133,9 +131,7 @@ pub struct StartOptions {
 
 /// A running replica of a group.
 pub struct Group {
-    /// The id of its group.
     pub group: PartitionId,
-    /// The id of the replica.
     pub replica: ReplicaId,
     raft: RaftHandle,
     engine: Arc<dyn StateEngine>,
@@ -171,9 +167,7 @@ pub enum StartError {
     /// Raft rejected the state on disk.
     #[error("replica {replica} of partition {group} cannot start: {why}")]
     Raft {
-        /// The group.
         group: PartitionId,
-        /// The replica.
         replica: ReplicaId,
         /// The error of Raft.
         why: String,

@@ -73,7 +73,6 @@ pub type Ownership = Arc<tokio::sync::RwLock<()>>;
 
 /// The dependencies of [`Groups`].
 pub struct Parts {
-    /// The id of this node.
     pub node: NodeId,
     /// The log of all groups.
     pub log: Arc<Log>,
@@ -105,14 +104,7 @@ pub enum GroupsError {
     State(#[from] StateError),
     /// A replica's record is damaged.
     #[error("the record of replica {replica} of partition {group} is damaged: {why}")]
-    Record {
-        /// The group.
-        group: PartitionId,
-        /// The replica.
-        replica: ReplicaId,
-        /// The error.
-        why: String,
-    },
+    Record { group: PartitionId, replica: ReplicaId, why: String },
 }
 
 impl GroupsError {
@@ -293,13 +285,13 @@ impl Groups {
         let missing = desired.into_values().filter(|(partition, _)| self.get(partition.id).is_none());
         let made = stream::iter(missing)
             .map(|(partition, replica)| async move {
-                let Some(birth) = bootstrap_of(map, &partition) else { return Ok(()) };
+                let Some(bootstrap) = bootstrap_of(map, &partition) else { return Ok(()) };
                 let beginning = match map.has_initial_state(partition.id, self.parts.node) {
                     true if map.restore(partition.table).is_some() => InitialState::FromBackup,
                     true => InitialState::FromSplit,
                     false => InitialState::Empty,
                 };
-                self.create(partition.id, replica, map.revision(), birth, beginning).await
+                self.create(partition.id, replica, map.revision(), bootstrap, beginning).await
             })
             .buffer_unordered(MAX_CONCURRENT_STARTS);
         let made: Vec<_> = made.collect().await;
@@ -318,13 +310,13 @@ impl Groups {
                 self.uninitialized.lock().remove(&id);
                 continue;
             };
-            let Some(birth) = map.bootstrap(id) else { continue };
-            let voters: BTreeMap<u64, ReplicaLocation> = birth
+            let Some(bootstrap) = map.bootstrap(id) else { continue };
+            let voters: BTreeMap<u64, ReplicaLocation> = bootstrap
                 .replicas
                 .iter()
                 .map(|replica| (replica.id.0, ReplicaLocation { node: replica.node }))
                 .collect();
-            if birth.has_initial_state {
+            if bootstrap.has_initial_state {
                 self.uninitialized.lock().remove(&id);
                 continue;
             }
@@ -333,7 +325,7 @@ impl Groups {
                 self.uninitialized.lock().insert(id, clock::now());
                 continue;
             }
-            let first = birth.replicas.first().is_some_and(|replica| replica.id == group.replica);
+            let first = bootstrap.replicas.first().is_some_and(|replica| replica.id == group.replica);
             let is_initialized = !voters.contains_key(&group.replica.0)
                 || group.is_initialized()
                 || (first || since.elapsed() > FIRST_REPLICA_TIMEOUT)
@@ -669,16 +661,16 @@ fn bootstrap_of(map: &MapCache, partition: &Partition) -> Option<Bootstrap> {
 
 /// The descriptor with which new replicas of a partition begin.
 pub fn first_descriptor(map: &MapCache, partition: PartitionId) -> Option<Descriptor> {
-    let birth = map.bootstrap(partition)?;
-    let table = map.map().tables.get(&birth.table)?;
+    let bootstrap = map.bootstrap(partition)?;
+    let table = map.map().tables.get(&bootstrap.table)?;
     Some(Descriptor {
-        table: birth.table,
+        table: bootstrap.table,
         bucket_count: table.buckets,
-        buckets: birth.buckets,
-        epoch: birth.epoch,
-        reshaped_at: birth.reshaped_at,
+        buckets: bootstrap.buckets,
+        epoch: bootstrap.epoch,
+        reshaped_at: bootstrap.reshaped_at,
         frozen_for: None,
-        version_floor: birth.version_floor,
+        version_floor: bootstrap.version_floor,
     })
 }
 

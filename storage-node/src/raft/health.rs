@@ -34,7 +34,6 @@ pub enum Health {
 pub struct PinnedEntry {
     /// The id in the command.
     pub id: u64,
-    /// The state.
     pub state: Arc<dyn PinnedState>,
     /// What the partition owned. None for the meta group.
     pub owned: Option<Descriptor>,

@@ -109,7 +109,6 @@ impl Log {
         Self::with_engine(Arc::new(segments), options)
     }
 
-    /// A log in memory.
     pub fn in_memory() -> Result<Arc<Self>, LogError> {
         Self::with_engine(Arc::new(MemoryEngine::default()), &LogOptions::default())
     }
@@ -196,7 +195,6 @@ impl Log {
         self.records.lock().values().cloned().collect()
     }
 
-    /// The record of a replica.
     pub fn replica_record(&self, replica: ReplicaId) -> Result<ReplicaRecord, LogError> {
         self.records.lock().get(&replica).cloned().ok_or(LogError::UnknownReplica { replica })
     }

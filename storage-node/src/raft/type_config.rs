@@ -71,7 +71,6 @@ pub struct EntryResults(pub Vec<CommandResult>);
 /// connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReplicaLocation {
-    /// The node.
     pub node: NodeId,
 }
 

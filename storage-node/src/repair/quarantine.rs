@@ -43,7 +43,6 @@ impl Quarantine {
         Self::State(numbers.max().unwrap_or(0) + 1)
     }
 
-    /// The path.
     pub fn path(self, folder: &DataFolder) -> PathBuf {
         folder.path().join(FOLDER).join(match self {
             Self::State(number) => format!("state-{number}"),

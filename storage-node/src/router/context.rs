@@ -17,7 +17,6 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The context of an operation. It always names the caller, whose rights the router checks.
 #[derive(Debug, Clone)]
 pub struct Context {
-    /// The caller.
     pub caller: Caller,
     /// The protocol of the request.
     pub protocol: Protocol,

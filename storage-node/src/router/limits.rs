@@ -43,7 +43,6 @@ impl Limits {
         self.check_inner(kind, Some(Inner::Transactions))
     }
 
-    /// Checks a key.
     pub fn check_key(&self, key: &[u8]) -> Result<(), Failure> {
         if key.is_empty() {
             return Err(failure::invalid("a key must not be empty"));

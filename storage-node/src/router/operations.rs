@@ -46,7 +46,6 @@ const MAX_RETRY_DELAY_MS: u64 = 100;
 
 /// Everything that the router needs.
 pub struct Parts {
-    /// The cluster.
     pub cluster: ClusterId,
     /// This node.
     pub node: NodeId,
@@ -170,7 +169,6 @@ impl Router {
         &self.parts.metrics
     }
 
-    /// The cluster.
     pub fn cluster(&self) -> ClusterId {
         self.parts.cluster
     }
@@ -257,7 +255,6 @@ impl Router {
         }
     }
 
-    /// Runs an operation.
     pub async fn run<O: TypedOperation>(
         self: &Arc<Self>,
         context: &Context,

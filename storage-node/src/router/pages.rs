@@ -105,7 +105,6 @@ struct Part {
     more: bool,
 }
 
-/// The merged page.
 struct MergedPage {
     memory: PartialResults,
     /// The size of the items.

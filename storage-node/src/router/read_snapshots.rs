@@ -43,9 +43,7 @@ const HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The state of a partition at one point in time.
 #[derive(Debug)]
 pub struct ReadSnapshot {
-    /// The partition.
     pub group: PartitionId,
-    /// The pinned state.
     pub state: Arc<dyn PinnedState>,
     /// The buckets that the partition owned. May include more.
     pub owned: Descriptor,
@@ -113,12 +111,10 @@ impl ReadSnapshots {
         self.sets.lock().remove(id);
     }
 
-    /// Releases all read snapshots.
     pub fn release_all(&self) {
         self.sets.lock().clear();
     }
 
-    /// Releases expired read snapshots.
     pub fn release_expired(&self, now: Instant) {
         self.sets.lock().retain(|_, held| held.expires > now);
     }
@@ -133,7 +129,6 @@ impl ReadSnapshots {
 pub(super) struct SnapshotHandle {
     /// Empty: the page uses no held snapshot.
     pub(super) id: Bytes,
-    /// Whether this is the first page, which creates the snapshot.
     pub(super) is_first_page: bool,
     ttl_ms: u64,
 }

@@ -219,7 +219,6 @@ pub enum FromKey {
 }
 
 impl FromKey {
-    /// After this key.
     pub fn after(key: &[u8]) -> Self {
         Self::At(scan::next_key(key))
     }

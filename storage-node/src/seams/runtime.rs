@@ -49,7 +49,6 @@ pub fn random_between(low: u64, high: u64) -> u64 {
     RANDOM.with_borrow_mut(|random| random.random_range(low..=high.max(low)))
 }
 
-/// A random UUID.
 pub fn random_uuid() -> Uuid {
     let mut bytes = [0; 16];
     RANDOM.with_borrow_mut(|random| random.fill(&mut bytes));

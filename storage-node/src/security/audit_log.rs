@@ -31,7 +31,6 @@ pub struct Refusal {
     pub user: String,
     /// The address of the client, if it is known.
     pub client: Option<IpAddr>,
-    /// The protocol.
     pub protocol: &'static str,
     /// The message that the client gets.
     pub reason: String,

@@ -54,13 +54,11 @@ pub enum TokenError {
     /// It has expired.
     #[error("the token has expired")]
     Expired,
-    /// It is not valid yet.
     #[error("the token is not valid yet: compare the clocks of the nodes and the API server")]
     NotValidYet,
     /// It is valid for too long.
     #[error("the token is valid for more than an hour: reduce expirationSeconds to 3600")]
     LongLived,
-    /// Its signature is wrong.
     #[error("the signature of the token is wrong")]
     WrongSignature,
 }

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use state_machine::engine::StateResult;
 use state_machine::keys::KeyRange;
 
-/// A file of the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateFile {
     /// Newer files have higher numbers.

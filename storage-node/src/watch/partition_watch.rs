@@ -64,15 +64,12 @@ impl WatchedInterest {
 pub struct WatchedPartition {
     /// The partition's id.
     pub id: PartitionId,
-    /// Its table.
     pub table: TableId,
     /// The number of buckets of the table.
     pub bucket_count: BucketCount,
-    /// The buckets of the partition.
     pub buckets: BucketRange,
 }
 
-/// A batch of events.
 #[derive(Debug, Default)]
 pub struct EventBatch {
     /// The events in order.
@@ -102,7 +99,6 @@ pub struct PartitionWatch {
     partition: WatchedPartition,
     group: Arc<Group>,
     signal: Arc<Signal>,
-    /// The position.
     positions: Vec<RangePosition>,
     interests: BTreeMap<u64, WatchedInterest>,
     subscriptions: BTreeMap<u64, Subscription>,
@@ -226,7 +222,6 @@ impl PartitionWatch {
         self.interests.remove(&id);
     }
 
-    /// The position.
     pub fn positions(&self) -> &[RangePosition] {
         &self.positions
     }

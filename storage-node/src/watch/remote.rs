@@ -37,13 +37,9 @@ pub struct RemoteWatch {
 
 /// The request to the other node.
 pub struct RemoteWatchRequest {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The watched partition.
     pub partition: WatchedPartition,
-    /// The interests of the watch.
     pub interests: Vec<Wire>,
-    /// The position of the watch.
     pub positions: Vec<RangePosition>,
     /// If set, all items are sent first, as they are at this revision or later.
     pub items_from: Option<u64>,
@@ -97,7 +93,6 @@ impl RemoteWatch {
         Self { responses, task: tokio::spawn(receive).abort_handle(), positions }
     }
 
-    /// The position of the watch.
     pub fn positions(&self) -> &[RangePosition] {
         &self.positions
     }

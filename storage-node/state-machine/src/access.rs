@@ -135,7 +135,6 @@ impl fmt::Display for Action<'_> {
 /// The security mode and the users.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AccessPolicy {
-    /// The security mode.
     pub mode: SecurityMode,
     /// The users, by name.
     pub users: Arc<BTreeMap<String, User>>,

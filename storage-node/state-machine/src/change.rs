@@ -40,16 +40,13 @@ pub struct StoredChange {
 pub enum ChangeKind {
     /// A key was written.
     Put {
-        /// The key.
         key: Bytes,
-        /// The new item.
         item: StoredItem,
         /// The previous item, if there was one and the table keeps it.
         before: Option<StoredItem>,
     },
     /// A key was removed.
     Removed {
-        /// The key.
         key: Bytes,
         /// Whether the item expired. Otherwise, a client deleted it.
         expired: bool,
@@ -149,7 +146,6 @@ impl StoredChange {
 }
 
 impl ChangeSet {
-    /// Encodes the changes.
     pub fn encode(&self) -> Bytes {
         let size: usize = self.changes.iter().map(StoredChange::size).sum();
         let mut out = BytesMut::with_capacity(9 + size);
@@ -203,12 +199,10 @@ impl ChangeRef {
         (at < set.changes.len()).then_some(Self { bucket, set, at })
     }
 
-    /// The change.
     pub fn change(&self) -> Option<&StoredChange> {
         self.set.changes.get(self.at)
     }
 
-    /// Its revision.
     pub fn revision(&self) -> u64 {
         self.change().map_or(0, |change| change.revision)
     }

@@ -24,7 +24,6 @@ pub enum Change {
     Put(Bytes, Bytes),
     /// Deletes a key.
     Delete(Bytes),
-    /// Deletes all keys of a range.
     DeleteRange(KeyRange),
 }
 
@@ -107,7 +106,6 @@ pub enum StateError {
     Damaged {
         /// The record.
         what: String,
-        /// The reason.
         why: String,
     },
 }

@@ -14,7 +14,6 @@ use crate::partition::split::SplitChild;
 use crate::partition::state::ApplyError;
 use crate::partition::{CommandResult, Descriptor, PartitionState, Progress};
 
-/// The state of a group.
 #[derive(Debug)]
 pub enum GroupState {
     /// A partition of a table.

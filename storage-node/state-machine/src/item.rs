@@ -21,7 +21,6 @@ pub struct StoredItem {
     pub expires_at_ms: u64,
     /// The type of the value, as a hint for clients that display it.
     pub content: ContentKind,
-    /// The value.
     pub value: Bytes,
 }
 
@@ -37,7 +36,6 @@ pub enum BadItem {
 }
 
 impl StoredItem {
-    /// Encodes the item.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(HEADER_BYTES + self.value.len());
         out.put_u8(FORMAT << 4 | self.content as u8);

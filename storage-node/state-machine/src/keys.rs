@@ -237,7 +237,6 @@ pub fn format() -> Bytes {
     head(RESERVED_TABLE, 0, FORMAT, 0).freeze()
 }
 
-/// A record of a group.
 pub fn group_record(group: PartitionId, record: GroupRecord) -> Bytes {
     let mut out = head(RESERVED_TABLE, 0, GROUP, 9);
     out.put_u64(group.0);

@@ -30,7 +30,6 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Encodes the membership.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         self.write(&mut out);
@@ -90,7 +89,6 @@ pub struct MembershipRecord {
 }
 
 impl MembershipRecord {
-    /// Encodes the record.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u8(FORMAT);
@@ -105,7 +103,6 @@ impl MembershipRecord {
         out.freeze()
     }
 
-    /// Decodes a record.
     pub fn decode(mut bytes: &[u8]) -> Result<Self, InvalidMembership> {
         fn position(bytes: &mut &[u8]) -> Result<Option<LogPosition>, InvalidMembership> {
             let truncated = |_| InvalidMembership("truncated position in a membership record");

@@ -5,12 +5,10 @@
 pub struct LogPosition {
     /// The term in which the entry was proposed.
     pub term: u64,
-    /// The index in the log.
     pub index: u64,
 }
 
 impl LogPosition {
-    /// Creates a position.
     pub const fn new(term: u64, index: u64) -> Self {
         Self { term, index }
     }

@@ -45,7 +45,6 @@ pub struct SystemRun<'a> {
     pub settings: &'a RunSettings,
     /// The round, from 1.
     pub round: usize,
-    /// The system.
     pub system: System,
     /// Value size in bytes.
     pub value_size: usize,

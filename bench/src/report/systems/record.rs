@@ -9,7 +9,6 @@ use crate::load::latency::LatencySummary;
 /// Above this CPU usage of unrelated processes, a result is not reliable.
 pub const MAX_OTHER_CPU_PERCENT: f64 = 10.0;
 
-/// The mix of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OperationMix {
     /// Only puts.
@@ -24,7 +23,6 @@ impl OperationMix {
     /// All mixes, in the order of the page.
     pub const ALL: [Self; 3] = [Self::Puts, Self::Gets, Self::Mix];
 
-    /// The share of reads.
     pub fn read_share(self) -> f64 {
         match self {
             Self::Puts => 0.0,
@@ -47,7 +45,6 @@ impl fmt::Display for OperationMix {
 /// The parameters of a load. Systems are compared in the same scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scenario {
-    /// The mix of operations.
     pub mix: OperationMix,
     /// Bytes of a value.
     pub value_size: usize,
@@ -62,7 +59,6 @@ pub struct Record {
     pub round: usize,
     /// The name of the system on the page, without commas.
     pub system: String,
-    /// The scenario.
     pub scenario: Scenario,
     /// Operations per second.
     pub per_second: f64,

@@ -36,7 +36,6 @@ pub struct Events {
 }
 
 impl Events {
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let request = ListEventsRequest {
             kinds: self.kind.into_iter().map(i32::from).collect(),

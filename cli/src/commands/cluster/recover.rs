@@ -56,7 +56,6 @@ pub struct Recover {
 }
 
 impl Recover {
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         if self.metadata {
             if !self.recover_metadata(global, out).await? {

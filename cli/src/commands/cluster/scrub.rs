@@ -36,7 +36,6 @@ pub struct Scrub {
 }
 
 impl Scrub {
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let admin = global.connect().await?.admin();
         let mut response = admin.scrub(ScrubRequest { start: !self.status, force: self.force }).await?;

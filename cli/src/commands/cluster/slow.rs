@@ -34,7 +34,6 @@ pub struct Slow {
 }
 
 impl Slow {
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let table = if global.table_is_given { global.table.clone() } else { String::new() };
         let request = ListSlowOperationsRequest { table, node: self.node, limit: self.limit };

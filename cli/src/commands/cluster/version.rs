@@ -23,7 +23,6 @@ pub struct Version {
 }
 
 impl Version {
-    /// Runs the command.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
         let admin = global.connect().await?.admin();
         let mut status = admin.status(StatusRequest::default()).await?;

@@ -66,7 +66,6 @@ struct Plan<'a> {
 }
 
 impl Apply {
-    /// Runs the command.
     pub async fn run(self, admin: &Admin, out: &mut Output) -> anyhow::Result<Exit> {
         let text = std::fs::read_to_string(&self.file);
         let text = text.with_context(|| format!("cannot read {}", self.file.display()))?;

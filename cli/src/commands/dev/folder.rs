@@ -15,7 +15,6 @@ use crate::output::note;
 
 /// How long to wait until nodes of an earlier run have exited.
 const PREVIOUS_NODES_TIMEOUT: Duration = Duration::from_secs(10);
-/// The file with the port offset.
 const PORT_OFFSET_FILE: &str = "port-offset";
 
 /// A locked data folder. The operating system releases the lock when this process exits.

@@ -21,7 +21,6 @@ use crate::output::{Format, Output, note};
 pub enum Target {
     /// Standard output. Such an export cannot be resumed.
     Output(Output),
-    /// A file.
     File(PartialFile),
 }
 
@@ -39,7 +38,6 @@ pub struct PartialFile {
 pub struct ExportPosition {
     /// The exported table.
     pub table: String,
-    /// The format of the file.
     pub format: FileFormat,
     /// The prefix of the exported keys.
     pub prefix: Bytes,

@@ -31,7 +31,6 @@ pub struct Dispatcher {
     permits: Arc<Semaphore>,
 }
 
-/// The options of an import.
 #[derive(Debug, Clone, Copy)]
 pub struct ImportOptions {
     /// The condition of each write.

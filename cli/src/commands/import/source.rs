@@ -27,11 +27,9 @@ pub enum SourceKind {
 
 /// An open input.
 pub struct Source {
-    /// What it is.
     pub kind: SourceKind,
     /// Its name in messages.
     pub name: String,
-    /// Its reader.
     pub reader: Box<dyn ItemReader>,
     /// Where reading begins.
     pub from: Position,

@@ -24,7 +24,6 @@ pub struct Chunk {
     pub number: u64,
     /// The position of each operation in the file.
     pub places: Vec<Position>,
-    /// The operations.
     pub operations: Vec<Operation>,
     /// The permits for its size, released when the chunk is dropped.
     pub permits: Option<OwnedSemaphorePermit>,

@@ -27,7 +27,6 @@ impl IndexFlags {
         self.index.into_iter().map(|index| index.0).collect()
     }
 
-    /// Whether the flag is given.
     pub fn are_given(&self) -> bool {
         !self.index.is_empty()
     }

@@ -18,7 +18,6 @@ pub struct RdbInput<R> {
 
 /// What a string begins with.
 enum Prefix {
-    /// Its length.
     Length(u64),
     /// The code of a special encoding.
     Encoding(u8),

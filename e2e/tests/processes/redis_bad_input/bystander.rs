@@ -27,7 +27,6 @@ pub struct Bystander {
     task: JoinHandle<anyhow::Result<Measurements>>,
 }
 
-/// The measurements.
 #[derive(Debug, Default)]
 pub struct Measurements {
     rounds: u64,

@@ -21,7 +21,6 @@ use super::{config_map, inputs, labels, names};
 pub const CONTAINER: &str = "node";
 /// The folder of the node's data.
 pub const DATA_FOLDER: &str = "/var/lib/trilith";
-/// The folder of the certificates.
 pub const CERTIFICATES_FOLDER: &str = "/etc/trilith-certificates";
 /// The folder of the credentials of backup stores.
 pub const BACKUP_CREDENTIALS_FOLDER: &str = "/etc/trilith-backup-credentials";

@@ -7,7 +7,6 @@ use crds::cluster::Listeners;
 pub struct Port {
     /// The name of the port in pods and Services, at most 15 characters.
     pub name: &'static str,
-    /// The port number.
     pub number: i32,
     /// The environment variable with the listen address.
     pub variable: &'static str,

@@ -34,7 +34,6 @@ pub enum Step {
     LabelClaim {
         /// The name of the claim.
         claim: String,
-        /// The node.
         node: NodeId,
     },
     /// Records whether the node on a claim only takes the place of a lost one.
@@ -83,7 +82,6 @@ pub enum Step {
     },
     /// Changes the number of pods in a pool's `StatefulSet`, or creates the `StatefulSet`.
     ScaleStatefulSet {
-        /// The pool.
         pool: String,
         /// The previous number of pods. None: there was no `StatefulSet`.
         from: Option<u32>,
@@ -92,7 +90,6 @@ pub enum Step {
     },
     /// Adds a pod for a temporary node, and records which machines the scheduler can choose.
     AddTemporaryPod {
-        /// The pool.
         pool: String,
         /// The new number of pods.
         to: u32,
@@ -101,7 +98,6 @@ pub enum Step {
     },
     /// Switches a pool's `StatefulSet` to the template of other inputs. This restarts no pods.
     SwitchTemplate {
-        /// The pool.
         pool: String,
         /// The hash of the inputs.
         to: String,
@@ -109,7 +105,6 @@ pub enum Step {
     /// Rolls a change back to the last good template. The hash of the change is recorded, so that
     /// it is not retried.
     RollBackTemplate {
-        /// The pool.
         pool: String,
         /// The hash of the change.
         failed: String,
@@ -118,7 +113,6 @@ pub enum Step {
     },
     /// Records the current template as the rollback target.
     RecordGoodTemplate {
-        /// The pool.
         pool: String,
         /// The hash of the template.
         inputs: String,
@@ -126,60 +120,42 @@ pub enum Step {
         cluster_version: u32,
     },
     /// Removes the rollback target, because pods crash with it.
-    ForgetGoodTemplate {
-        /// The pool.
-        pool: String,
-    },
+    ForgetGoodTemplate { pool: String },
     /// Deletes the `StatefulSet` of a pool without nodes.
-    DeleteStatefulSet {
-        /// The pool.
-        pool: String,
-    },
+    DeleteStatefulSet { pool: String },
     /// Creates the cluster on this pod.
-    Init {
-        /// The pod.
-        pod: String,
-    },
+    Init { pod: String },
     /// Joins a pod to the cluster.
-    Join {
-        /// The pod.
-        pod: String,
-    },
+    Join { pod: String },
     /// Starts to restore all data of a backup.
     Restore(Box<RestoreClusterRequest>),
     /// Drains a node.
     Drain {
-        /// The node.
         node: NodeId,
         /// The name of the node.
         name: String,
-        /// The reason.
         why: DrainReason,
     },
     /// Cancels the drain of a node.
     Undrain {
-        /// The node.
         node: NodeId,
         /// The name of the node.
         name: String,
     },
     /// Removes a drained node from the cluster. Its id is never reused.
     Remove {
-        /// The node.
         node: NodeId,
         /// The name of the node.
         name: String,
     },
     /// Transfers the leaders of a node to other nodes.
     TransferLeaders {
-        /// The node.
         node: NodeId,
         /// The name of the node.
         name: String,
     },
     /// Deletes a pod, so that its `StatefulSet` recreates it.
     RestartPod {
-        /// The pod.
         pod: String,
         /// The UID of the pod.
         uid: String,
@@ -189,7 +165,6 @@ pub enum Step {
     /// Restarts a pod so that the scheduler can choose another machine, and records first which
     /// machines it can choose.
     MovePod {
-        /// The pod.
         pod: String,
         /// The UID of the pod.
         uid: String,
@@ -203,7 +178,6 @@ pub enum Step {
     /// Restarts a pod with or without the process of its node, and records first for which nodes of
     /// the pool it does not run.
     FencePod {
-        /// The pod.
         pod: String,
         /// The UID of the pod.
         uid: String,
@@ -215,13 +189,9 @@ pub enum Step {
         fenced: BTreeSet<String>,
     },
     /// Deletes the record of tried machines.
-    ClearTriedMachines {
-        /// The pool.
-        pool: String,
-    },
+    ClearTriedMachines { pool: String },
     /// Force-deletes a pod on a lost machine.
     ForceDeletePod {
-        /// The pod.
         pod: String,
         /// The UID of the pod.
         uid: String,
@@ -232,14 +202,12 @@ pub enum Step {
     },
     /// Starts moves of replicas and leaders.
     StartMoves {
-        /// The moves.
         orders: Vec<Move>,
         /// Their descriptions for humans.
         lines: Vec<String>,
         /// The revision of the partition map that they were planned for.
         revision: u64,
     },
-    /// Cancels a move.
     CancelMove {
         /// The id of the move.
         id: u64,
@@ -290,13 +258,9 @@ pub enum Gate {
     /// A user has allowed that partitions lose their quorum. Nothing is checked.
     Forced,
     /// The node has no replicas.
-    Drained {
-        /// The node.
-        node: NodeId,
-    },
+    Drained { node: NodeId },
     /// Every Raft group keeps a quorum of caught-up replicas without the node.
     CanRestart {
-        /// The node.
         node: NodeId,
         /// Whether the node may still have leaders.
         with_leaders: bool,

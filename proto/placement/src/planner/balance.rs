@@ -23,7 +23,6 @@ pub(super) trait Loads {
     fn affected_nodes(&self, at: usize) -> Vec<NodeIndex>;
     /// The best item to move, except those in `used`.
     fn pick_item(&self, from: NodeIndex, to: NodeIndex, price: Cost, used: &[usize]) -> Option<usize>;
-    /// Moves an item.
     fn move_item(&mut self, at: usize, from: NodeIndex, to: NodeIndex);
     /// The planned moves whose only purpose is balance: item, source, target.
     fn balancing_moves(&self) -> Vec<(usize, NodeIndex, NodeIndex)>;

@@ -27,7 +27,6 @@ pub(super) struct PartitionReplicas {
     pub before: Vec<NodeIndex>,
     /// The nodes after the plan.
     pub after: Vec<NodeIndex>,
-    /// The node of the leader.
     pub leader: Option<NodeIndex>,
 }
 

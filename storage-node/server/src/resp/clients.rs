@@ -41,7 +41,6 @@ pub struct ClientState {
     pub name: String,
     /// The client library, as reported by the client.
     pub library: String,
-    /// The version of the client library.
     pub library_version: String,
     /// The selected table.
     pub table: String,

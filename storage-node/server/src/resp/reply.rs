@@ -12,7 +12,6 @@ pub enum Version {
     Resp3,
 }
 
-/// A reply.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
     /// A simple string, such as `OK`.
@@ -21,7 +20,6 @@ pub enum Reply {
     Error(String),
     /// An error that quotes bytes which may not be UTF-8.
     RawError(Bytes),
-    /// An integer.
     Integer(i64),
     /// A bulk string.
     Bulk(Bytes),
@@ -31,7 +29,6 @@ pub enum Reply {
     Null,
     /// A null; a null array in RESP2.
     NullArray,
-    /// An array.
     Array(Vec<Reply>),
     /// A map; in RESP2 an array with keys and values in turn.
     Map(Vec<(Reply, Reply)>),

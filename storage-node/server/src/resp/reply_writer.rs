@@ -26,7 +26,6 @@ pub struct ReplyWriter<'a> {
 
 /// The connection that replies are sent to.
 pub struct ReplyTarget<'a> {
-    /// The stream.
     pub stream: &'a mut Box<dyn Duplex>,
     /// Accounts for the memory of the connection.
     pub slot: &'a mut MemoryReservation,

@@ -22,7 +22,6 @@ pub fn ping(words: &[Bytes]) -> Result<Reply, Reply> {
     }
 }
 
-/// TIME
 #[expect(clippy::disallowed_methods, reason = "TIME returns the wall clock of this machine")]
 pub fn time() -> Reply {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -30,7 +29,6 @@ pub fn time() -> Reply {
     Reply::Array(vec![text(now.as_secs()), text(now.subsec_micros().into())])
 }
 
-/// HELLO
 pub fn hello(version: u8, id: u64, cluster: bool) -> Reply {
     let pair = |name: &'static str, value: Reply| (Reply::bulk(name), value);
     Reply::Map(vec![

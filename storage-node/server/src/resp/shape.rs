@@ -24,7 +24,6 @@ pub enum Shape {
     Count,
     /// An array with the value of each key, or null.
     Values,
-    /// The new number.
     Number,
     /// The new decimal number.
     Decimal,
@@ -34,9 +33,7 @@ pub enum Shape {
     Length,
     /// A range of the value, as in Redis: both ends included, negative offsets count from the end.
     Range(i64, i64),
-    /// The TTL in seconds.
     TtlSeconds,
-    /// The TTL in milliseconds.
     TtlMilliseconds,
     /// The expiry time, in seconds since 1970.
     ExpirySeconds,
@@ -63,7 +60,6 @@ pub enum Shape {
 /// Why an expiry time is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InvalidExpiry {
-    /// It is not an integer.
     NotAnInteger,
     /// It is in the past, or too far in the future.
     Invalid,

@@ -34,7 +34,6 @@ pub struct Subscriptions {
 pub struct Message {
     /// The matching pattern; `None` for a subscription to the channel itself.
     pub pattern: Option<Bytes>,
-    /// The channel.
     pub channel: Bytes,
     /// The message: the event or the key.
     pub payload: Bytes,
@@ -81,7 +80,6 @@ impl Subscriptions {
         };
     }
 
-    /// Removes a subscription.
     pub fn remove(&mut self, channel: &Bytes, pattern: bool) {
         if pattern {
             self.patterns.remove(channel)

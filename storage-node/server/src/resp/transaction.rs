@@ -21,7 +21,6 @@ const MAX_QUEUED_BYTES: usize = 16 << 20;
 /// The commands queued since MULTI.
 #[derive(Debug, Default)]
 pub struct Queue {
-    /// The commands.
     pub queued: Vec<QueuedCommand>,
     /// Whether a command was rejected when it was queued. EXEC then executes nothing.
     pub failed: bool,

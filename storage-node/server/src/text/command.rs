@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use super::line::Line;
 
-/// A command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// `AUTH|name|secret`

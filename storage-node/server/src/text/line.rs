@@ -38,7 +38,6 @@ pub struct Line {
 /// Why a line is invalid. The following lines can still be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LineError {
-    /// The line is too long.
     #[error("the line is longer than {0} bytes")]
     TooLong(usize),
     /// The line has too many fields.

@@ -65,7 +65,6 @@ pub struct PendingCommand {
     portion: MemoryReservation,
 }
 
-/// A finished command.
 struct FinishedCommand {
     answer: Response,
     keys: Vec<Bytes>,

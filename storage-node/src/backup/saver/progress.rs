@@ -111,7 +111,6 @@ impl SaveProgress {
         self.files.retain(|file| file.file.is_some());
     }
 
-    /// The progress as a response.
     pub fn response(&self) -> SaveBucketsResponse {
         let pending = self.files.iter().filter(|file| file.file.is_none());
         SaveBucketsResponse {

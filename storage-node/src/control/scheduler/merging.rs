@@ -141,7 +141,7 @@ impl Scheduler {
     /// Moves the replicas of both partitions to the same nodes.
     async fn gather(&self, merge: &Merge<'_>) -> Option<Stage> {
         let observe = async |partition: &Partition| match merge.known.leader(partition.id) {
-            Some(leader) => self.link.observe(leader, partition.id).await,
+            Some(leader) => self.meta_client.observe(leader, partition.id).await,
             None => None,
         };
         let (lower, upper) = tokio::join!(observe(merge.lower), observe(merge.upper));

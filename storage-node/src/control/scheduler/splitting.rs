@@ -66,7 +66,7 @@ impl Scheduler {
             let owned = report.descriptor.filter(|owned| owned.epoch >= epoch.0)?;
             Some(owned.reshaped_at)
         };
-        let Some(mut report) = self.link.observe(leader, partition.id).await else { return };
+        let Some(mut report) = self.meta_client.observe(leader, partition.id).await else { return };
         if split_at(&report).is_none() {
             self.flush_replicas(partition, alive).await;
             let BucketRange { last, .. } = partition.buckets;

@@ -190,7 +190,6 @@ impl Operations {
         InFlight { gauge }
     }
 
-    /// Records the duration of an operation.
     pub fn record_duration(&self, protocol: Protocol, operation: Operation, took: Duration) {
         self.seconds[protocol as usize][operation as usize].record(took);
     }

@@ -28,7 +28,6 @@ pub struct SpanMetrics {
 }
 
 impl SpanMetrics {
-    /// Registers the metrics.
     pub fn register(registry: &Registry) -> Self {
         let waiting = Arc::new(AtomicUsize::new(0));
         let shown = Arc::clone(&waiting);

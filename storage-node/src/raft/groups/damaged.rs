@@ -42,9 +42,7 @@ pub(super) struct StoppedReplica {
 /// The same for other modules.
 #[derive(Debug, Clone, Copy)]
 pub struct DamagedReplica {
-    /// Its group.
     pub group: PartitionId,
-    /// Its id.
     pub replica: ReplicaId,
     /// Whether its state is deleted, so that it waits for a copy.
     pub is_erased: bool,

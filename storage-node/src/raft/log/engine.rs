@@ -56,36 +56,23 @@ pub trait LogEngine: Send + Sync + 'static {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Record {
     /// Appends entries, in the order of their indexes.
-    Append {
-        /// The replica.
-        replica: ReplicaId,
-        /// The entries.
-        entries: Vec<Entry>,
-    },
+    Append { replica: ReplicaId, entries: Vec<Entry> },
     /// Stores the term, and the replica's vote in it.
-    Vote {
-        /// The replica.
-        replica: ReplicaId,
-        /// The vote.
-        vote: Vote,
-    },
+    Vote { replica: ReplicaId, vote: Vote },
     /// Stores the commit position.
     Committed {
-        /// The replica.
         replica: ReplicaId,
         /// The last committed entry.
         log_id: Option<LogId>,
     },
     /// Deletes the entries from an index on.
     Truncate {
-        /// The replica.
         replica: ReplicaId,
         /// The first index to delete.
         from: u64,
     },
     /// Deletes the entries up to an id, which is included.
     Purge {
-        /// The replica.
         replica: ReplicaId,
         /// The last entry to delete.
         log_id: LogId,
@@ -93,14 +80,10 @@ pub enum Record {
     /// Creates a replica or marks it as being destroyed.
     Replica(ReplicaRecord),
     /// Deletes everything that is stored for a replica.
-    Destroy {
-        /// The replica.
-        replica: ReplicaId,
-    },
+    Destroy { replica: ReplicaId },
 }
 
 impl Record {
-    /// The replica of the record.
     pub fn replica(&self) -> ReplicaId {
         match self {
             Self::Append { replica, .. }
@@ -154,7 +137,6 @@ pub struct Positions {
 /// which groups to run, and which replicas to finish destroying.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaRecord {
-    /// Its group.
     pub group: PartitionId,
     /// The replica's id, which is never reused.
     pub replica: ReplicaId,
@@ -164,7 +146,6 @@ pub struct ReplicaRecord {
     pub state: ReplicaState,
 }
 
-/// The state of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaState {
     /// It is a member of its group.

@@ -41,12 +41,8 @@ pub enum LogError {
         /// The kind of damage.
         what: &'static str,
     },
-    /// A file of the log is missing.
     #[error("the log file {} is missing, and it held acknowledged records", file.display())]
-    MissingFile {
-        /// The file.
-        file: PathBuf,
-    },
+    MissingFile { file: PathBuf },
     /// RocksDB could not open the database. Its message names a damaged file.
     #[error("cannot open the log in {}", path.display())]
     Open {
@@ -98,9 +94,7 @@ pub enum LogError {
     Entry {
         /// The replica of the entry.
         replica: ReplicaId,
-        /// Its index.
         index: u64,
-        /// The reason.
         source: BadEntry,
     },
     /// Entries that must be in the log are missing.
@@ -114,7 +108,6 @@ pub enum LogError {
     /// An append would leave a gap, or overwrite entries without truncation.
     #[error("replica {replica} cannot append entry {found}: entry {expected} is next")]
     Gap {
-        /// The replica.
         replica: ReplicaId,
         /// The next index.
         expected: u64,
@@ -130,7 +123,6 @@ pub enum LogError {
     /// The replica's record names another group.
     #[error("replica {replica} belongs to group {recorded}, not to group {asked}")]
     WrongGroup {
-        /// The replica.
         replica: ReplicaId,
         /// The group in its record.
         recorded: PartitionId,
@@ -140,7 +132,6 @@ pub enum LogError {
     /// The replica is being destroyed, or is not marked for that although it must be.
     #[error("replica {replica} is {state}")]
     WrongState {
-        /// The replica.
         replica: ReplicaId,
         /// Its current state.
         state: &'static str,

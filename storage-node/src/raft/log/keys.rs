@@ -23,7 +23,6 @@ use crate::raft::type_config::{LogId, TypeConfig, Vote};
 
 /// The format of the log: of everything in this file, and of the segments.
 pub const FORMAT: u32 = 1;
-/// The key of the format.
 pub const FORMAT_KEY: [u8; 1] = [0];
 /// The key of the last checkpoint of the segments.
 pub const CHECKPOINT_KEY: [u8; 2] = [0, 1];
@@ -38,13 +37,11 @@ const DAMAGED: u8 = 3;
 pub enum Kind {
     /// The record of the replica.
     Replica = 1,
-    /// Its vote.
     Vote = 2,
     /// Its commit position.
     Committed = 3,
     /// The last purged entry.
     Purged = 4,
-    /// An entry.
     Entry = 5,
 }
 
@@ -62,7 +59,6 @@ pub fn replica_key(kind: Kind, replica: ReplicaId) -> [u8; 9] {
     key
 }
 
-/// The key of an entry.
 pub fn entry_key(replica: ReplicaId, index: u64) -> [u8; 17] {
     let mut key = [0; 17];
     let mut to = &mut key[..];
@@ -140,7 +136,6 @@ pub fn lower(record: &Record, sink: &mut impl KeySink) {
     }
 }
 
-/// Encodes a vote.
 pub fn encode_vote(vote: &Vote) -> Bytes {
     let mut out = BytesMut::with_capacity(17);
     out.put_u64(vote.leader_id.term);
@@ -149,7 +144,6 @@ pub fn encode_vote(vote: &Vote) -> Bytes {
     out.freeze()
 }
 
-/// Decodes a vote.
 pub fn decode_vote(mut bytes: &[u8]) -> Option<Vote> {
     let term = bytes.try_get_u64().ok()?;
     let voted_for = bytes.try_get_u64().ok()?;
@@ -189,7 +183,6 @@ pub fn encode_replica_record(record: &ReplicaRecord) -> Bytes {
     out.freeze()
 }
 
-/// Decodes a replica record.
 pub fn decode_replica_record(replica: ReplicaId, mut bytes: &[u8]) -> Option<ReplicaRecord> {
     let state = match bytes.try_get_u8().ok()? {
         ALIVE => ReplicaState::Alive,

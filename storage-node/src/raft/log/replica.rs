@@ -63,7 +63,6 @@ impl ReplicaLog {
         Ok(Self { replica, engine, queue, state: Mutex::new(state) })
     }
 
-    /// The positions of the log.
     pub fn positions(&self) -> Positions {
         self.state.lock().positions
     }

@@ -171,7 +171,7 @@ mod tests {
         clients[MAX_SILENT_CONNECTIONS].write_all(&GREETING).await.unwrap();
         let (take, mut taken) = mpsc::unbounded_channel();
         let incoming = stream::iter(accepted.into_iter().map(Ok)).chain(stream::pending());
-        let accepted = accept(incoming, move |link| take.send(link).unwrap());
+        let accepted = accept(incoming, move |transport| take.send(transport).unwrap());
         let began = clock::now();
         tokio::spawn(accepted.for_each(|_| ready(())));
 

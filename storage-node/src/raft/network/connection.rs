@@ -60,7 +60,6 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from
 /// The sender and the receiver of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Route {
-    /// The group.
     pub group: u64,
     /// The sending replica.
     pub from: u64,
@@ -250,22 +249,22 @@ async fn exchange(dialer: &Dialer, stream: &PeerStream, frames: Frames) -> Strea
         return rejected(format!("the address of node {} is unknown", dialer.to));
     };
     let opening = async {
-        let link = tokio::time::timeout(dialer.timeout, FramedTransport::open(&address)).await;
-        match link.map_err(|_| format!("no connection within {:?}", dialer.timeout))? {
-            Ok(link) => greet(link, frames).await,
+        let transport = tokio::time::timeout(dialer.timeout, FramedTransport::open(&address)).await;
+        match transport.map_err(|_| format!("no connection within {:?}", dialer.timeout))? {
+            Ok(transport) => greet(transport, frames).await,
             Err(error) => Err(error.to_string()),
         }
     };
     // The handshake may take as long as connecting.
-    let mut link = match tokio::time::timeout(dialer.timeout * 2, opening).await {
-        Ok(Ok(link)) => link,
+    let mut transport = match tokio::time::timeout(dialer.timeout * 2, opening).await {
+        Ok(Ok(transport)) => transport,
         Ok(Err(why)) => return rejected(format!("{address}: {why}")),
         Err(_) => return rejected(format!("{address}: no response within {:?}", dialer.timeout * 2)),
     };
     dialer.counters.stream_opened();
     stream.send_queue().open();
     loop {
-        match link.next().await {
+        match transport.next().await {
             Some(Ok(frame)) => {
                 dialer.counters.frame_received(frame.messages.len());
                 stream.receive(frame);
@@ -277,12 +276,12 @@ async fn exchange(dialer: &Dialer, stream: &PeerStream, frames: Frames) -> Strea
 }
 
 /// Exchanges the hellos. The error is the reason why the peer rejected the stream.
-async fn greet(mut link: FramedTransport, frames: Frames) -> Result<FramedTransport, String> {
-    link.send_all(frames);
+async fn greet(mut transport: FramedTransport, frames: Frames) -> Result<FramedTransport, String> {
+    transport.send_all(frames);
     let first =
-        link.next().await.unwrap_or(Err(TransportError::Closed)).map_err(|broken| broken.to_string())?;
+        transport.next().await.unwrap_or(Err(TransportError::Closed)).map_err(|broken| broken.to_string())?;
     if first.hello.is_some() {
-        return Ok(link);
+        return Ok(transport);
     }
     let bodies = first.messages.into_iter().filter_map(|message| message.body);
     let rejections =

@@ -19,15 +19,12 @@ pub struct Counters {
 /// The values of [`Counters`] at one time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Frames sent.
     pub frames_sent: u64,
     /// Messages sent. Divided by the number of frames, this shows how well frames are filled.
     pub messages_sent: u64,
     /// The size of the messages sent.
     pub bytes_sent: u64,
-    /// Frames received.
     pub frames_received: u64,
-    /// Messages received.
     pub messages_received: u64,
     /// Streams that other nodes have accepted from this one.
     pub streams_opened: u64,

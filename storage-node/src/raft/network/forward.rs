@@ -19,7 +19,6 @@ pub enum ForwardError {
     NotSent {
         /// The other node.
         node: NodeId,
-        /// The reason.
         why: String,
     },
     /// The operation may have been executed.
@@ -27,7 +26,6 @@ pub enum ForwardError {
     Unknown {
         /// The other node.
         node: NodeId,
-        /// The reason.
         why: String,
     },
 }

@@ -116,17 +116,17 @@ impl Inbound {
     }
 
     /// Serves a framed transport until it ends.
-    pub async fn serve(&self, mut link: FramedTransport) {
-        let first = tokio::time::timeout(HELLO_TIMEOUT, link.next()).await;
+    pub async fn serve(&self, mut transport: FramedTransport) {
+        let first = tokio::time::timeout(HELLO_TIMEOUT, transport.next()).await;
         let Ok(Some(Ok(first))) = first else { return };
         match self.shared.check(first.hello) {
             Ok((peer, hello)) => {
                 let answer = Hello { from_node: hello.to_node, to_node: hello.from_node, ..hello };
                 let (exchange, answers) = Exchange::begin(&self.shared, peer, answer);
-                link.send_all(answers);
-                exchange.run(link).await;
+                transport.send_all(answers);
+                exchange.run(transport).await;
             }
-            Err(refused) => link.reject(refused.message()).await,
+            Err(refused) => transport.reject(refused.message()).await,
         }
     }
 
@@ -243,13 +243,13 @@ impl Exchange {
         (exchange, answers)
     }
 
-    async fn run(mut self, mut link: FramedTransport) {
+    async fn run(mut self, mut transport: FramedTransport) {
         let ended = self.ended.clone();
         ended
             .run_until_cancelled(async {
                 // The error is at the peer or in the network. In both cases the peer opens a new
                 // stream.
-                while let Some(Ok(frame)) = link.next().await {
+                while let Some(Ok(frame)) = transport.next().await {
                     self.shared.counters.frame_received(frame.messages.len());
                     for message in frame.messages {
                         self.dispatch(message);

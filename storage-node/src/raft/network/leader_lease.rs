@@ -142,11 +142,6 @@ impl LeaderLease {
         self.released_term.load(Ordering::SeqCst) == term
     }
 
-    /// Waits for the next acknowledgement after the first poll.
-    pub async fn wait_for_acknowledgement(&self) {
-        self.acknowledged.notified().await;
-    }
-
     /// The next acknowledgement after this call.
     pub fn next_acknowledgement(&self) -> tokio::sync::futures::Notified<'_> {
         self.acknowledged.notified()

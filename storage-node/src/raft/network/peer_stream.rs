@@ -31,7 +31,6 @@ pub enum CallError {
 pub struct PipelineResponse {
     /// The sequence number of the append.
     pub sequence: u64,
-    /// The response.
     pub response: AppendResponse,
 }
 

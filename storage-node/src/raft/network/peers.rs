@@ -31,9 +31,7 @@ pub trait AddressBook: Send + Sync + 'static {
 /// The identity of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
-    /// The id of its cluster.
     pub cluster: ClusterId,
-    /// The id of the node.
     pub node: NodeId,
 }
 

@@ -129,7 +129,6 @@ pub(super) struct Pipeline<S> {
     ended: bool,
 }
 
-/// An append in flight.
 struct AppendInFlight {
     bytes: usize,
     term: u64,

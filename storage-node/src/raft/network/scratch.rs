@@ -67,7 +67,6 @@ impl Scratch {
 }
 
 impl ScratchFolder {
-    /// The path of the folder.
     pub fn path(&self) -> &Path {
         &self.path
     }

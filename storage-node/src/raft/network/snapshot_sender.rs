@@ -47,7 +47,6 @@ pub enum SendError {
     NotAdmitted {
         /// The peer.
         node: NodeId,
-        /// The reason.
         why: String,
     },
     /// The peer is unreachable or has rejected the snapshot.
@@ -55,7 +54,6 @@ pub enum SendError {
     Rejected {
         /// The peer.
         node: NodeId,
-        /// The reason.
         why: String,
     },
     /// The peer stopped reading, or takes too long to install the snapshot.

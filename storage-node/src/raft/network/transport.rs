@@ -218,11 +218,11 @@ impl Stream for FramedTransport {
     type Item = Result<Frame, TransportError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let link = &mut *self;
-        if let Err(broken) = link.poll_send(context).and_then(|()| link.poll_keepalive(context)) {
+        let transport = &mut *self;
+        if let Err(broken) = transport.poll_send(context).and_then(|()| transport.poll_keepalive(context)) {
             return Poll::Ready(Some(Err(broken)));
         }
-        link.poll_receive(context).map(Some)
+        transport.poll_receive(context).map(Some)
     }
 }
 
@@ -313,10 +313,10 @@ mod tests {
     #[tokio::test]
     async fn a_first_frame_that_is_too_long_is_rejected() {
         for (length, is_rejected) in [(MAX_FIRST_FRAME_BYTES, false), (MAX_FIRST_FRAME_BYTES + 1, true)] {
-            let (mut peer, mut link) = with_raw_peer();
+            let (mut peer, mut transport) = with_raw_peer();
             peer.write_all(&u32::try_from(length).unwrap().to_be_bytes()).await.unwrap();
             let rejected =
-                matches!(link.next().now_or_never(), Some(Some(Err(TransportError::InvalidFrame(_)))));
+                matches!(transport.next().now_or_never(), Some(Some(Err(TransportError::InvalidFrame(_)))));
             assert_eq!(rejected, is_rejected, "{length} bytes");
         }
     }
@@ -324,14 +324,17 @@ mod tests {
     #[tokio::test]
     async fn an_invalid_frame_ends_the_transport() {
         for bytes in [&[0xff; 8][..], &[0, 0, 0, 4, 0xff, 0xff, 0xff, 0xff]] {
-            let (mut peer, mut link) = with_raw_peer();
+            let (mut peer, mut transport) = with_raw_peer();
             peer.write_all(bytes).await.unwrap();
-            assert!(matches!(link.next().await, Some(Err(TransportError::InvalidFrame(_)))), "{bytes:?}");
+            assert!(
+                matches!(transport.next().await, Some(Err(TransportError::InvalidFrame(_)))),
+                "{bytes:?}"
+            );
         }
-        let (mut peer, mut link) = with_raw_peer();
+        let (mut peer, mut transport) = with_raw_peer();
         peer.write_all(&[0, 0, 0, 4, 1]).await.unwrap();
-        assert!(link.next().now_or_never().is_none(), "the rest may still arrive");
+        assert!(transport.next().now_or_never().is_none(), "the rest may still arrive");
         drop(peer);
-        assert!(matches!(link.next().await, Some(Err(TransportError::Closed))));
+        assert!(matches!(transport.next().await, Some(Err(TransportError::Closed))));
     }
 }

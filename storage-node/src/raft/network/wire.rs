@@ -27,7 +27,6 @@ pub enum BadMessage {
     SnapshotMeta(#[from] InvalidMembership),
 }
 
-/// Encodes a vote.
 pub fn encode_vote(vote: &Vote) -> v1::Vote {
     let leader = vote.leader_id();
     v1::Vote {
@@ -38,7 +37,6 @@ pub fn encode_vote(vote: &Vote) -> v1::Vote {
     }
 }
 
-/// Decodes a vote.
 pub fn decode_vote(vote: Option<v1::Vote>) -> Result<Vote, BadMessage> {
     let vote = vote.ok_or(BadMessage::Missing("vote"))?;
     if !vote.has_replica {
@@ -51,17 +49,14 @@ pub fn decode_vote(vote: Option<v1::Vote>) -> Result<Vote, BadMessage> {
     })
 }
 
-/// Encodes a log id.
 pub fn encode_log_id(id: &LogId) -> v1::LogId {
     v1::LogId { term: **id.committed_leader_id(), index: id.index() }
 }
 
-/// Decodes a log id.
 pub fn decode_log_id(id: v1::LogId) -> LogId {
     LogId::new_term_index(id.term, id.index)
 }
 
-/// Encodes an append.
 pub fn encode_append(
     append: &AppendEntriesRequest<TypeConfig>,
     pipeline: u64,
@@ -77,7 +72,6 @@ pub fn encode_append(
     }
 }
 
-/// Decodes an append.
 pub fn decode_append(append: v1::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, BadMessage> {
     Ok(AppendEntriesRequest {
         vote: decode_vote(append.vote)?,
@@ -103,7 +97,6 @@ pub fn encode_append_result(
     v1::AppendResponse { pipeline, outcome: Some(outcome), lease_ms: 0 }
 }
 
-/// Decodes the result of an append.
 pub fn decode_append_result(
     answer: v1::AppendResponse,
 ) -> Result<Result<StreamAppendResult<TypeConfig>, String>, BadMessage> {
@@ -117,7 +110,6 @@ pub fn decode_append_result(
     })
 }
 
-/// Encodes a vote request.
 pub fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> v1::VoteRequest {
     v1::VoteRequest {
         vote: Some(encode_vote(&request.vote)),
@@ -126,7 +118,6 @@ pub fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> v1::VoteRequest
     }
 }
 
-/// Decodes a vote request.
 pub fn decode_vote_request(request: v1::VoteRequest) -> Result<VoteRequest<TypeConfig>, BadMessage> {
     let mut decoded = VoteRequest::new(decode_vote(request.vote)?, request.last.map(decode_log_id));
     decoded.leadership_transfer = request.leadership_transfer;

@@ -46,8 +46,8 @@ async fn written_entries_never_overtake_a_membership() {
             }
         }
     });
-    let birth = Bootstrap::Partition(descriptor());
-    let mut machine = StateMachine::load(GROUP, birth, engine).unwrap();
+    let bootstrap = Bootstrap::Partition(descriptor());
+    let mut machine = StateMachine::load(GROUP, bootstrap, engine).unwrap();
     let entries = [
         membership(0, 1),
         commands(1, vec![put("a", "1")]),
@@ -74,8 +74,8 @@ async fn a_watch_notices_changes_that_were_not_recorded() {
         let settings = TableSettings { version, history: Some(history), ..TableSettings::default() };
         command::Command::Configure(Configure { settings: Some(settings) })
     };
-    let birth = Bootstrap::Partition(descriptor());
-    let mut machine = StateMachine::load(GROUP, birth, MemoryState::new()).unwrap();
+    let bootstrap = Bootstrap::Partition(descriptor());
+    let mut machine = StateMachine::load(GROUP, bootstrap, MemoryState::new()).unwrap();
     let kept = [membership(0, 1), commands(1, vec![configure(1, Keep::Default), put("a", "1")])];
     machine.apply(stream::iter(kept.map(|entry| Ok((entry, None))))).await.unwrap();
     let (feed, signal) = (Arc::clone(machine.applied().feed()), Arc::default());

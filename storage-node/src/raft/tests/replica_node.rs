@@ -53,13 +53,13 @@ pub fn descriptor() -> Descriptor {
 
 /// The record of a replica of [`GROUP`] that was created from the first map.
 pub fn record(replica: u64) -> ReplicaRecord {
-    let mut birth = BytesMut::new();
-    birth.put_u64(1);
-    birth.put_slice(&descriptor().encode());
+    let mut bootstrap = BytesMut::new();
+    bootstrap.put_u64(1);
+    bootstrap.put_slice(&descriptor().encode());
     ReplicaRecord {
         group: GROUP,
         replica: ReplicaId(replica),
-        bootstrap: birth.freeze(),
+        bootstrap: bootstrap.freeze(),
         state: ReplicaState::Alive,
     }
 }

@@ -41,7 +41,6 @@ const MAX_DIFFERENCE_FILES: usize = 64;
 pub struct NodeScrub {
     /// This node's replicas.
     pub groups: Arc<Groups>,
-    /// The files of their state.
     pub files: Arc<dyn StateFiles>,
     /// The disk usage.
     pub disk: Arc<DiskMonitor>,

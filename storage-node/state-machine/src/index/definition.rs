@@ -14,7 +14,6 @@ const MAX_NAME_LEN: usize = 64;
 pub struct Definition {
     /// The id, which is never reused in its table.
     pub id: u32,
-    /// The name.
     pub name: String,
     /// The path to its values in an item's JSON.
     pub path: Path,

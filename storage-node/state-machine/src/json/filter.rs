@@ -75,7 +75,6 @@ pub struct FilterError {
 }
 
 impl Filter {
-    /// Parses a filter.
     pub fn parse(text: &str) -> Result<Self, FilterError> {
         let mut reader = Parser { text, at: 0, tests: 0 };
         if text.len() > MAX_FILTER_BYTES {

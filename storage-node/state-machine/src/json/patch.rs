@@ -29,7 +29,6 @@ pub enum PatchError {
     TestFailed {
         /// The index of the operation, from 0.
         operation: usize,
-        /// The path.
         path: String,
     },
     /// The new value would be too long.

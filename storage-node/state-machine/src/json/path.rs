@@ -47,7 +47,6 @@ pub enum Step {
 pub struct PathError {
     /// The position in characters, from 1.
     pub at: usize,
-    /// The reason.
     pub expected: String,
 }
 
@@ -62,7 +61,6 @@ pub trait PathTarget: Copy {
 }
 
 impl Path {
-    /// Parses a path.
     pub fn parse(text: &str) -> Result<Self, PathError> {
         let (path, end) = Self::parse_prefix(text)?;
         if end < text.len() {

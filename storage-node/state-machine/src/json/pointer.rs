@@ -20,7 +20,6 @@ pub struct Token {
 }
 
 impl Pointer {
-    /// Parses a pointer.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.len() > MAX_POINTER_BYTES {
             return Err(format!("a pointer has at most {MAX_POINTER_BYTES} bytes"));

@@ -170,7 +170,6 @@ struct Size {
 enum Members {
     /// Keywords of the root schema.
     RootKeywords,
-    /// Keywords.
     Keywords,
     /// Schemas with user-defined names.
     Schemas,

@@ -25,13 +25,9 @@ pub enum Kind {
     Null,
     /// `true` or `false`
     Bool(bool),
-    /// A number.
     Number,
-    /// A string.
     String,
-    /// An array.
     Array,
-    /// An object.
     Object,
 }
 

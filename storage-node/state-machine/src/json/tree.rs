@@ -63,7 +63,6 @@ struct Member<'a> {
     value: Tree<'a>,
 }
 
-/// The size of a value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ValueSize {
     /// The length of the encoded value.
@@ -73,7 +72,6 @@ pub struct ValueSize {
 }
 
 impl Tree<'_> {
-    /// An empty object.
     pub fn empty_object() -> Self {
         Self::Object(Box::default())
     }

@@ -17,7 +17,6 @@ impl MetaState {
         self.job.as_ref()
     }
 
-    /// The running job.
     pub fn running_job(&self) -> Option<&BackupJob> {
         self.job.as_ref().filter(|job| job.ended_ms == 0)
     }

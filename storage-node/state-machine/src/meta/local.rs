@@ -27,7 +27,7 @@ const CHECKED_KINDS: [Kind; 4] =
 pub fn status(
     map: &MapCache,
     cluster: ClusterId,
-    answering: &Responder,
+    responder: &Responder,
     silence_ms: impl Fn(NodeId) -> Option<u64>,
     own: &ReportRequest,
     reported: ReportedProblems,
@@ -35,10 +35,10 @@ pub fn status(
     let mut members: Vec<_> =
         map.map().nodes.values().filter(|node| node.state != NodeState::Removed).collect();
     members.sort_by_key(|node| &node.name);
-    let others = members.iter().filter(|node| node.id != answering.node);
+    let others = members.iter().filter(|node| node.id != responder.node);
     let silent: BTreeMap<NodeId, u64> =
         others.filter_map(|node| Some((node.id, silence_ms(node.id)?))).collect();
-    let reachable = members.iter().map(|node| node.id).chain([answering.node]);
+    let reachable = members.iter().map(|node| node.id).chain([responder.node]);
     let reachable: BTreeSet<NodeId> = reachable.filter(|node| !silent.contains_key(node)).collect();
     let nodes = members.into_iter().map(|node| NodeStatus {
         entry: map.node_entry(node),
@@ -60,8 +60,8 @@ pub fn status(
     let is_hidden = |table| map.restore(table).is_some_and(|restore| !restore.test.is_empty());
     let mut response = StatusResponse {
         cluster: cluster.to_bytes().to_vec().into(),
-        this_node: convert::node_bytes(answering.node),
-        version: answering.version.clone(),
+        this_node: convert::node_bytes(responder.node),
+        version: responder.version.clone(),
         cluster_version: map.cluster_version(),
         map_revision: map.revision().0,
         nodes,
@@ -72,7 +72,7 @@ pub fn status(
         partitions_under_replicated: counts.under_replicated,
         unhealthy_partitions: counts.unhealthy.iter().map(|partition| partition.0).collect(),
         local: true,
-        problems: problems(map, &silent, health, own_symptoms(map, answering.node, own), reported),
+        problems: problems(map, &silent, health, own_symptoms(map, responder.node, own), reported),
         ..StatusResponse::default()
     };
     response.summary = summary(&response, has_majority(map.meta(), &reachable));
@@ -163,9 +163,9 @@ mod tests {
         must(&mut state, table("orders", partitions));
         let mut map = MapCache::default();
         apply_changes(&mut map, &state.changes_since(placement::Revision(0))).unwrap();
-        let answering = Responder { node: node(3), version: "0.1.0".to_owned() };
+        let responder = Responder { node: node(3), version: "0.1.0".to_owned() };
         let silence = |other| unreachable.iter().any(|number| node(*number) == other).then_some(7_000);
-        status(&map, state.cluster().unwrap(), &answering, silence, &own(), reported())
+        status(&map, state.cluster().unwrap(), &responder, silence, &own(), reported())
     }
 
     /// This node's log has been waiting for the disk for six seconds.
@@ -218,12 +218,12 @@ mod tests {
         let response = ask(3, &[&[1, 2, 3]], &[1, 2]);
         assert!(response.local && response.meta_leader.is_empty() && !response.balanced);
         assert!(response.nodes.iter().all(|node| node.load.is_none()));
-        let answering = Responder { node: node(3), version: "0.1.0".to_owned() };
+        let responder = Responder { node: node(3), version: "0.1.0".to_owned() };
         let cluster = cluster(3).cluster().unwrap();
         let nothing = status(
             &MapCache::default(),
             cluster,
-            &answering,
+            &responder,
             |_| None,
             &ReportRequest::default(),
             ReportedProblems::default(),

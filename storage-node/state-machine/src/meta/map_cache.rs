@@ -37,7 +37,9 @@ impl MetaState {
                 RecordKey::Table(table) => response.tables.extend(self.table_entry(table)),
                 RecordKey::Partition(id) => {
                     response.partitions.extend(self.map.partitions.get(&id).map(PartitionEntry::from));
-                    response.bootstraps.extend(self.bootstraps.get(&id).map(|birth| birth.to_message(id)));
+                    response
+                        .bootstraps
+                        .extend(self.bootstraps.get(&id).map(|bootstrap| bootstrap.to_message(id)));
                 }
                 RecordKey::DroppedTable(table) if !full => response.dropped_tables.push(table.0),
                 RecordKey::DroppedPartition(id) if !full => response.dropped_partitions.push(id.0),
@@ -127,7 +129,6 @@ impl MapCache {
         &self.meta
     }
 
-    /// The cluster settings.
     pub fn cluster_settings(&self) -> &Arc<ClusterSettings> {
         &self.settings
     }
@@ -170,11 +171,11 @@ impl MapCache {
     /// Whether the replica on a node is one of those with which a partition began, and begins with the
     /// state of a split or a backup.
     pub fn has_initial_state(&self, partition: PartitionId, node: NodeId) -> bool {
-        let birth = self.bootstraps.get(&partition).filter(|birth| birth.has_initial_state);
+        let bootstrap = self.bootstraps.get(&partition).filter(|bootstrap| bootstrap.has_initial_state);
         let replica = self.map.partitions.get(&partition).and_then(|partition| partition.replica_on(node));
-        birth
+        bootstrap
             .zip(replica)
-            .is_some_and(|(birth, replica)| birth.replicas.iter().any(|first| first.id == replica.id))
+            .is_some_and(|(bootstrap, replica)| bootstrap.replicas.iter().any(|first| first.id == replica.id))
     }
 
     /// The table settings that its partitions need.
@@ -222,7 +223,7 @@ impl MapCache {
 
     /// The replicas that a node will get from active splits.
     pub fn pending_split_replicas(&self, node: NodeId) -> impl Iterator<Item = (PartitionId, ReplicaId)> {
-        let pending = self.bootstraps.values().filter_map(|birth| birth.split.as_ref());
+        let pending = self.bootstraps.values().filter_map(|bootstrap| bootstrap.split.as_ref());
         pending.flat_map(move |split| {
             let here = split.replicas.iter().filter(move |replica| replica.node == node);
             here.map(move |replica| (split.child, replica.id))
@@ -274,8 +275,8 @@ impl MapCache {
             Arc::make_mut(route).resize(usize::from(table.buckets.get()), None);
             self.map.tables.insert(table.id, table);
         }
-        for birth in &response.bootstraps {
-            self.bootstraps.insert(PartitionId(birth.partition), BootstrapData::try_from(birth)?);
+        for bootstrap in &response.bootstraps {
+            self.bootstraps.insert(PartitionId(bootstrap.partition), BootstrapData::try_from(bootstrap)?);
         }
         for entry in &response.partitions {
             self.apply_partition(Partition::try_from(entry)?);

@@ -50,8 +50,8 @@ impl MetaState {
         if let Err(why) = self.can_gather(lower, upper) {
             return reject(&why);
         }
-        if let Some(birth) = self.bootstraps.get_mut(&source) {
-            birth.merge = Some(PendingMerge { into: id, stage: Stage::Gathering });
+        if let Some(bootstrap) = self.bootstraps.get_mut(&source) {
+            bootstrap.merge = Some(PendingMerge { into: id, stage: Stage::Gathering });
         }
         self.mark_changed(RecordKey::Partition(source));
         Ok(CommandOutcome::done())
@@ -61,9 +61,9 @@ impl MetaState {
         let source = PartitionId(advance.source);
         let (from, to) = (advance.from(), advance.to());
         let reject = |why: &str| Err(Rejection::MergeRejected(format!("partition {source} {why}")));
-        let birth = self.bootstraps.get(&source).ok_or(Rejection::UnknownPartition(source))?;
-        let table = birth.table;
-        let Some(merge) = birth.merge.filter(|merge| merge.stage == from) else {
+        let bootstrap = self.bootstraps.get(&source).ok_or(Rejection::UnknownPartition(source))?;
+        let table = bootstrap.table;
+        let Some(merge) = bootstrap.merge.filter(|merge| merge.stage == from) else {
             return reject("is not at this stage of the merge: another scheduler has advanced it");
         };
         if ![0, self.next_epoch(source).0].contains(&advance.epoch) {
@@ -90,11 +90,11 @@ impl MetaState {
             }
             _ => return reject("does not allow this change of the stage"),
         }
-        if let Some(birth) = self.bootstraps.get_mut(&source) {
-            birth.merge = (to != Stage::Aborted).then_some(PendingMerge { stage: to, ..merge });
+        if let Some(bootstrap) = self.bootstraps.get_mut(&source) {
+            bootstrap.merge = (to != Stage::Aborted).then_some(PendingMerge { stage: to, ..merge });
             if from == Stage::Thawing {
-                birth.epoch = epoch_after_thaw(birth.epoch);
-                birth.reshaped_at = birth.reshaped_at.max(advance.log_index);
+                bootstrap.epoch = epoch_after_thaw(bootstrap.epoch);
+                bootstrap.reshaped_at = bootstrap.reshaped_at.max(advance.log_index);
             }
         }
         self.mark_changed(RecordKey::Partition(source));
@@ -109,15 +109,15 @@ impl MetaState {
     fn merge_in_map(&mut self, source: PartitionId, into: PartitionId, since: u64) {
         let Some(upper) = self.map.partitions.remove(&source) else { return };
         self.bootstraps.remove(&source);
-        if let (Some(lower), Some(birth)) =
+        if let (Some(lower), Some(bootstrap)) =
             (self.map.partitions.get_mut(&into), self.bootstraps.get_mut(&into))
         {
             lower.buckets.last = upper.buckets.last;
             // If two entries claim a bucket, the one with the greater epoch wins.
             lower.epoch = Epoch(lower.epoch.max(upper.epoch).0 + 1);
-            birth.buckets = lower.buckets;
-            birth.epoch.0 += 1;
-            birth.reshaped_at = since;
+            bootstrap.buckets = lower.buckets;
+            bootstrap.epoch.0 += 1;
+            bootstrap.reshaped_at = since;
         }
         self.mark_changed(RecordKey::Partition(source));
         self.mark_changed(RecordKey::Partition(into));
@@ -127,24 +127,24 @@ impl MetaState {
 
     /// The absorbed partitions of active merges, with the stage of each merge.
     pub fn active_merges(&self) -> impl Iterator<Item = (&Partition, PendingMerge)> {
-        self.bootstraps.iter().filter_map(|(id, birth)| {
-            let pending = birth.merge?;
+        self.bootstraps.iter().filter_map(|(id, bootstrap)| {
+            let pending = bootstrap.merge?;
             Some((self.map.partitions.get(id)?, pending))
         })
     }
 
     /// The epoch of a frozen partition's group after it was thawed.
     pub fn epoch_once_thawed(&self, partition: PartitionId) -> Epoch {
-        epoch_after_thaw(self.bootstraps.get(&partition).map_or(Epoch(1), |birth| birth.epoch))
+        epoch_after_thaw(self.bootstraps.get(&partition).map_or(Epoch(1), |bootstrap| bootstrap.epoch))
     }
 
     /// Whether an active merge allows a move of the partition: a replica may move to a node of the
     /// other partition, and leadership may always be transferred.
     pub(super) fn is_allowed_in_merge(&self, order: &Move) -> bool {
-        let Some(birth) = self.bootstraps.get(&order.partition()) else { return false };
+        let Some(bootstrap) = self.bootstraps.get(&order.partition()) else { return false };
         match *order {
-            Move::TransferLeader { .. } => birth.split.is_none(),
-            Move::Replace { from, to, .. } => birth.merge.is_some_and(|merge| {
+            Move::TransferLeader { .. } => bootstrap.split.is_none(),
+            Move::Replace { from, to, .. } => bootstrap.merge.is_some_and(|merge| {
                 let into = self.map.partitions.get(&merge.into);
                 let has = |node| into.is_some_and(|into| into.replica_on(node).is_some());
                 merge.stage == Stage::Gathering && has(to) && !has(from)

@@ -256,7 +256,6 @@ pub(super) struct Symptom {
     pub age_ms: u64,
 }
 
-/// The health of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct PartitionHealth {
     pub has_leader: bool,
@@ -270,7 +269,6 @@ pub(super) struct PartitionHealth {
 /// The last list of problems that a node received from the metadata leader.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ReportedProblems {
-    /// The problems.
     pub problems: Vec<Problem>,
     /// How long ago the node received them.
     pub ms_ago: u64,

@@ -39,34 +39,25 @@ use super::users;
 
 const FORMAT: u8 = 1;
 
-/// The key of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RecordKey {
     /// The cluster as a whole. This variant must be the first, because range queries start with it.
     Head,
-    /// A node.
     Node(NodeId),
-    /// A table.
     Table(TableId),
-    /// A partition.
     Partition(PartitionId),
     /// The meta group's own replicas.
     Meta,
-    /// A move.
     Move(MoveId),
-    /// A dropped table.
     DroppedTable(TableId),
-    /// A dropped partition.
     DroppedPartition(PartitionId),
     /// The cluster settings.
     Settings,
-    /// The users.
     Users,
     /// The running or last backup or restore of the cluster.
     Job,
     /// The running restore test and the last ones.
     RestoreTests,
-    /// An event.
     Event(u64),
     /// The running or last scrub.
     Scrub,
@@ -95,7 +86,6 @@ pub enum LoadError {
     /// The record is truncated or damaged.
     #[error("the meta record with key {key:02x?} is damaged: {why}")]
     Damaged {
-        /// The key.
         key: Vec<u8>,
         /// What is wrong.
         why: String,
@@ -199,7 +189,6 @@ impl RecordKey {
     }
 }
 
-/// Encodes a value.
 fn encode_value(revision: Revision, message: &impl Message) -> Bytes {
     let mut out = BytesMut::with_capacity(9 + message.encoded_len());
     out.put_u8(FORMAT);
@@ -344,11 +333,11 @@ impl MetaState {
             RecordKey::Partition(id) => {
                 let stored = parse::<StoredPartition>(value)?;
                 let entry = stored.entry.ok_or_else(|| BadMessage::new("the partition is missing"))?;
-                let birth = stored
+                let bootstrap = stored
                     .bootstrap
                     .ok_or_else(|| BadMessage::new("the bootstrap data of the partition is missing"))?;
                 self.map.partitions.insert(id, Partition::try_from(&entry)?);
-                self.bootstraps.insert(id, BootstrapData::try_from(&birth)?);
+                self.bootstraps.insert(id, BootstrapData::try_from(&bootstrap)?);
             }
             RecordKey::Meta => self.meta = Partition::try_from(&parse::<PartitionEntry>(value)?)?,
             RecordKey::Move(id) => {

@@ -35,9 +35,7 @@ pub struct Survivor {
     pub last_index: u64,
     /// The partition's clock.
     pub clock_ms: u64,
-    /// The replica.
     pub replica: ReplicaId,
-    /// Its node.
     pub node: NodeId,
 }
 
@@ -92,8 +90,8 @@ impl MetaState {
             self.end_move(id, MoveStage::Cancelled, "its partition lost the majority of its replicas");
         }
         for (id, table) in aborted {
-            if let Some(birth) = self.bootstraps.get_mut(&id) {
-                birth.merge = None;
+            if let Some(bootstrap) = self.bootstraps.get_mut(&id) {
+                bootstrap.merge = None;
             }
             self.mark_changed(RecordKey::Partition(id));
             self.count_partitions(table);
@@ -101,8 +99,8 @@ impl MetaState {
         for (id, continuation) in planned {
             match continuation {
                 Continuation::Survivor(replica) => {
-                    if let Some(birth) = self.bootstraps.get_mut(&id) {
-                        birth.recovery = Some(replica.id);
+                    if let Some(bootstrap) = self.bootstraps.get_mut(&id) {
+                        bootstrap.recovery = Some(replica.id);
                     }
                 }
                 Continuation::Empty(nodes) => self.recreate(id, nodes),
@@ -118,8 +116,8 @@ impl MetaState {
     pub(super) fn record_recovery(&mut self, record: RecordRecovery) -> Result<CommandOutcome, Rejection> {
         let (id, survivor) = (PartitionId(record.partition), ReplicaId(record.replica));
         let partition = self.map.partitions.get_mut(&id).ok_or(Rejection::UnknownPartition(id))?;
-        let birth = self.bootstraps.get_mut(&id).ok_or(Rejection::UnknownPartition(id))?;
-        if birth.recovery.take_if(|replica| *replica == survivor).is_none() {
+        let bootstrap = self.bootstraps.get_mut(&id).ok_or(Rejection::UnknownPartition(id))?;
+        if bootstrap.recovery.take_if(|replica| *replica == survivor).is_none() {
             let is_recorded = matches!(partition.replicas[..], [replica] if replica.id == survivor);
             return match is_recorded {
                 true => Ok(CommandOutcome { already: true, ..CommandOutcome::done() }),
@@ -135,7 +133,9 @@ impl MetaState {
 
     /// The partitions that are being recovered, with the surviving replica.
     pub fn active_recoveries(&self) -> impl Iterator<Item = (&Partition, ReplicaId)> {
-        self.bootstraps.iter().filter_map(|(id, birth)| Some((self.map.partitions.get(id)?, birth.recovery?)))
+        self.bootstraps
+            .iter()
+            .filter_map(|(id, bootstrap)| Some((self.map.partitions.get(id)?, bootstrap.recovery?)))
     }
 
     /// The partitions without a majority if these nodes are lost, in addition to the removed ones.
@@ -152,8 +152,8 @@ impl MetaState {
                 return false;
             }
             let is_lost = |replica: &Replica| self.is_lost(replica.node, lost);
-            let birth = self.bootstraps.get(&partition.id);
-            if let Some(survivor) = birth.and_then(|birth| birth.recovery) {
+            let bootstrap = self.bootstraps.get(&partition.id);
+            if let Some(survivor) = bootstrap.and_then(|bootstrap| bootstrap.recovery) {
                 return !partition.replicas.iter().any(|replica| replica.id == survivor && !is_lost(replica));
             }
             let has_majority = |voters: Vec<Replica>| {
@@ -239,18 +239,18 @@ impl MetaState {
         // A table that is being restored gets its data from the backup again.
         let has_initial_state =
             self.tables.get(&partition.table).is_some_and(|table| table.restore.is_some());
-        if let Some(birth) = self.bootstraps.get_mut(&id) {
-            *birth = BootstrapData {
-                table: birth.table,
-                buckets: birth.buckets,
+        if let Some(bootstrap) = self.bootstraps.get_mut(&id) {
+            *bootstrap = BootstrapData {
+                table: bootstrap.table,
+                buckets: bootstrap.buckets,
                 replicas,
-                epoch: Epoch(birth.epoch.0 + 1),
+                epoch: Epoch(bootstrap.epoch.0 + 1),
                 reshaped_at: 0,
                 has_initial_state,
                 split: None,
                 merge: None,
                 recovery: None,
-                version_floor: version_floor(birth.version_floor, self.command_ms),
+                version_floor: version_floor(bootstrap.version_floor, self.command_ms),
             };
         }
     }

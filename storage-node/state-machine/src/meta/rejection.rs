@@ -28,7 +28,6 @@ pub enum Rejection {
     /// The node does not exist.
     #[error("there is no node {0} in this cluster: `trilith cluster nodes` lists them")]
     UnknownNode(NodeId),
-    /// The node was removed permanently.
     #[error(
         "node {0} was removed from this cluster permanently: join with an empty data folder, which creates a new node id"
     )]
@@ -36,7 +35,6 @@ pub enum Rejection {
     /// Another node has the same name.
     #[error("node {holder} already has the name {name}: choose another name, or remove that node first")]
     NodeNameTaken {
-        /// The name.
         name: String,
         /// The node that has it.
         holder: NodeId,
@@ -55,19 +53,13 @@ pub enum Rejection {
     /// A table with the name exists and is different, or has no owner to compare.
     #[error("table {name} already exists{difference}: choose another name")]
     TableExists {
-        /// The name.
         name: TableName,
         /// The difference from the request, beginning with a comma; may be empty.
         difference: String,
     },
     /// The table belongs to another owner.
     #[error("table {name} belongs to {owner}: choose another name")]
-    NameTaken {
-        /// The name.
-        name: TableName,
-        /// Its owner.
-        owner: String,
-    },
+    NameTaken { name: TableName, owner: String },
     /// The table does not exist.
     #[error("there is no table {0}: `trilith table list` lists them")]
     UnknownTable(TableName),
@@ -81,12 +73,10 @@ pub enum Rejection {
         /// The number of serving nodes.
         serving: u32,
     },
-    /// A limit is exceeded.
     #[error("{actual} {what} exceed the limit of {limit}")]
     LimitExceeded {
         /// What is limited.
         what: &'static str,
-        /// The limit.
         limit: u64,
         /// The number that the command would lead to.
         actual: u64,
@@ -243,7 +233,6 @@ impl Rejection {
         }
     }
 
-    /// The rejection as a failure.
     pub fn to_failure(&self) -> Failure {
         Failure::new(self.code(), self.to_string(), self.detail())
     }

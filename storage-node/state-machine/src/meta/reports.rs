@@ -73,7 +73,6 @@ const RECENT_RESTART_MS: u64 = 60_000;
 /// A node's last report.
 #[derive(Debug, Clone)]
 pub struct NodeReport {
-    /// The report.
     pub report: ReportRequest,
     /// When it was received.
     pub received_at_ms: u64,

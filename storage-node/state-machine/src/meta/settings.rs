@@ -25,7 +25,6 @@ const MAX_AUTHOR_BYTES: usize = 256;
 /// The cluster settings and their history.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Settings {
-    /// The current settings.
     current: ClusterSettings,
     /// The last changes, oldest first.
     history: VecDeque<SettingChange>,

@@ -59,8 +59,8 @@ impl MetaState {
         self.counters.partition += 1;
         // The revision after this command.
         let revision = Revision(self.map.revision.0 + 1);
-        if let Some(birth) = self.bootstraps.get_mut(&id) {
-            birth.split = Some(PendingSplit { child, first: at, replicas, revision });
+        if let Some(bootstrap) = self.bootstraps.get_mut(&id) {
+            bootstrap.split = Some(PendingSplit { child, first: at, replicas, revision });
         }
         self.mark_changed(RecordKey::Partition(id));
         Ok(CommandOutcome::done())
@@ -73,15 +73,15 @@ impl MetaState {
         }
         let not_so =
             || Rejection::SplitRejected(format!("partition {id} has no active split into partition {child}"));
-        let birth = self.bootstraps.get_mut(&id).ok_or(Rejection::UnknownPartition(id))?;
-        let pending = birth.split.take_if(|pending| pending.child == child).ok_or_else(not_so)?;
+        let bootstrap = self.bootstraps.get_mut(&id).ok_or(Rejection::UnknownPartition(id))?;
+        let pending = bootstrap.split.take_if(|pending| pending.child == child).ok_or_else(not_so)?;
         let partition = self.map.partitions.get_mut(&id).ok_or(Rejection::UnknownPartition(id))?;
         let upper = BucketRange { first: pending.first, last: partition.buckets.last };
         partition.buckets.last = Bucket(pending.first.0 - 1);
         partition.epoch.0 += 1;
-        birth.buckets = partition.buckets;
-        birth.epoch.0 += 1;
-        birth.reshaped_at = record.log_index;
+        bootstrap.buckets = partition.buckets;
+        bootstrap.epoch.0 += 1;
+        bootstrap.reshaped_at = record.log_index;
         let (table, epoch) = (partition.table, partition.epoch);
         // The split-off partition has state only where the old one has a replica. After a recovery,
         // that can be a minority of its replicas.
@@ -97,7 +97,7 @@ impl MetaState {
             table,
             buckets: upper,
             replicas: pending.replicas.clone(),
-            epoch: birth.epoch,
+            epoch: bootstrap.epoch,
             reshaped_at: 0,
             has_initial_state: true,
             split: None,
@@ -180,13 +180,13 @@ impl MetaState {
         let mut runs = Vec::new();
         for partition in self.map.partitions_of(table) {
             let BucketRange { first, last } = partition.buckets;
-            let birth = self.bootstraps.get(&partition.id);
-            if let Some(pending) = birth.and_then(|birth| birth.split.as_ref()) {
+            let bootstrap = self.bootstraps.get(&partition.id);
+            if let Some(pending) = bootstrap.and_then(|bootstrap| bootstrap.split.as_ref()) {
                 runs.push((BucketRange { first, last: Bucket(pending.first.0 - 1) }, None));
                 runs.push((BucketRange { first: pending.first, last }, None));
             } else if let Some(last) = taken_in.get(&partition.id) {
                 runs.push((BucketRange { first, last: *last }, None));
-            } else if birth.is_none_or(|birth| birth.merge.is_none()) {
+            } else if bootstrap.is_none_or(|bootstrap| bootstrap.merge.is_none()) {
                 runs.push((partition.buckets, Some(partition.id)));
             }
         }
@@ -196,8 +196,8 @@ impl MetaState {
     /// The number of partitions that these become after all active splits and merges.
     pub(super) fn planned_count(&self, partitions: &[&Partition]) -> usize {
         let count = |partition: &&Partition| match self.bootstraps.get(&partition.id) {
-            Some(birth) if birth.split.is_some() => 2,
-            Some(birth) if birth.merge.is_some() => 0,
+            Some(bootstrap) if bootstrap.split.is_some() => 2,
+            Some(bootstrap) if bootstrap.merge.is_some() => 0,
             _ => 1,
         };
         partitions.iter().map(count).sum()
@@ -230,15 +230,15 @@ impl MetaState {
 
     /// The partitions that are being split, with the data of the split.
     pub fn active_splits(&self) -> impl Iterator<Item = (&Partition, &PendingSplit)> {
-        self.bootstraps.iter().filter_map(|(id, birth)| {
-            let pending = birth.split.as_ref()?;
+        self.bootstraps.iter().filter_map(|(id, bootstrap)| {
+            let pending = bootstrap.split.as_ref()?;
             Some((self.map.partitions.get(id)?, pending))
         })
     }
 
     /// The epoch of a partition's group after the next change of its buckets.
     pub fn next_epoch(&self, partition: PartitionId) -> Epoch {
-        Epoch(self.bootstraps.get(&partition).map_or(1, |birth| birth.epoch.0) + 1)
+        Epoch(self.bootstraps.get(&partition).map_or(1, |bootstrap| bootstrap.epoch.0) + 1)
     }
 }
 

@@ -51,7 +51,6 @@ pub struct MetaState {
     pub(super) nodes: BTreeMap<NodeId, NodeDetails>,
     /// Data of the tables in the map that placement does not need.
     pub(super) tables: BTreeMap<TableId, TableDetails>,
-    /// The bootstrap data of the partitions in the map.
     pub(super) bootstraps: BTreeMap<PartitionId, BootstrapData>,
     /// The meta group itself. Its table and buckets have no meaning.
     pub(super) meta: Partition,
@@ -84,7 +83,6 @@ pub struct MetaState {
 /// Node data that placement does not need.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeDetails {
-    /// Its addresses.
     pub addresses: Addresses,
     /// The newest cluster version that its release supports.
     pub supports_version: u32,
@@ -118,7 +116,6 @@ pub struct TableDetails {
 pub struct BootstrapData {
     /// The table of the partition.
     pub table: TableId,
-    /// Its buckets.
     pub buckets: BucketRange,
     /// Its first voters. The first of them initialises the Raft group.
     pub replicas: Vec<Replica>,
@@ -145,7 +142,6 @@ pub struct BootstrapData {
 pub struct PendingMerge {
     /// The surviving partition. Its buckets are directly before those of this one.
     pub into: PartitionId,
-    /// The stage of the merge.
     pub stage: Stage,
 }
 
@@ -153,20 +149,16 @@ pub struct PendingMerge {
 /// continue the same split after a crash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingSplit {
-    /// The id of the new partition.
     pub child: PartitionId,
     /// Its first bucket. It gets all buckets from there to the end of the old partition.
     pub first: Bucket,
-    /// Its replicas.
     pub replicas: Vec<Replica>,
     /// The first map revision that includes the split.
     pub revision: Revision,
 }
 
-/// The record of a move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MoveRecord {
-    /// The id of the move.
     pub id: MoveId,
     /// The planned move.
     pub order: Move,
@@ -578,7 +570,6 @@ impl TableDetails {
 }
 
 impl BootstrapData {
-    /// The bootstrap data as a message.
     pub fn to_message(&self, partition: PartitionId) -> PartitionBootstrap {
         PartitionBootstrap {
             partition: partition.0,
@@ -637,24 +628,23 @@ impl TryFrom<&proto::v1::PendingMerge> for PendingMerge {
 impl TryFrom<&PartitionBootstrap> for BootstrapData {
     type Error = BadMessage;
 
-    fn try_from(birth: &PartitionBootstrap) -> Result<Self, BadMessage> {
+    fn try_from(bootstrap: &PartitionBootstrap) -> Result<Self, BadMessage> {
         Ok(Self {
-            table: TableId(birth.table),
-            buckets: convert::bucket_range(birth.first_bucket, birth.last_bucket)?,
-            replicas: birth.replicas.iter().map(Replica::try_from).collect::<Result<_, _>>()?,
-            epoch: Epoch(birth.epoch),
-            reshaped_at: birth.reshaped_at,
-            version_floor: birth.version_floor,
-            has_initial_state: birth.has_initial_state,
-            split: birth.split.as_ref().map(PendingSplit::try_from).transpose()?,
-            merge: birth.merge.as_ref().map(PendingMerge::try_from).transpose()?,
-            recovery: Some(ReplicaId(birth.recovery)).filter(|replica| replica.0 != 0),
+            table: TableId(bootstrap.table),
+            buckets: convert::bucket_range(bootstrap.first_bucket, bootstrap.last_bucket)?,
+            replicas: bootstrap.replicas.iter().map(Replica::try_from).collect::<Result<_, _>>()?,
+            epoch: Epoch(bootstrap.epoch),
+            reshaped_at: bootstrap.reshaped_at,
+            version_floor: bootstrap.version_floor,
+            has_initial_state: bootstrap.has_initial_state,
+            split: bootstrap.split.as_ref().map(PendingSplit::try_from).transpose()?,
+            merge: bootstrap.merge.as_ref().map(PendingMerge::try_from).transpose()?,
+            recovery: Some(ReplicaId(bootstrap.recovery)).filter(|replica| replica.0 != 0),
         })
     }
 }
 
 impl MoveRecord {
-    /// The partition of the move.
     pub fn partition(&self) -> PartitionId {
         self.order.partition()
     }

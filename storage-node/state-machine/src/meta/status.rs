@@ -23,7 +23,6 @@ const MAX_LISTED_PARTITIONS: usize = 32;
 /// The node that creates the status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Responder {
-    /// The id of the node.
     pub node: NodeId,
     /// The version of its release.
     pub version: String,

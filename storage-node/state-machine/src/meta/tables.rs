@@ -113,7 +113,7 @@ impl MetaState {
                 .into_iter()
                 .map(|node| Replica { id: self.next_replica(), node, role: Role::Voter })
                 .collect();
-            let birth = BootstrapData {
+            let bootstrap = BootstrapData {
                 table: id,
                 buckets: range,
                 replicas: replicas.clone(),
@@ -125,7 +125,7 @@ impl MetaState {
                 recovery: None,
                 version_floor: 0,
             };
-            self.bootstraps.insert(partition, birth);
+            self.bootstraps.insert(partition, bootstrap);
             let entry = Partition { id: partition, table: id, buckets: range, epoch: Epoch(1), replicas };
             self.map.partitions.insert(partition, entry);
             self.mark_changed(RecordKey::Partition(partition));
@@ -264,17 +264,17 @@ impl MetaState {
 
     pub(super) fn drop_table(&mut self, drop: &DropTable) -> Result<CommandOutcome, Rejection> {
         let id = self.table_id(&drop.name)?;
-        let doomed: BTreeSet<PartitionId> =
+        let dropped: BTreeSet<PartitionId> =
             self.map.partitions_of(id).into_iter().map(|partition| partition.id).collect();
         let stopped: Vec<MoveId> = self
             .active_moves()
-            .filter(|record| doomed.contains(&record.partition()))
+            .filter(|record| dropped.contains(&record.partition()))
             .map(|record| record.id)
             .collect();
         for order in stopped {
             self.end_move(order, MoveStage::Cancelled, "the table was dropped");
         }
-        for partition in doomed {
+        for partition in dropped {
             self.map.partitions.remove(&partition);
             self.bootstraps.remove(&partition);
             self.mark_changed(RecordKey::Partition(partition));

@@ -43,7 +43,6 @@ pub struct GroupView<'a> {
 pub enum LeaderStep {
     /// Add this replica as a learner.
     AddLearner {
-        /// The replica.
         replica: ReplicaId,
         /// The node of the replica.
         node: NodeId,
@@ -101,7 +100,6 @@ impl<'a> GroupView<'a> {
         Self { report, locations, alive, max_lag }
     }
 
-    /// The leader.
     pub fn leader(&self) -> ReplicaId {
         ReplicaId(self.report.replica)
     }
@@ -111,7 +109,6 @@ impl<'a> GroupView<'a> {
         self.report.voters.iter().map(|replica| ReplicaId(*replica)).collect()
     }
 
-    /// The learners.
     pub fn learners(&self) -> BTreeSet<ReplicaId> {
         self.report.learners.iter().map(|replica| ReplicaId(*replica)).collect()
     }

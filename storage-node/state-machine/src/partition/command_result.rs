@@ -6,7 +6,6 @@ use proto::v1::{ExpireResult, Result as OperationResult};
 /// The result of one command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum CommandResult {
-    /// Of an operation.
     Operation(OperationResult),
     /// Of an expiry.
     Expired(ExpireResult),

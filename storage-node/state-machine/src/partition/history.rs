@@ -51,9 +51,7 @@ pub const DEFAULT_RETENTION: Retention = Retention {
 /// The changes of one entry to one bucket, on their way to watchers.
 #[derive(Debug, Clone)]
 pub struct FeedChanges {
-    /// The bucket.
     pub bucket: Bucket,
-    /// The changes.
     pub set: Arc<ChangeSet>,
 }
 
@@ -126,7 +124,6 @@ pub fn configured_retention(settings: Option<&HistorySettings>) -> Option<Retent
 }
 
 impl History {
-    /// Loads the history.
     pub fn load(
         group: PartitionId,
         settings: Option<&TableSettings>,

@@ -101,13 +101,10 @@ pub struct PartitionView<'a> {
 
 /// An item before and after a change.
 pub struct Replacement<'a> {
-    /// Its bucket.
     pub bucket: Bucket,
-    /// Its key.
     pub key: &'a Bytes,
     /// The old item, even if it has expired.
     pub before: Option<&'a StoredItem>,
-    /// The new item.
     pub after: Option<&'a StoredItem>,
 }
 
@@ -119,7 +116,6 @@ enum IndexViolation {
 }
 
 impl Indexes {
-    /// Loads the indexes.
     pub fn load(
         group: PartitionId,
         settings: Option<&TableSettings>,

@@ -52,7 +52,6 @@ impl Progress {
         self.history_bytes = self.history_bytes.saturating_add(other.history_bytes);
     }
 
-    /// Encodes the progress.
     pub fn encode(&self) -> Bytes {
         let (term, index) = self.applied.map_or((0, 0), |id| (id.term, id.index));
         let mut out = BytesMut::with_capacity(LENGTH);

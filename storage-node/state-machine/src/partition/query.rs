@@ -22,7 +22,6 @@ use crate::keys;
 /// A page ends after this many entries, whether they match or not.
 const MAX_PAGE_ENTRIES: u64 = 50_000;
 
-/// A query of an index.
 pub struct IndexQuery<'a> {
     /// The index.
     pub definition: &'a Definition,

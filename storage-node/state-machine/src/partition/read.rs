@@ -15,7 +15,6 @@ use crate::keys::{self, KeyRange};
 /// The result of a read by the partition's clock.
 #[derive(Debug, PartialEq)]
 pub enum ReadResult {
-    /// The item.
     Item(StoredItem),
     /// There is no item.
     Absent,

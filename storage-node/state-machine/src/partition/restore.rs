@@ -116,7 +116,6 @@ impl RestoreMarker {
         Self::decode(bytes).map(Some).map_err(damaged)
     }
 
-    /// Encodes the marker.
     pub fn encode(&self) -> Bytes {
         let owned = self.owned.encode();
         let mut out = BytesMut::new();

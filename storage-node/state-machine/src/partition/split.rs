@@ -39,7 +39,6 @@ const OWN_RECORDS: [u8; 5] = [
 /// A partition that was split off. It has state on this node, but no replica yet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SplitChild {
-    /// The new partition.
     pub group: PartitionId,
     /// Its parent and its replicas.
     pub origin: Origin,

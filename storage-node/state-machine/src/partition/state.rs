@@ -65,11 +65,9 @@ pub enum ApplyError {
          this node"
     )]
     UnknownCommand {
-        /// The partition.
         group: PartitionId,
         /// The entry.
         index: u64,
-        /// The reason.
         why: String,
     },
     /// The state could not be read.

@@ -17,7 +17,6 @@ const RANGE_BYTES: usize = 2 + 2 + 8;
 /// The position of a watch in a range of buckets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RangePosition {
-    /// The buckets.
     pub buckets: BucketRange,
     /// The watch has received all changes up to this revision.
     pub after: u64,

@@ -815,7 +815,6 @@ impl World {
         }
     }
 
-    /// Deletes a pod and its claim.
     pub fn delete_claim_and_pod(&mut self, name: &str) {
         let claim = format!("data-{name}");
         let uid =

@@ -199,8 +199,9 @@ problems!(
     IndexChangeProblems, COMMON_PROBLEMS, BODY_PROBLEMS, &[Kind::NoSuchIndex, Kind::FailedPrecondition, Kind::OutcomeUnknown]
 );
 problems!(
-    /// Problems of a watch.
-    WatchProblems, COMMON_PROBLEMS, &[Kind::BadToken, Kind::Compacted, Kind::FailedPrecondition, Kind::OriginNotAllowed]
+    WatchProblems,
+    COMMON_PROBLEMS,
+    &[Kind::BadToken, Kind::Compacted, Kind::FailedPrecondition, Kind::OriginNotAllowed]
 );
 problems!(
     /// Problems of writing a key.
@@ -219,11 +220,19 @@ problems!(
     ]
 );
 problems!(
-    /// Problems of a batch.
-    BatchProblems, COMMON_PROBLEMS, BODY_PROBLEMS,
+    BatchProblems,
+    COMMON_PROBLEMS,
+    BODY_PROBLEMS,
     &[
-        Kind::CrossSlot, Kind::ConditionNotMet, Kind::ValueTooLarge, Kind::TooManyOperations, Kind::BatchTooLarge,
-        Kind::ViolatesConstraint, Kind::IdempotencyKeyReused, Kind::NotUnique, Kind::OutcomeUnknown
+        Kind::CrossSlot,
+        Kind::ConditionNotMet,
+        Kind::ValueTooLarge,
+        Kind::TooManyOperations,
+        Kind::BatchTooLarge,
+        Kind::ViolatesConstraint,
+        Kind::IdempotencyKeyReused,
+        Kind::NotUnique,
+        Kind::OutcomeUnknown
     ]
 );
 problems!(

@@ -21,7 +21,6 @@ pub mod partitions;
 pub mod settings;
 pub mod slow_operations;
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(status))

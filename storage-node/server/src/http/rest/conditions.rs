@@ -55,7 +55,6 @@ impl Conditions {
         })
     }
 
-    /// The condition of a write.
     pub fn for_write(&self) -> Result<Option<Condition>, Problem> {
         use condition::Is;
         let is = match (&self.if_match, &self.if_none_match) {

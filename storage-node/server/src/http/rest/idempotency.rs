@@ -19,7 +19,6 @@ use tokio::time::Instant;
 
 use super::problem::{Kind, Problem};
 
-/// The name of the header.
 pub const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 const MAX_KEY_LEN: usize = 255;
 /// As long as a partition stores responses.

@@ -168,7 +168,6 @@ impl From<QueryPlan> for QueryPlanView {
     }
 }
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(list))

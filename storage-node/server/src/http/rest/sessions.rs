@@ -54,7 +54,6 @@ impl From<&Grant> for GrantView {
     }
 }
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(current, log_in, log_out))
 }

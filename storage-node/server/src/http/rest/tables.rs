@@ -113,7 +113,6 @@ pub struct TableInPath {
     pub table: String,
 }
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list, create)).routes(routes!(describe, alter, drop_table))
 }

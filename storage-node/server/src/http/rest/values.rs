@@ -34,7 +34,6 @@ pub enum Encoding {
 /// A value in its stored form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredValue {
-    /// The stored bytes.
     pub bytes: Bytes,
     /// The type of the content.
     pub content: ContentKind,

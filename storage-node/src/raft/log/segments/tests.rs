@@ -34,8 +34,8 @@ fn append(replica: ReplicaId, term: u64, indexes: Range<u64>, size: usize) -> Re
 }
 
 fn record(replica: ReplicaId) -> Record {
-    let (group, birth) = (PartitionId(replica.0 * 10), Bytes::from_static(b"birth"));
-    Record::Replica(ReplicaRecord { group, replica, bootstrap: birth, state: ReplicaState::Alive })
+    let (group, bootstrap) = (PartitionId(replica.0 * 10), Bytes::from_static(b"birth"));
+    Record::Replica(ReplicaRecord { group, replica, bootstrap, state: ReplicaState::Alive })
 }
 
 /// A copy of the folder as a crash now would leave it.

@@ -102,9 +102,9 @@ fn a_table_is_merged_to_the_requested_number_of_partitions() {
     let entry = state.table_entry(TableId(1)).unwrap();
     assert_eq!((entry.partitions, entry.wanted_partitions), (2, 0));
     for partition in state.map().partitions.values() {
-        let birth = state.bootstrap(partition.id).unwrap();
-        assert_eq!(birth.buckets, partition.buckets, "a later replica starts with these buckets");
-        assert_eq!(birth.reshaped_at, 41);
+        let bootstrap = state.bootstrap(partition.id).unwrap();
+        assert_eq!(bootstrap.buckets, partition.buckets, "a later replica starts with these buckets");
+        assert_eq!(bootstrap.reshaped_at, 41);
         assert_eq!(partition.voters().count(), 3);
     }
     must(&mut state, set_partitions(1));
@@ -171,8 +171,8 @@ fn a_merge_can_be_aborted_only_until_the_partition_is_absorbed() {
     assert_eq!(ways(&back), [(Stage::Thawing, Stage::Aborted)]);
     let thawed = back.epoch_once_thawed(PartitionId(2));
     must(&mut back, advance(2, Stage::Thawing, Stage::Aborted));
-    let birth = back.bootstrap(PartitionId(2)).unwrap();
-    assert_eq!((birth.epoch, birth.reshaped_at), (thawed, 41), "new replicas start after the thaw");
+    let bootstrap = back.bootstrap(PartitionId(2)).unwrap();
+    assert_eq!((bootstrap.epoch, bootstrap.reshaped_at), (thawed, 41), "new replicas start after the thaw");
     assert!(back.next_epoch(PartitionId(2)) > thawed, "delayed requests have no effect");
     assert!(back.reshaping().is_empty());
     let freeze = |of: &MetaState| {

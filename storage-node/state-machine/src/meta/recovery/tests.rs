@@ -113,10 +113,10 @@ fn a_partition_without_a_survivor_begins_empty_with_new_replicas() {
     recover(&mut state, &[1, 2, 3]);
     assert_eq!(state.active_recoveries().count(), 0);
     let after = &state.map().partitions[&PartitionId(1)];
-    let birth = state.bootstrap(PartitionId(1)).unwrap();
-    assert_eq!((after.buckets, &birth.replicas), (before.buckets, &after.replicas));
+    let bootstrap = state.bootstrap(PartitionId(1)).unwrap();
+    assert_eq!((after.buckets, &bootstrap.replicas), (before.buckets, &after.replicas));
     assert_eq!(after.replicas.len(), 1, "two nodes are left");
-    assert!(after.epoch > before.epoch && !birth.has_initial_state);
+    assert!(after.epoch > before.epoch && !bootstrap.has_initial_state);
 }
 
 #[test]

@@ -42,8 +42,8 @@ fn a_table_is_split_to_the_requested_number_of_partitions() {
     assert_eq!((entry.partitions, entry.wanted_partitions), (16, 0));
     for partition in state.map().partitions.values() {
         assert_eq!(partition.voters().count(), 3);
-        let birth = state.bootstrap(partition.id).unwrap();
-        assert_eq!(birth.buckets, partition.buckets, "a later replica starts with these buckets");
+        let bootstrap = state.bootstrap(partition.id).unwrap();
+        assert_eq!(bootstrap.buckets, partition.buckets, "a later replica starts with these buckets");
     }
     assert!(next_splits(&state).is_empty());
     assert!(apply(&mut state, set_partitions(16)).already);

@@ -161,8 +161,8 @@ fn a_new_table_gets_new_ids_and_bootstrap_data() {
     assert_eq!(partitions.iter().map(|part| part.id.0).collect::<Vec<_>>(), [1, 2, 3]);
     assert_eq!(state.voters_of(PartitionId(2)), replicas(&[5, 6, 7]));
     assert_eq!((partitions[1].buckets.to_string(), partitions[1].epoch), ("32-63".to_owned(), Epoch(1)));
-    let birth = state.bootstrap(PartitionId(2)).unwrap();
-    assert_eq!((birth.table, birth.replicas[0].node), (TableId(1), node(2)));
+    let bootstrap = state.bootstrap(PartitionId(2)).unwrap();
+    assert_eq!((bootstrap.table, bootstrap.replicas[0].node), (TableId(1), node(2)));
 
     for (command, kind) in [
         (table("a", &[&[1, 2, 3], &[2, 3, 1]]), RejectionKind::TableExists),

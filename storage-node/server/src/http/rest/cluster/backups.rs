@@ -43,7 +43,6 @@ pub struct BackupInPath {
     pub id: String,
 }
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(list, start))

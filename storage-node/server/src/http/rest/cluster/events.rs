@@ -31,7 +31,6 @@ pub struct EventsParams {
     pub limit: Option<u32>,
 }
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(events))
 }

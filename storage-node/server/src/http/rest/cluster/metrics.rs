@@ -192,7 +192,6 @@ pub struct HotPartitionsParams {
     pub limit: Option<u64>,
 }
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(cluster_metrics))
@@ -282,7 +281,7 @@ async fn node_metrics(api: Api, request: Request) -> ApiResult {
     let query = Query::parse(&parts, &["step", "after", "until"])?;
     let name = node_name_in(&parts)?;
     let member = api.member()?;
-    let (node, _) = member.find_node(&name).ok_or_else(|| failure::unknown_node(&name))?;
+    let node = member.find_node(&name).ok_or_else(|| failure::unknown_node(&name))?;
     let period = Period::parse(&query, STEP_MS, 1, member.clocks.wall_ms())?;
     let sums = Sums::of(&member, period, vec![node], period.request(Detail::Node)).await;
     let usage = || sums.steps.iter().map(|step| step.sum.usage.as_ref());

@@ -36,7 +36,6 @@ pub struct MoveInPath {
     pub id: u64,
 }
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list)).routes(routes!(cancel)).routes(routes!(plan, apply))
 }

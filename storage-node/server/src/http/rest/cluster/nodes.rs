@@ -26,7 +26,6 @@ pub struct NodeInPath {
     pub node: String,
 }
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(list))

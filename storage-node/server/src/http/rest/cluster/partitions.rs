@@ -64,7 +64,6 @@ struct Selection {
     limit: usize,
 }
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(partitions))
 }

@@ -33,7 +33,6 @@ pub struct SettingsInput {
     version: Option<u64>,
 }
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(list, change)).routes(routes!(history))
 }

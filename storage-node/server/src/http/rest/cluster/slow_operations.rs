@@ -27,7 +27,6 @@ pub struct SlowOperationsParams {
     pub limit: Option<u32>,
 }
 
-/// The routes.
 pub fn routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new().routes(routes!(slow_operations))
 }
@@ -55,8 +54,6 @@ async fn slow_operations(api: Api, request: Request) -> ApiResult {
 #[cfg(test)]
 mod tests {
     use proto::v1::SlowOperation;
-
-    use super::*;
 
     #[test]
     fn a_key_is_text_or_base64_and_can_be_missing() {

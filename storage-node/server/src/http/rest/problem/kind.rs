@@ -59,9 +59,7 @@ pub enum Kind {
     NotApplied,
     /// The changes after the resume token are no longer stored.
     Compacted,
-    /// The key is too long.
     KeyTooLong,
-    /// The value is too large.
     ValueTooLarge,
     /// The batch has too many operations.
     TooManyOperations,

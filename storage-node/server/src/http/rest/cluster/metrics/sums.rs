@@ -36,13 +36,11 @@ pub struct Period {
 #[derive(Debug)]
 pub struct Sums {
     period: Period,
-    /// The sums of the steps.
     pub steps: Vec<StepSum>,
     /// The names of the nodes that did not respond.
     pub missing_nodes: Vec<String>,
 }
 
-/// The sum of a step.
 #[derive(Debug, Default)]
 pub struct StepSum {
     /// The metrics of all nodes that were running.
