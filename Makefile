@@ -130,7 +130,7 @@ soak: prerequisites ## Simulate ten thousand seeds at low priority; continues af
 	@nice '$(OPTIMISED)/trilith-simulation' --runs 10000 --progress '$(SOAKED)' $(ARGS)
 
 .PHONY: verify
-verify: checks lints ## Check format, lints, dependencies, generated files and the chart
+verify: checks lints ## Check format, lints, dependencies, generated files, links and the chart
 
 # The part of `make verify` that compiles nothing.
 .PHONY: checks
@@ -141,6 +141,7 @@ checks: prerequisites
 	@scripts/modules.sh
 	@scripts/snippets.sh
 	@scripts/words.sh
+	@scripts/links.sh
 	@scripts/chart.sh
 
 # Clones share the results of clippy. This argument makes it check again after another clone has run it.

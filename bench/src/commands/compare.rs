@@ -29,7 +29,7 @@ pub enum Part {
 /// Flags of `compare`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  trilith-bench compare --markdown docs/internals/benchmarks/latest.md --json docs/internals/benchmarks/latest.json
+  trilith-bench compare --markdown results.md --json results.json
   trilith-bench compare --quick
   trilith-bench compare --only speed,failover --rounds 5")]
 pub struct CompareArguments {
