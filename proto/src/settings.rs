@@ -65,7 +65,7 @@ macro_rules! settings {
                 Node advertise_http: Address;
                 /// The address in redirects to this node for Redis clients in cluster mode. Default: as for
                 /// gRPC.
-                Node advertise_redis_cluster: OrEmpty<Address>;
+                Node advertise_redis_cluster: OrOff<Address>;
                 /// This number is added to every listen port, so that several nodes can share a machine.
                 Node port_offset: u16 = "0";
                 /// gRPC addresses of nodes of the cluster to join at startup, tried in turn. If the cluster
@@ -153,7 +153,7 @@ macro_rules! settings {
                 /// A file with a key that encrypts the data folder: one line, as `openssl rand -base64 32`
                 /// prints it. Only new nodes can be encrypted. To replace the key, write the new one above it
                 /// and restart.
-                Node encryption_key: OrEmpty<File> = "";
+                Node encryption_key: OrOff<File> = "off";
                 /// Whether SST files are memory-mapped, instead of being read with system calls. Encrypted
                 /// files never are.
                 Restart memory_mapped_reads: Switch = "off";
@@ -185,8 +185,8 @@ macro_rules! settings {
                 Live backup_name: OrOff<Name> = "off";
                 /// A folder with the credentials of object stores, and optionally with the key that encrypts
                 /// backups: one file for each value, such as `aws_access_key_id`. Changed files apply without a
-                /// restart. Default: the environment, or the identity of the machine.
-                Node backup_credentials: OrEmpty<Folder> = "";
+                /// restart. Off: the environment, or the identity of the machine.
+                Node backup_credentials: OrOff<Folder> = "off";
             }
             Process {
                 /// The format of log lines on standard error. `auto` is human-readable on a terminal and JSON

@@ -30,8 +30,6 @@ pub trait Format {
 
 /// A value, or `off`.
 pub struct OrOff<F>(PhantomData<F>);
-/// A value, or an empty text.
-pub struct OrEmpty<F>(PhantomData<F>);
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -102,8 +100,8 @@ format_of!(usize: usize, "N", |text| text.parse().map(|count: u32| count as usiz
 format_of!(struct Name: String, "NAME", str::parse, String::clone);
 format_of!(struct Filter: String, "FILTER", str::parse, String::clone);
 format_of!(struct Percent: u8, "PERCENT", str::parse, ToString::to_string);
-format_of!(struct Folder: PathBuf, "DIR", str::parse, |path| path.display().to_string());
-format_of!(struct File: PathBuf, "FILE", str::parse, |path| path.display().to_string());
+format_of!(struct Folder: PathBuf, "DIR", path, |path| path.display().to_string());
+format_of!(struct File: PathBuf, "FILE", path, |path| path.display().to_string());
 format_of!(struct ListenAddress: SocketAddr, "IP:PORT", listen_address, ToString::to_string);
 format_of!(struct Switch: bool, "on|off", switch, |on| if *on { "on" } else { "off" }.to_owned());
 format_of!(struct Flag: bool, "BOOL", switch, ToString::to_string, with_optional_value);
@@ -140,20 +138,9 @@ impl<F: Format> Format for OrOff<F> {
     }
 }
 
-impl<F: Format> Format for OrEmpty<F> {
-    type Value = Option<F::Value>;
-
-    fn name() -> String {
-        F::name()
-    }
-
-    fn parse(text: &str) -> Result<Self::Value, String> {
-        (!text.is_empty()).then(|| F::parse(text)).transpose()
-    }
-
-    fn show(value: &Self::Value) -> String {
-        value.as_ref().map(F::show).unwrap_or_default()
-    }
+/// An unset variable in a script must not switch encryption off.
+fn path(text: &str) -> Result<PathBuf, &'static str> {
+    if text.is_empty() { Err("the path is empty") } else { Ok(text.into()) }
 }
 
 fn listen_address(text: &str) -> Result<SocketAddr, String> {

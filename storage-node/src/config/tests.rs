@@ -107,9 +107,10 @@ fn flags_and_files_accept_the_same_values() {
     for (name, value, advice) in [
         ("allowed_hosts", "kv.example.com:7402", "kv.example.com:7402"),
         ("listen_text", "7403", "for all addresses, or `off`"),
+        ("encryption_key", "", "the path is empty"),
         ("memory_mapped_reads", "maybe", "neither `on` nor `off`"),
     ] {
-        let message = error_text(in_file(&format!("{name}: {value}")));
+        let message = error_text(in_file(&format!("{name}: {value:?}")));
         assert!(message.contains(name) && message.contains(advice), "{message}");
         let error = CommandLine::try_parse_from(["node", &format!("--{}", name.replace('_', "-")), value]);
         assert!(error.unwrap_err().to_string().contains(advice), "{name}");

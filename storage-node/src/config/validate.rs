@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use storage::{check_storage, divide_memory};
@@ -74,10 +73,9 @@ pub fn validate(given: Settings, machine: &dyn Machine) -> Result<NodeConfig, Co
         let fitting = memory / MEMORY_PER_CONNECTION.as_usize();
         given.max_connections = given.max_connections.map(|default| default.min(fitting));
     }
-    let path = |path: Option<PathBuf>| path.filter(|path| !path.as_os_str().is_empty());
-    let data = path(given.data.clone()).ok_or(ConfigError::NoDataFolder)?;
-    given.redis_socket = path(given.redis_socket).or_else(|| Some(data.join(REDIS_SOCKET)));
-    given.certificates = path(given.certificates).or_else(|| Some(data.join("certificates")));
+    let data = given.data.clone().ok_or(ConfigError::NoDataFolder)?;
+    given.redis_socket.get_or_insert_with(|| data.join(REDIS_SOCKET));
+    given.certificates.get_or_insert_with(|| data.join("certificates"));
     given.name = Some(name(given.name, machine)?);
     add_port_offset(&mut given)?;
     let advertised = |name, address, listen: Option<SocketAddr>| {
