@@ -38,8 +38,7 @@ use crate::config::cluster_settings::{CachedSettings, FILE_NAME as SETTINGS};
 use crate::config::{ADMIN_SOCKET, REDIS_SOCKET};
 use crate::seams::{runtime, threads};
 
-/// Format 1 was that of development builds before the first release.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 1;
 const IDENTITY: &str = "identity.yaml";
 const DATA_KEY: &str = "data-key";
 const LOCK: &str = "lock";
@@ -65,17 +64,14 @@ pub enum FolderError {
         /// What is wrong.
         why: String,
     },
-    /// The folder was written by a newer release.
-    #[error("the data folder {path} has format {found}, but this release supports only format {FORMAT}: run a newer release", path = path.display())]
-    Newer {
+    /// The folder was written by a release with another format.
+    #[error("the data folder {path} has format {found}, but this release supports only format {FORMAT}: run the release that wrote it", path = path.display())]
+    OtherFormat {
         /// The folder.
         path: PathBuf,
         /// Its format.
-        found: u32,
+        found: u64,
     },
-    /// The folder was written by a build from before the first release.
-    #[error("the data folder {path} was written by an earlier development build: start with an empty data folder", path = .0.display())]
-    EarlierBuild(PathBuf),
     /// There is data but no identity file.
     #[error("the data folder {path} has data but no {IDENTITY}: restore the file, or use an empty folder", path = .0.display())]
     NoIdentity(PathBuf),
@@ -307,13 +303,7 @@ impl DataFolder {
         let found = value.get("format").and_then(serde_yaml::Value::as_u64);
         match found {
             Some(format) if format == u64::from(FORMAT) => {}
-            Some(format) if format < u64::from(FORMAT) => {
-                return Err(FolderError::EarlierBuild(self.path.clone()));
-            }
-            Some(format) => {
-                let found = u32::try_from(format).unwrap_or(u32::MAX);
-                return Err(FolderError::Newer { path: self.path.clone(), found });
-            }
+            Some(found) => return Err(FolderError::OtherFormat { path: self.path.clone(), found }),
             None => return Err(damaged("the format is missing".to_owned())),
         }
         let stored: IdentityFile =
@@ -574,11 +564,9 @@ mod tests {
         let folder = DataFolder::open(temp.path()).unwrap();
         fs::create_dir(folder.log()).unwrap();
         assert!(matches!(folder.identity(), Err(FolderError::NoIdentity(_))));
-        fs::write(temp.path().join(IDENTITY), "format: 1\nnode: no\n").unwrap();
-        assert!(matches!(folder.identity(), Err(FolderError::EarlierBuild(_))));
         fs::write(temp.path().join(IDENTITY), "format: 3\nwhatever: true\n").unwrap();
-        assert!(matches!(folder.identity(), Err(FolderError::Newer { found: 3, .. })));
-        fs::write(temp.path().join(IDENTITY), "format: 2\nnode: no\n").unwrap();
+        assert!(matches!(folder.identity(), Err(FolderError::OtherFormat { found: 3, .. })));
+        fs::write(temp.path().join(IDENTITY), "format: 1\nnode: no\n").unwrap();
         assert!(matches!(folder.identity(), Err(FolderError::Damaged { .. })));
     }
 

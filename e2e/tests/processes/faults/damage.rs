@@ -15,20 +15,14 @@ async fn a_data_folder_without_a_valid_identity_is_rejected() -> anyhow::Result<
     let identity = cluster.data(0)?.join("identity.yaml");
     let text = fs::read_to_string(&identity)?;
 
-    files::replace_text(&identity, "format: 2", "format: 3")?;
+    files::replace_text(&identity, "format: 1", "format: 3")?;
     expect_start_failure(
         &mut cluster,
-        &["has format 3, but this release supports only format 2", "run a newer release"],
+        &["has format 3, but this release supports only format 1", "run the release that wrote it"],
     )
     .await?;
-    files::replace_text(&identity, "format: 3", "format: 1")?;
-    expect_start_failure(
-        &mut cluster,
-        &["was written by an earlier development build", "start with an empty data folder"],
-    )
-    .await?;
-    scenario.log("a newer and an older format are rejected");
-    fs::write(&identity, "format: 2\nnode: [")?;
+    scenario.log("another format is rejected");
+    fs::write(&identity, "format: 1\nnode: [")?;
     expect_start_failure(&mut cluster, &["identity.yaml is damaged"]).await?;
     fs::remove_file(&identity)?;
     expect_start_failure(&mut cluster, &["has data but no identity.yaml"]).await?;

@@ -148,7 +148,6 @@ mod tests {
     use super::*;
     use crate::seams::clock;
 
-    /// As for a node of an earlier development build, whose greeting ended with a line break.
     #[tokio::test]
     async fn another_version_of_the_protocol_is_rejected_with_the_reason() {
         let (mut client, accepted) = duplex(1024);

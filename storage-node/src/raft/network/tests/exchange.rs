@@ -443,7 +443,7 @@ async fn another_cluster_and_another_node_are_rejected_before_delivery() {
     assert!(matches!(&unknown, ForwardError::NotSent { why, .. } if why.contains("is unknown")), "{unknown}");
 }
 
-/// A node of an earlier development build takes the greeting for HTTP/2.
+/// The peer takes the greeting for HTTP/2.
 #[tokio::test]
 async fn a_node_with_another_protocol_is_rejected_with_the_reason() {
     let book = Arc::new(TestAddressBook::default());
