@@ -19,8 +19,8 @@ use crate::control::meta_client::MetaClient;
 use crate::control::meta_leader::{MetaLeader, is_not_leader};
 use crate::control::node_calls::{Dispatch, NodeCalls, RunningCall, decode, handle, unknown_call};
 use crate::control::node_clock::NodeClock;
+use crate::repair::node_replacement::Replacements;
 use crate::repair::partition_recovery::PartitionRecoveries;
-use crate::repair::replacement::Replacements;
 use crate::repair::scrub::Scrubber;
 use crate::seams::clock;
 

@@ -7,8 +7,8 @@
 //! ```
 
 pub mod meta_recovery;
+pub mod node_replacement;
 pub mod partition_recovery;
 pub mod quarantine;
-pub mod replacement;
 pub mod replicas;
 pub mod scrub;

@@ -54,7 +54,8 @@ impl Rebalance {
         for _ in 0..MAX_PLANS {
             let plan = admin.plan_rebalance(PlanRebalanceRequest {}).await?;
             if !self.apply || plan.moves.is_empty() {
-                let nodes = if out.is_json() { admin.map().await?.nodes } else { Vec::new() }; let names = views::NodeNames::new(&nodes);
+                let nodes = if out.is_json() { admin.map().await?.nodes } else { Vec::new() };
+                let names = views::NodeNames::new(&nodes);
                 out.show(|| plan_text(&plan.lines), || views::Plan::new(plan.clone(), &names))?;
                 return Ok(Exit::Done);
             }

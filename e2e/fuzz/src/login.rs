@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use cli::contexts::Contexts;
 use proto::v1::credential::Kind;
 use proto::v1::{Credential, Failure, User};
-use server::basic_authorization;
+use server::basic_authentication;
 use server::connections::ClientConnection;
 use server::http::session;
 use server::resp::parse::Parser;
@@ -80,7 +80,7 @@ pub fn run(input: (&str, &str, &str)) {
 
 /// Whether a request with this header has a user.
 fn has_access(header: &str) -> bool {
-    is_user(basic_authorization::authenticate(Some(header), &CLIENT, &ACCESS))
+    is_user(basic_authentication::authenticate(Some(header), &CLIENT, &ACCESS))
 }
 
 fn is_user(caller: impl Future<Output = Result<Caller, Failure>>) -> bool {

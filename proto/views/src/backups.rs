@@ -80,8 +80,8 @@ pub struct JobView {
     pub id: String,
     /// What the job does.
     pub kind: JobKind,
-/// The ID of the backup that it creates, restores or tests.
-pub backup: String,
+    /// The ID of the backup that it creates, restores or tests.
+    pub backup: String,
     /// When the job started, in milliseconds since 1970.
     pub started: u64,
     /// When the job ended, in milliseconds since 1970; null while it is running.
@@ -183,7 +183,8 @@ impl From<JobStatus> for JobView {
                 backup_job::Kind::ClusterRestore => JobKind::Restore,
                 backup_job::Kind::Backup => JobKind::Backup,
             },
-            backup: job.source.unwrap_or_default().backup, started: job.started_ms,
+            backup: job.source.unwrap_or_default().backup,
+            started: job.started_ms,
             ended: Some(job.ended_ms).filter(|ended_ms| *ended_ms > 0),
             failure: non_empty(job.failure),
             bytes: progress.bytes,

@@ -6,7 +6,7 @@
 //!   grpc   http   resp   text  ──▶ Operations ──▶ storage_node::router
 //! ```
 
-pub mod basic_authorization;
+pub mod basic_authentication;
 pub mod connection_memory;
 pub mod connections;
 pub mod grpc;

@@ -22,7 +22,7 @@ use crate::control::meta_client::MetaClient;
 use crate::control::meta_leader::{MAX_LAG, MetaLeader, is_not_leader, not_leader};
 use crate::observability::Protocol;
 use crate::raft::network::transport::{PROTOCOL_VERSION, other_protocol_error};
-use crate::repair::replacement::Replacements;
+use crate::repair::node_replacement::Replacements;
 use crate::security::access::{Caller, audited};
 
 /// A node that was silent for this long can be removed without being drained.

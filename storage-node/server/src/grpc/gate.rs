@@ -28,7 +28,7 @@ use super::kv::KvCall;
 use super::requests::Requests;
 use super::{MAX_MESSAGE_BYTES, no_memory, status};
 use crate::connection_memory::MemoryReservation;
-use crate::{Operations, basic_authorization};
+use crate::{Operations, basic_authentication};
 
 const KV: &str = "/trilith.v1.KV/";
 const PEER: &str = "/trilith.v1.Peer/";
@@ -85,7 +85,7 @@ impl Gate {
         let caller = match (self.audience, client) {
             (Audience::Clients, Some(client)) => {
                 let header = parts.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-                let caller = basic_authorization::authenticate(header, client, access).await?;
+                let caller = basic_authentication::authenticate(header, client, access).await?;
                 client.record_request(access, &caller);
                 caller
             }

@@ -13,7 +13,7 @@ use storage_node::security::access::{AccessControl, Action, Caller};
 
 use super::rest::problem::Problem;
 use super::session;
-use crate::basic_authorization;
+use crate::basic_authentication;
 use crate::connections::ClientConnection;
 
 /// A header that browsers add to each request, and pages cannot change.
@@ -60,7 +60,7 @@ async fn caller(
     let Some(client) = client else {
         return access.policy().check(&Caller::Anonymous, Action::Inspect).map(|()| Caller::Anonymous);
     };
-    let mut caller = basic_authorization::authenticate(header, client, access).await?;
+    let mut caller = basic_authentication::authenticate(header, client, access).await?;
     if caller == Caller::Anonymous
         && let Some(session) = session
     {

@@ -15,7 +15,7 @@ use utoipa_axum::routes;
 
 use super::api_docs::{ClusterReadProblems, SessionProblems};
 use super::{Api, ApiResult, json};
-use crate::basic_authorization;
+use crate::basic_authentication;
 use crate::connections::ClientConnection;
 use crate::http::session;
 
@@ -78,7 +78,7 @@ async fn current(api: Api) -> ApiResult {
 async fn log_in(api: Api, request: Request) -> ApiResult {
     let header = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     // With such a header, the caller is its user. A session cannot extend itself.
-    let secret = header.and_then(basic_authorization::secret_in);
+    let secret = header.and_then(basic_authentication::secret_in);
     let (Caller::User(login), Some(secret)) = (&api.caller, secret) else {
         return Err(failure::unauthenticated().into());
     };
