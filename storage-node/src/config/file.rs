@@ -1,7 +1,9 @@
 //! Settings in a YAML file.
 
+use std::fmt;
 use std::path::Path;
 
+use serde::de::{Deserializer as _, IgnoredAny, MapAccess, Visitor};
 use serde_yaml::{Mapping, Value};
 
 use super::{ConfigError, DECLARATIONS, Declaration, Settings};
@@ -18,12 +20,15 @@ pub fn read(path: &Path) -> Result<Settings, ConfigError> {
 /// An unknown name is an error, because otherwise a misspelled setting would be ignored silently.
 pub fn parse(text: &str) -> Result<Settings, String> {
     let entries = match serde_yaml::from_str(text).map_err(|error| error.to_string())? {
-        Value::Null => Mapping::new(),
+        Value::Null => return Ok(Settings::default()),
         Value::Mapping(entries) => entries,
         _ => return Err(NOT_SETTINGS.to_owned()),
     };
     let mut settings = Settings::default();
-    for (name, value) in entries {
+    for (name, value) in serde_yaml::Deserializer::from_str(text)
+        .deserialize_map(NumbersAsText(entries))
+        .map_err(|error| error.to_string())?
+    {
         let setting =
             Declaration::find(name.as_str().ok_or(NOT_SETTINGS)?).map_err(|error| error.to_string())?;
         if !value.is_null() {
@@ -32,6 +37,25 @@ pub fn parse(text: &str) -> Result<Settings, String> {
         }
     }
     Ok(settings)
+}
+
+/// Replaces each number by its text in the file. Otherwise the zone `1.10` would become `1.1`.
+struct NumbersAsText(Mapping);
+
+impl<'de> Visitor<'de> for NumbersAsText {
+    type Value = Mapping;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("settings")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut file: A) -> Result<Mapping, A::Error> {
+        for value in self.0.values_mut() {
+            file.next_key::<IgnoredAny>()?;
+            *value = if value.is_number() { Value::String(file.next_value()?) } else { file.next_value()? };
+        }
+        Ok(self.0)
+    }
 }
 
 /// The text of a file with these settings.
@@ -48,9 +72,8 @@ pub fn print(settings: &Settings) -> String {
 fn text_of(value: &Value) -> Result<String, String> {
     match value {
         Value::Bool(on) => Ok(if *on { "on" } else { "off" }.to_owned()),
-        Value::Number(number) => Ok(number.to_string()),
         Value::String(text) => Ok(text.clone()),
         Value::Sequence(list) => Ok(list.iter().map(text_of).collect::<Result<Vec<_>, _>>()?.join(",")),
-        _ => Err("the value must be a text, a number or a list".to_owned()),
+        _ => Err("the value must be a text, a number or a list of texts".to_owned()),
     }
 }

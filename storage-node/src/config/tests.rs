@@ -52,6 +52,12 @@ fn error_text<T: std::fmt::Debug>(result: Result<T, ConfigError>) -> String {
 }
 
 #[test]
+fn a_text_that_looks_like_a_number_is_not_changed() {
+    let settings = in_file("name: 0x10\njoin: [a:1, b:2]\nzone: 1.10\n").unwrap();
+    assert_eq!((settings.name.as_deref(), settings.zone.as_deref()), (Some("0x10"), Some("1.10")));
+}
+
+#[test]
 fn only_the_data_folder_is_required() {
     let config = configured("--data /data").unwrap();
     assert_eq!(config.name, "here");
