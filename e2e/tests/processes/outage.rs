@@ -78,3 +78,14 @@ async fn the_last_node_shows_its_view_of_the_cluster() -> anyhow::Result<()> {
     scenario.log("the view is also available after a restart");
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_does_not_lower_the_default_number_of_replicas() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("new table in an outage")?;
+    let mut cluster = Cluster::form(ClusterOptions::default()).await?;
+    cluster.kill9(2)?;
+    cluster.await_health(2).await?;
+    let created = trilith(&cluster.endpoints(), &["table", "create", "orders"]).await?;
+    created.failed_with(1, "3 replicas need 3 serving nodes")?;
+    cluster.finish()
+}

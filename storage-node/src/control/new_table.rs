@@ -33,7 +33,8 @@ pub fn new_table(
     }
     let alive = meta.view().alive();
     let map = without_unreachable(state.map(), &alive);
-    let serving = map.nodes.values().filter(|node| node.state == NodeState::Serving).count() as u32;
+    // Unreachable nodes count. Otherwise a short outage would leave a table without replication.
+    let serving = state.map().nodes.values().filter(|node| node.state == NodeState::Serving).count() as u32;
     let replicas = match request.replicas {
         0 => DEFAULT_REPLICAS
             .min(if serving.is_multiple_of(2) { serving.saturating_sub(1) } else { serving })
