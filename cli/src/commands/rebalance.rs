@@ -50,19 +50,29 @@ impl Rebalance {
     }
 
     async fn execute(&self, admin: &Admin, out: &mut Output) -> anyhow::Result<Exit> {
+        let mut applied = views::StartedRebalance::default();
         // A plan is based on the current partition map. After its moves, a new plan may have more.
         for _ in 0..MAX_PLANS {
             let plan = admin.plan_rebalance(PlanRebalanceRequest {}).await?;
-            if !self.apply || plan.moves.is_empty() {
+            if !self.apply {
                 let nodes = if out.is_json() { admin.map().await?.nodes } else { Vec::new() };
                 let names = views::NodeNames::new(&nodes);
                 out.show(|| plan_text(&plan.lines), || views::Plan::new(plan.clone(), &names))?;
+                return Ok(Exit::Done);
+            }
+            if applied.started.is_empty() {
+                applied.map_revision = plan.map_revision;
+            }
+            if plan.moves.is_empty() {
+                out.show(|| plan_text(&[]), || &applied)?;
                 return Ok(Exit::Done);
             }
             note(format_args!("{} moves:\n{}", plan.moves.len(), plan.lines.join("\n")));
             let request = StartMovesRequest { moves: plan.moves, map_revision: plan.map_revision };
             let ids = admin.start_moves(request).await?.moves;
             let ended = await_moves(admin, &ids).await?;
+            applied.moves.extend(plan.lines);
+            applied.started.extend(ids);
             if ended.iter().any(|stage| *stage != MoveStage::Done) {
                 note("not all moves were done: `trilith rebalance` shows what is left");
                 return Ok(Exit::Failed);

@@ -75,6 +75,18 @@ pub struct SnapshotProgress {
     pub seconds_left: Option<f64>,
 }
 
+/// A rebalance that has started.
+#[derive(Debug, Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct StartedRebalance {
+    /// The revision of the partition map that the plan was based on.
+    pub map_revision: u64,
+    /// A description of each move.
+    pub moves: Vec<String>,
+    /// The IDs of the moves, in the same order.
+    pub started: Vec<u64>,
+}
+
 /// A plan for rebalancing the cluster.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]

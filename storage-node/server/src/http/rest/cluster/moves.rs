@@ -4,29 +4,15 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use proto::v1::{CancelMoveRequest, ListMovesRequest, PlanRebalanceRequest, StartMovesRequest};
-use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
-use views::{MoveView, Moves, Plan};
+use views::{MoveView, Moves, Plan, StartedRebalance};
 
 use crate::http::rest::api_docs::{ClusterChangeProblems, ClusterReadProblems};
 use crate::http::rest::problem::{Kind, Problem};
 use crate::http::rest::url::{self, Query};
 use crate::http::rest::{Api, ApiResult, json};
-
-/// A rebalance that has started.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = StartedRebalance)]
-pub struct StartedRebalance {
-    /// The revision of the partition map that the plan was based on.
-    pub map_revision: u64,
-    /// A description of each move.
-    pub moves: Vec<String>,
-    /// The IDs of the moves, in the same order.
-    pub started: Vec<u64>,
-}
 
 /// The move in the path.
 #[derive(Debug, IntoParams)]
