@@ -108,6 +108,26 @@ pub fn plan(
     all
 }
 
+/// Generates only isolations that outlast a lease, each with its related faults. [`plan`] generates
+/// this combination rarely.
+pub fn plan_isolations(random: &mut StdRng, nodes: usize, within: Duration) -> Vec<ScheduledFault> {
+    let mut all = Vec::new();
+    for end in (4..=within.as_secs()).step_by(4) {
+        let fault = Fault::Isolated(random.random_range(0..nodes));
+        let isolation =
+            ScheduledFault { from: Duration::from_secs(end - 2), to: Duration::from_secs(end), fault };
+        all.extend(
+            (0..10)
+                .map(|_| related_faults(random, nodes, &isolation))
+                .find(|related| !related.is_empty())
+                .unwrap_or_default(),
+        );
+        all.push(isolation);
+    }
+    all.sort_by_key(|scheduled| scheduled.from);
+    all
+}
+
 /// Generates the related faults that are hardest for a leader:
 ///
 /// - With a slow disk: a crash while much data is not synced.

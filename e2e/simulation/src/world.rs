@@ -161,10 +161,12 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     let of_network: fn(&mut StdRng, usize) -> Fault = match bug {
         // This can be observed only on a leader that is isolated but still receives reads.
         Some(Bug::LeaseTooLong) => |_, _| Fault::Isolated(0),
-        Some(Bug::MissingVoteGuard) => |random, nodes| Fault::Isolated(random.random_range(0..nodes)),
         _ => faults::network_fault,
     };
-    let mut plan = faults::plan(&mut random, nodes, FAULT_DURATION, of_network);
+    let mut plan = match bug {
+        Some(Bug::MissingVoteGuard) => faults::plan_isolations(&mut random, nodes, FAULT_DURATION),
+        _ => faults::plan(&mut random, nodes, FAULT_DURATION, of_network),
+    };
     if has_backups {
         plan.extend(faults::plan_for_store(&mut random, FAULT_DURATION));
     }
