@@ -171,10 +171,11 @@ async fn back_up(admin: &Admin) -> anyhow::Result<()> {
 async fn await_backup(admin: &Admin, time_ms: u64) -> anyhow::Result<BackupSummary> {
     until_every("the changes are in the backup store", JOB_TIMEOUT, POLL_INTERVAL, async || {
         let backups = admin.list_backups(ListBackupsRequest::default()).await?.backups;
-        let newest = backups.into_iter().next().context("there is no backup")?;
-        let until_ms = newest.restorable_until_ms;
+        // A later backup says nothing about the changes before its moment.
+        let earlier = backups.iter().find(|backup| backup.moment_ms <= time_ms);
+        let until_ms = earlier.map_or(0, |backup| backup.restorable_until_ms);
         ensure!(until_ms >= time_ms, "times can be restored up to {until_ms}, but not {time_ms}");
-        Ok(newest)
+        backups.into_iter().next().context("there is no backup")
     })
     .await
 }
