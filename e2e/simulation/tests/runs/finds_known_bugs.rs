@@ -54,7 +54,6 @@ fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
 #[ignore = "make test-bugs"]
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
-    // About one run in 40 has this.
     is_found("missing-vote-guard", 1, 200)
 }
 
