@@ -49,7 +49,7 @@ fn total_memory(text: &str) -> Option<u64> {
 
 /// The smallest limit of the groups in `own`, which has the format of `/proc/self/cgroup`.
 fn smallest(root: &Path, own: &str) -> Option<u64> {
-    let limits = read_limits(root, own, "memory", ["memory.max", "memory.limit_in_bytes"]);
+    let limits = read_limits(root, own, "memory", [&["memory.max"], &["memory.limit_in_bytes"]]);
     limits.iter().filter_map(|limit| limit.trim().parse().ok()).filter(|limit| *limit < NO_LIMIT).min()
 }
 

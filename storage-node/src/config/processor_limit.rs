@@ -5,9 +5,6 @@ use std::path::Path;
 
 use super::control_groups::{ROOT, read_limits};
 
-/// The usual period of a limit in microseconds. Version 1 has the period in another file.
-const DEFAULT_PERIOD: u64 = 100_000;
-
 /// The smallest limit of this process's control group and its ancestors, in milliseconds per second.
 /// None: there is no limit.
 pub fn of_this_process() -> Option<u64> {
@@ -16,16 +13,15 @@ pub fn of_this_process() -> Option<u64> {
 }
 
 fn smallest(root: &Path, own: &str) -> Option<u64> {
-    let limits = read_limits(root, own, "cpu", ["cpu.max", "cpu.cfs_quota_us"]);
+    let limits = read_limits(root, own, "cpu", [&["cpu.max"], &["cpu.cfs_quota_us", "cpu.cfs_period_us"]]);
     limits.iter().filter_map(|limit| parse(limit)).min()
 }
 
-/// A limit is `QUOTA PERIOD` in version 2, and `QUOTA` in version 1. Without a limit, the quota is `max`
-/// or -1.
+/// A limit is `QUOTA PERIOD`. Without a limit, the quota is `max` or -1.
 fn parse(limit: &str) -> Option<u64> {
     let mut words = limit.split_whitespace();
     let quota: u64 = words.next()?.parse().ok()?;
-    let period = words.next().map_or(Ok(DEFAULT_PERIOD), str::parse).ok()?;
+    let period = words.next()?.parse().ok()?;
     (quota * 1_000).checked_div(period)
 }
 
@@ -45,9 +41,10 @@ mod tests {
         fs::write(root.join("pods/one/cpu.max"), "50000 100000\n").unwrap();
         assert_eq!(smallest(root, "0::/pods/one\n"), Some(500));
         fs::create_dir_all(root.join("cpu")).unwrap();
+        fs::write(root.join("cpu/cpu.cfs_period_us"), "20000\n").unwrap();
         fs::write(root.join("cpu/cpu.cfs_quota_us"), "-1\n").unwrap();
         assert_eq!(smallest(root, "4:cpu,cpuacct:/docker/one\n"), None);
-        fs::write(root.join("cpu/cpu.cfs_quota_us"), "150000\n").unwrap();
+        fs::write(root.join("cpu/cpu.cfs_quota_us"), "30000\n").unwrap();
         assert_eq!(smallest(root, "4:cpu,cpuacct:/docker/one\n"), Some(1_500));
     }
 }
