@@ -78,8 +78,10 @@ names! {
         Fenced,
         /// Lost replicas are being rebuilt.
         Repairing,
-        /// Replicas or leaders are being rebalanced.
+        /// Partitions are being moved, split or merged.
         Rebalancing,
+        /// Nodes have no replicas, and the cluster has a reason for that.
+        IdleNodes,
         /// A rebalancing plan waits for approval.
         ApprovalNeeded,
         /// Volumes are being expanded.

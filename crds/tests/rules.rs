@@ -166,7 +166,7 @@ fn a_wrong_storage_class_or_zone_can_be_corrected_before_there_are_volumes() {
 #[test]
 fn reserved_settings_are_rejected() {
     let good = cluster("orders", vec![Pool::new("a", 3)]);
-    for name in ["data", "listen_grpc", "advertise_peer", "snapshot_bytes_per_second"] {
+    for name in ["data", "listen_grpc", "advertise_peer", "snapshot_bytes_per_second", "rebalance"] {
         let mut bad = good.clone();
         bad.spec.config = serde_json::from_value(json!({ name: "x" })).unwrap();
         assert!(cluster_errors(&bad, None).contains("are set by the operator"), "{name}");

@@ -161,6 +161,10 @@ macro_rules! settings {
                 Restart background_bytes_per_second: Rate = "0";
                 /// The rate limit of Raft snapshots that this node sends, per second. 0: none.
                 Live snapshot_bytes_per_second: Rate = "200MiB";
+                /// Who balances the cluster. auto: it splits, merges and moves partitions by itself. manual: it
+                /// splits and merges them, and `trilith rebalance --apply` or the operator starts the moves.
+                /// off: it splits only partitions above 8 GiB, and merges only quiet ones.
+                Live rebalance: RebalanceMode = "auto";
                 /// The time between two scrubs. A scrub verifies the files of all nodes, and compares all
                 /// replicas.
                 Live scrub_interval: OrOff<Time> = "14d";

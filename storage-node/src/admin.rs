@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use proto::admin::{AdminCall, Effect};
 use proto::v1::{self, Failure};
 use tokio::time::Instant;
@@ -19,6 +18,7 @@ use crate::control::meta_client::MetaClient;
 use crate::control::meta_leader::{MetaLeader, is_not_leader};
 use crate::control::node_calls::{Dispatch, NodeCalls, RunningCall, decode, handle, unknown_call};
 use crate::control::node_clock::NodeClock;
+use crate::control::planner::Planner;
 use crate::repair::node_replacement::Replacements;
 use crate::repair::partition_recovery::PartitionRecoveries;
 use crate::repair::scrub::Scrubber;
@@ -59,17 +59,23 @@ impl ClusterAdmin {
         clocks: NodeClock,
         backups: &Arc<Backups>,
         scrubber: Arc<Scrubber>,
+        planner: &Arc<Planner>,
     ) -> Self {
         let (meta, backups) = (|| Arc::clone(meta), || Arc::clone(backups));
         let (node, meta_client) = (node_calls.node, || Arc::clone(&node_calls.meta_client));
         let (node_calls, replacements) = (Arc::clone(node_calls), Replacements::default());
         Self {
             meta_client: meta_client(),
-            cluster: cluster::Cluster { meta: meta(), node, backups: backups(), balance: Mutex::default() },
+            cluster: cluster::Cluster {
+                meta: meta(),
+                node,
+                backups: backups(),
+                planner: Arc::clone(planner),
+            },
             nodes: nodes::Nodes { meta: meta(), meta_client: meta_client(), replacements },
             compactions: Compactions { meta: meta(), node_calls, turn: CompactionTurn::default() },
             tables: tables::Tables { meta: meta(), backups: backups() },
-            moves: moves::Moves { meta: meta() },
+            moves: moves::Moves { meta: meta(), planner: Arc::clone(planner) },
             settings: settings::Settings { meta: meta(), clocks },
             users: users::Users { meta: meta() },
             backups: backups(),

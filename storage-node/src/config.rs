@@ -23,7 +23,7 @@ pub use address::{Address, BadAddress};
 pub use allowed_hosts::{AllowedHosts, BadHost};
 use cluster_settings::{CachedSettings, ClusterSettingError};
 pub use cors_origins::{BadOrigin, CorsOrigins};
-pub use formats::{Compression, Format, LogFormat};
+pub use formats::{Compression, Format, LogFormat, RebalanceMode};
 pub use memory::{MEMTABLE_COUNT, MemoryBudget};
 pub use otlp_endpoint::{BadOtlpEndpoint, OtlpEndpoint};
 pub use ratio::{BadRatio, Ratio};

@@ -3,6 +3,7 @@
 //! ```text
 //!   identity ─▶ join ─▶ map_watcher ◀── map ── meta_leader ◀── meta_client ── other nodes
 //!                          │                    ├─ scheduler    moves, splits, merges, drains, meta voters
+//!                          │                    ├─ planner      what would balance the cluster
 //!                          ▼                    └─ node_calls   requests to single nodes
 //!                  Groups::apply_map
 //! ```
@@ -19,6 +20,7 @@ pub mod new_table;
 pub mod node_calls;
 pub mod node_clock;
 pub mod node_settings;
+pub mod planner;
 pub mod scheduler;
 
 /// The newest cluster version that this release supports.

@@ -6,6 +6,7 @@
 //! the replicas of a group.
 
 pub mod barrier;
+mod bucket_counters;
 pub mod entry;
 pub mod feed;
 pub mod group;

@@ -116,8 +116,8 @@ spec:
                 maxProperties: 64
                 type: object
                 x-kubernetes-validations:
-                - message: data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for certificates and security use spec.security, for snapshot_bytes_per_second rebalance.bytesPerSecond
-                  rule: self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'certificates', 'security', 'snapshot_bytes_per_second']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))
+                - message: data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for certificates and security use spec.security, for rebalance and snapshot_bytes_per_second spec.rebalance
+                  rule: self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'certificates', 'security', 'snapshot_bytes_per_second', 'rebalance']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))
               engine:
                 default:
                   backgroundBytesPerSecond: '0'
@@ -3820,7 +3820,7 @@ spec:
                     type: integer
                   mode:
                     default: Auto
-                    description: Auto executes planned moves, and restarts a node that shares its machine although another one is free. Manual shows the plan in the status and waits for the annotation kv.trilith.dev/approved-plan with the id of the plan. Disabled plans no moves.
+                    description: Auto executes planned moves, and restarts a node that shares its machine although another one is free. Manual shows the plan in the status and waits for the annotation kv.trilith.dev/approved-plan with the id of the plan. Disabled makes no moves and no splits for the balance.
                     enum:
                     - Auto
                     - Manual

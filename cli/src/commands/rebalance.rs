@@ -16,9 +16,8 @@ use crate::output::{Output, note};
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How often the progress of a replica copy is printed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of consecutive plans. A new plan is needed if the cluster changed in the
-/// meantime.
-const MAX_PLANS: usize = 10;
+/// The maximum number of consecutive plans. Each changes one replica of a partition.
+const MAX_PLANS: usize = 50;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -26,7 +25,7 @@ Examples:
   trilith rebalance --apply                # starts the moves and shows their progress;
                                            # they continue after Ctrl-C";
 
-/// Show or start the moves that balance the cluster.
+/// Show or start the moves that balance the cluster. By default, it starts them by itself.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Rebalance {
@@ -53,23 +52,43 @@ impl Rebalance {
         let mut applied = views::StartedRebalance::default();
         // A plan is based on the current partition map. After its moves, a new plan may have more.
         for _ in 0..MAX_PLANS {
-            let plan = admin.plan_rebalance(PlanRebalanceRequest {}).await?;
+            let mut plan = admin.plan_rebalance(PlanRebalanceRequest {}).await?;
             if !self.apply {
                 let nodes = if out.is_json() { admin.map().await?.nodes } else { Vec::new() };
                 let names = views::NodeNames::new(&nodes);
-                out.show(|| plan_text(&plan.lines), || views::Plan::new(plan.clone(), &names))?;
+                out.show(
+                    || plan_text(&plan.lines, plan.is_changing),
+                    || views::Plan::new(plan.clone(), &names),
+                )?;
                 return Ok(Exit::Done);
+            }
+            if plan.is_changing && plan.moves.is_empty() {
+                note("waiting for active moves, splits and merges");
+            }
+            while plan.is_changing && plan.moves.is_empty() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                plan = admin.plan_rebalance(PlanRebalanceRequest {}).await?;
             }
             if applied.started.is_empty() {
                 applied.map_revision = plan.map_revision;
             }
             if plan.moves.is_empty() {
-                out.show(|| plan_text(&[]), || &applied)?;
+                out.show(|| plan_text(&[], false), || &applied)?;
                 return Ok(Exit::Done);
             }
-            note(format_args!("{} moves:\n{}", plan.moves.len(), plan.lines.join("\n")));
+            note(format_args!("{}:\n{}", units::counted(plan.moves.len(), "move"), plan.lines.join("\n")));
             let request = StartMovesRequest { moves: plan.moves, map_revision: plan.map_revision };
-            let ids = admin.start_moves(request).await?.moves;
+            let ids = match admin.start_moves(request).await {
+                Ok(started) => started.moves,
+                // The cluster may have started the same moves meanwhile.
+                Err(error) => {
+                    let now = admin.plan_rebalance(PlanRebalanceRequest {}).await?;
+                    if now.is_changing || now.map_revision != plan.map_revision {
+                        continue;
+                    }
+                    return Err(error.into());
+                }
+            };
             let ended = await_moves(admin, &ids).await?;
             applied.moves.extend(plan.lines);
             applied.started.extend(ids);
@@ -84,8 +103,11 @@ impl Rebalance {
 }
 
 /// Formats a plan that is not executed.
-fn plan_text(lines: &[String]) -> String {
+fn plan_text(lines: &[String], is_changing: bool) -> String {
     match lines {
+        [] if is_changing => {
+            "partitions are being moved, split or merged: further moves may follow".to_owned()
+        }
         [] => "balanced: nothing to move".to_owned(),
         _ => format!(
             "{}\n\nNothing was moved: `trilith rebalance --apply` starts these moves.",
@@ -158,10 +180,11 @@ mod tests {
 
     #[test]
     fn a_plan_without_apply_states_that_nothing_was_moved() {
-        let shown = plan_text(&["partition 4 of orders: leader from node-1 to node-2".to_owned()]);
+        let shown = plan_text(&["partition 4 of orders: leader from node-1 to node-2".to_owned()], false);
         assert!(shown.starts_with("partition 4") && shown.contains("Nothing was moved"), "{shown}");
         assert!(shown.contains("trilith rebalance --apply"), "{shown}");
-        assert_eq!(plan_text(&[]), "balanced: nothing to move");
+        assert_eq!(plan_text(&[], false), "balanced: nothing to move");
+        assert!(!plan_text(&[], true).contains("balanced"));
     }
 
     #[test]

@@ -171,7 +171,8 @@ pub enum Spread {
 pub struct Rebalance {
     /// Auto executes planned moves, and restarts a node that shares its machine although another
     /// one is free. Manual shows the plan in the status and waits for the annotation
-    /// kv.trilith.dev/approved-plan with the id of the plan. Disabled plans no moves.
+    /// kv.trilith.dev/approved-plan with the id of the plan. Disabled makes no moves and no
+    /// splits for the balance.
     #[serde(default)]
     pub mode: RebalanceMode,
     /// The maximum number of concurrent moves.

@@ -5,7 +5,6 @@
 //!   moves       a replica moves to another node, with several concurrent schedulers
 //!   reshaping   a partition is split, and the two partitions are merged again
 //!   moment      several partitions are pinned at one moment
-//!   load        partitions are split and merged by load, while the load changes
 //!      │
 //!      ▼
 //!   search      explores all states, and finds the shortest path to a violation
@@ -18,7 +17,6 @@
 //! Start with [`lease`].
 
 pub mod lease;
-pub mod load;
 pub mod moment;
 pub mod moves;
 pub mod reshaping;

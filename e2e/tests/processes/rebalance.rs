@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use e2e::commands::trilith;
 use e2e::until::until_every;
 use e2e::workload::Load;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, limit, replicas, until};
@@ -23,8 +24,7 @@ const TABLE: &str = "default";
 #[ignore = "make test-faults"]
 async fn nodes_can_be_added_and_removed_under_load() -> anyhow::Result<()> {
     let scenario = Scenario::start("rebalance")?;
-    let mut cluster =
-        Cluster::form(ClusterOptions { partitions: PARTITIONS, ..ClusterOptions::default() }).await?;
+    let mut cluster = Cluster::form(manual(PARTITIONS)).await?;
     let client = cluster.client()?;
     let admin = client.admin().with_deadline(TIMEOUT);
     let deadline = limit::timeout(Duration::from_secs(10));
@@ -67,11 +67,46 @@ async fn nodes_can_be_added_and_removed_under_load() -> anyhow::Result<()> {
     cluster.finish()
 }
 
+/// A new node gets its share with the default settings. With one small partition, the status says why not.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_is_used_without_a_command() -> anyhow::Result<()> {
+    let scenario = Scenario::start("automatic rebalance")?;
+    let mut cluster = Cluster::form(ClusterOptions { partitions: 1, ..ClusterOptions::default() }).await?;
+    let admin = cluster.client()?.admin().with_deadline(TIMEOUT);
+    cluster.add_node().await?;
+    until("the status names the idle node", async || {
+        let shown = trilith(&cluster.endpoints(), &["cluster", "status"]).await?.success()?;
+        ensure!(
+            shown.contains("node-4 has no replicas: the tables have too little data and load"),
+            "{shown}"
+        );
+        Ok(())
+    })
+    .await?;
+    scenario.log("the new node is idle");
+
+    let request = AlterTableRequest { name: TABLE.to_owned(), partitions: Some(4), ..Default::default() };
+    admin.alter_table(request).await?;
+    until("each node has three replicas and one leader", async || {
+        let status = admin.status(StatusRequest::default()).await?;
+        let loads: Vec<_> = status
+            .nodes
+            .iter()
+            .filter_map(|node| node.load)
+            .map(|load| (load.replicas, load.leaders))
+            .collect();
+        ensure!(loads == [(3, 1); 4] && status.balanced && status.idle_nodes.is_empty(), "{loads:?}");
+        Ok(())
+    })
+    .await?;
+    cluster.finish()
+}
+
 /// Changes the number of replicas while the same partitions are split and merged.
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_and_partitions_change_under_load() -> anyhow::Result<()> {
     let scenario = Scenario::start("replicas")?;
-    let cluster = Cluster::form(ClusterOptions { partitions: 4, ..ClusterOptions::default() }).await?;
+    let cluster = Cluster::form(manual(4)).await?;
     let client = cluster.client()?;
     let admin = client.admin().with_deadline(TIMEOUT);
     let (keys, deadline) = (300, limit::timeout(Duration::from_secs(10)));
@@ -103,6 +138,15 @@ async fn replicas_and_partitions_change_under_load() -> anyhow::Result<()> {
     history.check()?;
     replicas::check_equal(&cluster, TABLE).await?;
     cluster.finish()
+}
+
+/// A cluster in which the test starts the moves.
+fn manual(partitions: u32) -> ClusterOptions {
+    ClusterOptions {
+        partitions,
+        arguments: vec!["--rebalance=manual".to_owned()],
+        ..ClusterOptions::default()
+    }
 }
 
 /// Restarts a removed node: first with its old identity, then as a new node.

@@ -33,8 +33,9 @@ const SAFETY_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The delay before a new plan is made because the observed state was outdated. A watch event
 /// usually triggers it earlier.
 const CONFLICT_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The seconds until the next reconcile while the storage nodes report a problem.
-const PROBLEM_REQUEUE_SECONDS: u64 = 30;
+/// The longest time between two looks at a cluster that responds. Problems end, and loads call for moves, without
+/// a change of any object.
+const POLL_SECONDS: u64 = 30;
 /// How often the operator checks whether the kind `ServiceMonitor` exists, in seconds.
 const KIND_CHECK_INTERVAL_SECONDS: i64 = 600;
 
@@ -110,11 +111,9 @@ async fn reconcile_spec(
         publish_past_problems(resource, context, key, &view.events).await;
     }
     let stale = metrics_refresh_in(&after, &found, now);
-    // Most problems end without a change of any object.
-    let view = found.observed.data.known();
-    let unsolved = view.filter(|view| !view.problems.is_empty()).map(|_| PROBLEM_REQUEUE_SECONDS);
+    let poll = found.observed.data.known().map(|_| POLL_SECONDS);
     update_status(context, resource, &before, after).await?;
-    let planned = plan.requeue.into_iter().chain(stale).chain(unsolved).chain(certified.requeue).min();
+    let planned = plan.requeue.into_iter().chain(stale).chain(poll).chain(certified.requeue).min();
     Ok(next_reconcile(planned, &outcome, refused.is_some()))
 }
 

@@ -189,7 +189,7 @@ pub struct Problem {
 pub struct Invalid(pub Vec<Problem>);
 
 /// Settings that the operator sets itself.
-const RESERVED_SETTINGS: [&str; 12] = [
+const RESERVED_SETTINGS: [&str; 13] = [
     BACKUP_NAME,
     "data",
     "name",
@@ -202,6 +202,7 @@ const RESERVED_SETTINGS: [&str; 12] = [
     "encryption_key",
     "security",
     "snapshot_bytes_per_second",
+    "rebalance",
 ];
 /// The minimum update timeout. A node needs time to transfer leaders and to catch up.
 const MIN_UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -264,6 +265,11 @@ pub fn validate(
             .map(|(name, value)| (name, value.to_string().trim().to_owned()))
             .filter(|(_, value)| !value.is_empty())
             .chain([("snapshot_bytes_per_second".to_owned(), rebalance.bytes_per_second.to_string())])
+            // The operator starts the moves, so that none runs during an update or a repair.
+            .chain([(
+                "rebalance".to_owned(),
+                if rebalance.mode == RebalanceMode::Disabled { "off" } else { "manual" }.to_owned(),
+            )])
             .collect(),
         engine: spec.engine.clone(),
         disruption_budget: spec.pod_disruption_budget.is_enabled(),

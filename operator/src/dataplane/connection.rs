@@ -355,6 +355,7 @@ fn view(
             .collect::<Result<_, Error>>()?,
         revision: proposal.map_revision,
         balanced: status.balanced,
+        idle_nodes: status.idle_nodes,
         job: status.job,
         problems: status.problems,
         events: Vec::new(),

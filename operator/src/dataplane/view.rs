@@ -52,6 +52,8 @@ pub struct ClusterView {
     pub revision: u64,
     /// Whether the data plane considers the cluster balanced.
     pub balanced: bool,
+    /// The nodes without a replica, and the reason. Empty: there are none.
+    pub idle_nodes: String,
     /// The running or last backup, or restore of the cluster.
     pub job: Option<JobStatus>,
     /// The problems that the metadata leader reports, most severe first.

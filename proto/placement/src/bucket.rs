@@ -75,6 +75,16 @@ impl BucketRange {
         self.first <= bucket && bucket <= self.last
     }
 
+    /// The number of buckets.
+    pub fn count(self) -> u16 {
+        self.last.0 - self.first.0 + 1
+    }
+
+    /// The number of buckets in both ranges.
+    pub fn overlap(self, other: Self) -> u16 {
+        (self.last.min(other.last).0 + 1).saturating_sub(self.first.max(other.first).0)
+    }
+
     /// The buckets of the range, in order.
     pub fn iter(self) -> impl DoubleEndedIterator<Item = Bucket> {
         (self.first.0..=self.last.0).map(Bucket)

@@ -115,8 +115,7 @@ pub fn check(
         leaders,
         policy,
         replicas: replicas_after(map, moves),
-        leader_counts: leader_loads_after(map, leaders, moves, |_| 1),
-        busy_loads: leader_loads_after(map, leaders, moves, |id| load_of(policy, id)),
+        leader_counts: leaders_after(map, leaders, moves),
     };
     let mut changed = BTreeSet::new();
     let mut violations = Vec::new();
@@ -138,8 +137,6 @@ struct Checker<'a> {
     replicas: BTreeMap<NodeId, usize>,
     /// The number of leaders per node after the whole plan.
     leader_counts: BTreeMap<NodeId, usize>,
-    /// The processor time of busy leaders per node after the whole plan.
-    busy_loads: BTreeMap<NodeId, usize>,
 }
 
 impl Checker<'_> {
@@ -203,7 +200,7 @@ impl Checker<'_> {
         self.check_separation(to, &rest)?;
         let is_required = !self.serves(from) || self.policy.unreachable.contains(&from);
         let is_better_separated = self.shared_domains(to, &rest) < self.shared_domains(from, &rest);
-        if is_required || is_better_separated { Ok(()) } else { check_benefit(&self.replicas, 1, from, to) }
+        if is_required || is_better_separated { Ok(()) } else { check_benefit(&self.replicas, from, to) }
     }
 
     fn check_transfer(&self, partition: &Partition, from: NodeId, to: NodeId) -> Result<(), Fault> {
@@ -217,11 +214,7 @@ impl Checker<'_> {
         if !partition.voters().any(|voter| voter.node == to) {
             return Err(Fault::NotVoter(to));
         }
-        match load_of(self.policy, partition.id) {
-            _ if !self.serves(from) => Ok(()),
-            0 => check_benefit(&self.leader_counts, 1, from, to),
-            load => check_benefit(&self.busy_loads, load, from, to),
-        }
+        if self.serves(from) { check_benefit(&self.leader_counts, from, to) } else { Ok(()) }
     }
 
     /// Checks that no other node would separate the replicas better.
@@ -284,20 +277,10 @@ fn without(partition: &Partition, node: NodeId) -> Vec<Replica> {
 }
 
 /// Checks that loads are more even with the move of an item than without it, after the whole plan.
-fn check_benefit(
-    loads: &BTreeMap<NodeId, usize>,
-    item: usize,
-    from: NodeId,
-    to: NodeId,
-) -> Result<(), Fault> {
+fn check_benefit(loads: &BTreeMap<NodeId, usize>, from: NodeId, to: NodeId) -> Result<(), Fault> {
     let load = |node: NodeId| loads.get(&node).copied().unwrap_or(0);
     let (left, given) = (load(from), load(to));
-    if given < left + item { Ok(()) } else { Err(Fault::NoBenefit { from, left, to, given }) }
-}
-
-/// The load of a partition's leader; 0: it is not busy.
-fn load_of(policy: &Policy, partition: PartitionId) -> usize {
-    policy.leader_loads.get(&partition).map_or(0, |load| *load as usize)
+    if given <= left { Ok(()) } else { Err(Fault::NoBenefit { from, left, to, given }) }
 }
 
 fn replicas_after(map: &PartitionMap, moves: &[Move]) -> BTreeMap<NodeId, usize> {
@@ -316,14 +299,9 @@ fn replicas_after(map: &PartitionMap, moves: &[Move]) -> BTreeMap<NodeId, usize>
     count
 }
 
-/// The load of the leaders per node after the moves. If a leader's replica is removed, the next leader
+/// The number of leaders per node after the moves. If a leader's replica is removed, the next leader
 /// is unknown and counts for no node.
-fn leader_loads_after(
-    map: &PartitionMap,
-    leaders: &Leaders,
-    moves: &[Move],
-    load: impl Fn(PartitionId) -> usize,
-) -> BTreeMap<NodeId, usize> {
+fn leaders_after(map: &PartitionMap, leaders: &Leaders, moves: &[Move]) -> BTreeMap<NodeId, usize> {
     let mut leaders: Leaders = leaders
         .iter()
         .filter(|(id, node)| {
@@ -344,7 +322,7 @@ fn leader_loads_after(
         }
     }
     let mut loads = BTreeMap::new();
-    leaders.iter().for_each(|(id, node)| *loads.entry(*node).or_default() += load(*id));
+    leaders.values().for_each(|node| *loads.entry(*node).or_default() += 1);
     loads
 }
 

@@ -49,12 +49,8 @@ pub enum Move {
 /// The known leaders of partitions.
 pub type Leaders = BTreeMap<PartitionId, NodeId>;
 
-/// The processor time that busy partitions need on the node of their leader, in milliseconds per
-/// second. Partitions with less than [`MIN_LEADER_LOAD`] are not listed.
-pub type LeaderLoads = BTreeMap<PartitionId, u64>;
-
-/// Partitions that need less processor time are balanced by their number only.
-pub const MIN_LEADER_LOAD: u64 = 100;
+/// The replicas of a partition with at least this size are balanced by their bytes, and others by their number.
+pub const LARGE_PARTITION_BYTES: u64 = 64 << 20;
 
 /// The optional moves that a plan may contain, and what they depend on besides the map.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,8 +65,10 @@ pub struct Policy {
     /// Nodes whose disks have little room or are failing. They receive a replica only if no other node
     /// can.
     pub full: BTreeSet<NodeId>,
-    /// The loads of busy partitions. Their leaders are balanced by load first.
-    pub leader_loads: LeaderLoads,
+    /// The known sizes of partitions.
+    pub bytes: BTreeMap<PartitionId, u64>,
+    /// Partitions whose replicas and leaders get only required moves.
+    pub pinned: BTreeSet<PartitionId>,
 }
 
 impl Default for Policy {
@@ -80,8 +78,16 @@ impl Default for Policy {
             balance_leaders: true,
             unreachable: BTreeSet::new(),
             full: BTreeSet::new(),
-            leader_loads: LeaderLoads::new(),
+            bytes: BTreeMap::new(),
+            pinned: BTreeSet::new(),
         }
+    }
+}
+
+impl Policy {
+    /// The size of a partition; 0: it is unknown.
+    pub fn bytes_of(&self, partition: PartitionId) -> u64 {
+        self.bytes.get(&partition).copied().unwrap_or(0)
     }
 }
 

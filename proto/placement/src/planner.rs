@@ -3,11 +3,12 @@
 //! ```text
 //!     map, leaders ──nodes, layout──▶ replicas per node
 //!         required_moves:  too few or too many replicas, leaving nodes, shared hosts and zones
-//!         leaders:         busy partitions first, by processor time
 //!         replicas:        ┐
 //!         leaders:         ┴─ balance: equal numbers on all nodes, with the fewest moves
 //!     ──▶ moves, the most urgent first
 //! ```
+//!
+//! [`plan`] balances by number. [`Rebalancer`] adds load and size, and also splits and merges.
 //!
 //! A plan changes the replicas of a partition at most once, so some changes need several plans in
 //! sequence. For example, going from one replica to five takes three plans, and another one for
@@ -20,12 +21,20 @@
 //! its own.
 
 mod balance;
+mod by_load;
+mod by_size;
+mod cost_model;
+mod draft;
+mod idle;
 mod layout;
 mod leaders;
 mod new_table;
 mod nodes;
+mod rebalancer;
 mod replicas;
 mod required_moves;
+mod search;
+mod target;
 
 #[cfg(test)]
 mod properties;
@@ -35,6 +44,7 @@ pub(crate) mod test_cluster;
 mod tests;
 
 pub use new_table::{NotEnoughNodes, place_table};
+pub use rebalancer::{Cluster, Merge, Plan, Rebalancer, Split};
 
 use crate::map::{NodeState, PartitionMap};
 use crate::moves::{Leaders, Move, Policy};
@@ -53,7 +63,7 @@ pub fn plan(map: &PartitionMap, leaders: &Leaders, policy: &Policy) -> Vec<Move>
     let nodes = Nodes::of(map, policy);
     let budget = |balance: bool| if balance { Budget::Moves } else { Budget::Nothing };
 
-    let mut layout = Layout::of(map, leaders, &nodes);
+    let mut layout = Layout::of(map, leaders, policy, &nodes);
     required_moves::fix_counts_and_drain(&mut layout);
     required_moves::spread(&mut layout);
     // First balance by changing moves that the plan already has, so that fewer additional moves are
@@ -61,10 +71,7 @@ pub fn plan(map: &PartitionMap, leaders: &Leaders, policy: &Policy) -> Vec<Move>
     balance_loads(&mut layout, Budget::Nothing);
     balance_loads(&mut layout, budget(policy.balance_replicas));
 
-    let mut leaders_layout = LeaderLayout::of(&layout, &policy.leader_loads);
-    if policy.balance_leaders {
-        leaders_layout.balance_busy();
-    }
+    let mut leaders_layout = LeaderLayout::of(&layout);
     balance_loads(&mut leaders_layout, Budget::Nothing);
     balance_loads(&mut leaders_layout, budget(policy.balance_leaders));
 

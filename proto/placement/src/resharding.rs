@@ -23,7 +23,7 @@ pub fn splits(ranges: &[BucketRange], wanted: usize) -> Vec<Split> {
         let range = ranges.get(run)?;
         let lower = parts / 2;
         (lower > 0).then(|| {
-            let offset = u32::from(length(*range)) * lower / parts;
+            let offset = u32::from(range.count()) * lower / parts;
             Split { range: run, at: Bucket(range.first.0 + offset as u16) }
         })
     };
@@ -35,10 +35,10 @@ fn part_counts(ranges: &[BucketRange], wanted: usize) -> Vec<u32> {
     let mut pieces = vec![1_u32; ranges.len()];
     for _ in ranges.len()..wanted {
         let divisible = ranges.iter().zip(&pieces).enumerate();
-        let divisible = divisible.filter(|(_, (run, pieces))| u32::from(length(**run)) > **pieces);
+        let divisible = divisible.filter(|(_, (run, pieces))| u32::from(run.count()) > **pieces);
         // Compares the lengths of parts without fractions: a/b > c/d if a·d > c·b.
         let longest = divisible.reduce(|best, next| {
-            let (best_run, next_run) = (u32::from(length(*best.1.0)), u32::from(length(*next.1.0)));
+            let (best_run, next_run) = (u32::from(best.1.0.count()), u32::from(next.1.0.count()));
             if next_run * *best.1.1 > best_run * *next.1.1 { next } else { best }
         });
         let Some((at, _)) = longest else { break };
@@ -54,7 +54,7 @@ fn part_counts(ranges: &[BucketRange], wanted: usize) -> Vec<u32> {
 /// length, those with the lowest `distance` come first.
 pub fn merges(ranges: &[BucketRange], wanted: usize, distance: impl Fn(usize) -> usize) -> Vec<usize> {
     let pair = |(at, pair): (usize, &[BucketRange])| {
-        let together = pair.iter().map(|run| u32::from(length(*run))).sum::<u32>();
+        let together = pair.iter().map(|run| u32::from(run.count())).sum::<u32>();
         (together, distance(at), at)
     };
     let mut pairs: Vec<_> = ranges.windows(2).enumerate().map(pair).collect();
@@ -70,10 +70,6 @@ pub fn merges(ranges: &[BucketRange], wanted: usize, distance: impl Fn(usize) ->
     }
     merged.sort_unstable();
     merged
-}
-
-fn length(run: BucketRange) -> u16 {
-    run.last.0 - run.first.0 + 1
 }
 
 #[cfg(test)]
@@ -114,7 +110,7 @@ mod tests {
     }
 
     fn lengths(runs: &[BucketRange]) -> Vec<u16> {
-        runs.iter().map(|run| length(*run)).collect()
+        runs.iter().map(|run| run.count()).collect()
     }
 
     #[test]

@@ -3368,6 +3368,10 @@ pub struct StatusResponse {
     /// The running or last backup, or restore of the whole cluster. Absent: there was none.
     #[prost(message, optional, tag = "19")]
     pub job: ::core::option::Option<JobStatus>,
+    /// The serving nodes without a replica in a balanced cluster, and the reason, in one sentence. Empty: there
+    /// are none.
+    #[prost(string, tag = "20")]
+    pub idle_nodes: ::prost::alloc::string::String,
 }
 /// A problem, with all nodes or partitions that have it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4034,6 +4038,9 @@ pub struct PlanRebalanceResponse {
     /// The moves as text, one line each.
     #[prost(string, repeated, tag = "3")]
     pub lines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Moves are active, or the cluster splits or merges partitions by itself. Further moves may follow.
+    #[prost(bool, tag = "4")]
+    pub is_changing: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StartMovesRequest {
@@ -10091,9 +10098,6 @@ pub struct GroupReport {
     /// The descriptor of the partition on this replica.
     #[prost(message, optional, tag = "24")]
     pub descriptor: ::core::option::Option<Descriptor>,
-    /// The number of versions that the partition has assigned.
-    #[prost(uint64, tag = "25")]
-    pub versions: u64,
     /// The entry with the latest Raft configuration, committed or not.
     #[prost(message, optional, tag = "26")]
     pub configuration: ::core::option::Option<LogId>,
@@ -10106,9 +10110,6 @@ pub struct GroupReport {
     /// The partition's clock, in the applied state.
     #[prost(uint64, tag = "29")]
     pub clock_ms: u64,
-    /// The number of reads that this replica has served since it started.
-    #[prost(uint64, tag = "30")]
-    pub reads: u64,
     /// The state of this replica is damaged, or may be.
     #[prost(bool, tag = "31")]
     pub is_damaged: bool,
@@ -10172,6 +10173,40 @@ pub struct ReportRequest {
     /// Absent: the node has found no damage recently.
     #[prost(message, optional, tag = "14")]
     pub damage: ::core::option::Option<DamageReport>,
+    #[prost(message, optional, tag = "15")]
+    pub sample: ::core::option::Option<LoadSample>,
+}
+/// The work of a node since its last report.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LoadSample {
+    #[prost(uint64, tag = "1")]
+    pub interval_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub processor_used_ms: u64,
+    /// What the node's threads and its control group allow. 0: the node cannot measure its processor time.
+    #[prost(uint64, tag = "3")]
+    pub processor_limit_millicores: u64,
+    /// Nodes with the same number share their processors. 0: unknown.
+    #[prost(uint64, tag = "4")]
+    pub machine: u64,
+    /// The idle time of all processors of the machine.
+    #[prost(uint64, tag = "5")]
+    pub machine_idle_ms: u64,
+    #[prost(message, repeated, tag = "6")]
+    pub operations: ::prost::alloc::vec::Vec<BucketOperations>,
+}
+/// The operations that a replica has served, for each of its buckets. One with a large value counts several
+/// times.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BucketOperations {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    #[prost(uint32, tag = "2")]
+    pub first_bucket: u32,
+    #[prost(uint32, repeated, tag = "3")]
+    pub reads: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, repeated, tag = "4")]
+    pub writes: ::prost::alloc::vec::Vec<u32>,
 }
 /// The operations on a table that a node received. The next three counts are those of the last ten seconds.
 /// If there were fewer than 20, they are those of the last 30 seconds.
@@ -10233,7 +10268,7 @@ pub struct ReportResponse {
     pub common_clock_ms: u64,
     #[prost(bool, tag = "4")]
     pub removed: bool,
-    /// The current leaders, if they differ from the list with version `leaders_known`.
+    /// The leaders that have changed after the version `leaders_known` of the request.
     #[prost(message, repeated, tag = "5")]
     pub leaders: ::prost::alloc::vec::Vec<LeaderHint>,
     #[prost(uint64, tag = "6")]

@@ -46,6 +46,8 @@ pub struct StatusView {
     pub active_moves: u64,
     /// Whether the cluster is balanced, so that a rebalance would move nothing.
     pub balanced: bool,
+    /// The serving nodes without a replica in a balanced cluster, and the reason; null if there are none.
+    pub idle_nodes: Option<String>,
     /// Whether the metadata leader is unreachable, so that this node responds from its own view.
     ///
     /// Nodes, tables and partitions then come from the node's cached partition map. A node counts
@@ -252,6 +254,7 @@ impl From<StatusResponse> for StatusView {
             unhealthy_partitions: status.unhealthy_partitions,
             active_moves: status.active_moves,
             balanced: status.balanced,
+            idle_nodes: Some(status.idle_nodes).filter(|text| !text.is_empty()),
             local: status.local,
         }
     }

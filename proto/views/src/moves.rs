@@ -93,7 +93,7 @@ pub struct StartedRebalance {
 pub struct Plan {
     /// The revision of the partition map that the plan is based on.
     pub map_revision: u64,
-    /// Whether the cluster is balanced, so that the plan is empty.
+    /// Whether the cluster is balanced: the plan is empty, and no partition is being moved, split or merged.
     pub balanced: bool,
     /// A description of each move.
     pub moves: Vec<String>,
@@ -174,6 +174,11 @@ impl Change {
 impl Plan {
     pub fn new(plan: PlanRebalanceResponse, names: &NodeNames) -> Self {
         let changes = plan.moves.iter().filter_map(|order| Change::of(order, names)).collect();
-        Self { map_revision: plan.map_revision, balanced: plan.moves.is_empty(), moves: plan.lines, changes }
+        Self {
+            map_revision: plan.map_revision,
+            balanced: plan.moves.is_empty() && !plan.is_changing,
+            moves: plan.lines,
+            changes,
+        }
     }
 }

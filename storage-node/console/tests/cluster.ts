@@ -63,6 +63,8 @@ export async function startCluster(portOffset: number, options: string[] = [], f
   const data = mkdtempSync(join(tmpdir(), 'trilith-console-'));
   const dev = spawn(join(folder, 'trilith'), ['dev', '--data', data, '--port-offset', String(portOffset), ...options], {
     stdio: ['ignore', 'pipe', 'inherit'],
+    // The tests look at plans, and start the moves themselves.
+    env: { ...process.env, TRILITH_REBALANCE: 'manual' },
   });
   const output: string[] = [];
   const ready = async () => {

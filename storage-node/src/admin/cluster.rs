@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use placement::NodeId;
 use proto::convert;
 use proto::v1::meta_command::Command;
@@ -14,27 +13,25 @@ use state_machine::meta::status::{self, Responder};
 
 use crate::backup::Backups;
 use crate::control::meta_leader::{MetaLeader, not_leader};
+use crate::control::planner::Planner;
 
 pub struct Cluster {
     pub meta: Arc<MetaLeader>,
     pub node: NodeId,
     pub backups: Arc<Backups>,
-    /// Whether the cluster was balanced at the last request for its status.
-    pub balance: Mutex<status::BalanceCache>,
+    pub planner: Arc<Planner>,
 }
 
 impl Cluster {
     pub async fn status(&self, _: StatusRequest) -> Result<StatusResponse, Failure> {
         let state = self.meta.state().await?;
         let responder = Responder { node: self.node, version: env!("CARGO_PKG_VERSION").to_owned() };
+        // While moves are active, the cluster is not balanced, and each step would need a new plan.
+        let is_moving = state.active_moves().next().is_some();
+        let plan = if is_moving { None } else { Some(self.planner.plan(&state).await) };
         let problems = self.meta.problems().ok_or_else(not_leader)?;
-        let mut status = status::status(
-            &state,
-            &self.meta.view().observed(),
-            problems,
-            &responder,
-            &mut self.balance.lock(),
-        );
+        let mut status =
+            status::status(&state, &self.meta.view().observed(), problems, &responder, plan.as_deref());
         status.meta_leader = convert::node_bytes(self.node);
         status.job = state.job().map(|job| self.backups.progress.of(job.clone()));
         Ok(status)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use placement::{describe, plan};
+use placement::describe;
 use proto::failure;
 use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
@@ -13,10 +13,12 @@ use proto::v1::{
 use state_machine::meta::status::{self};
 
 use crate::control::meta_leader::{MetaLeader, REPORT_TIMEOUT};
+use crate::control::planner::Planner;
 use crate::seams::clock;
 
 pub struct Moves {
     pub meta: Arc<MetaLeader>,
+    pub planner: Arc<Planner>,
 }
 
 impl Moves {
@@ -25,16 +27,12 @@ impl Moves {
         let deadline = clock::now() + REPORT_TIMEOUT;
         self.meta.wait_for_reports(&state, deadline).await;
         self.meta.wait_for_leaders(&state, deadline).await;
-        let view = self.meta.view();
-        let alive = view.alive();
-        let policy = view.observed().policy(state.map());
-        let busy = state.busy_partitions();
-        let mut moves = plan(&state.map_without_tests(), &view.reports().groups(&alive).leaders(), &policy);
-        moves.retain(|order| !busy.contains(&order.partition()));
+        let plan = self.planner.plan(&state).await;
         Ok(PlanRebalanceResponse {
             map_revision: state.map().revision.0,
-            lines: moves.iter().map(|order| describe(state.map(), order)).collect(),
-            moves: moves.iter().map(Into::into).collect(),
+            is_changing: plan.has_more_than_moves() || !state.busy_partitions().is_empty(),
+            lines: plan.moves.iter().map(|order| describe(state.map(), order)).collect(),
+            moves: plan.moves.iter().map(Into::into).collect(),
         })
     }
 

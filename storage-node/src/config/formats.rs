@@ -53,6 +53,17 @@ pub enum Compression {
     Zstd,
 }
 
+/// Who balances the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum RebalanceMode {
+    /// The cluster splits, merges and moves partitions.
+    Auto,
+    /// The cluster splits and merges partitions. A user or the operator starts the moves.
+    Manual,
+    /// The cluster changes nothing for its balance.
+    Off,
+}
+
 /// Implements a format. With `struct`, it also declares its type.
 macro_rules! format_of {
     (struct $format:ident: $($rest:tt)*) => {
@@ -119,6 +130,7 @@ format_of!(AllowedHosts: AllowedHosts, "HOST,…",
 format_of!(CorsOrigins: CorsOrigins, "ORIGIN,…",
     |text| CorsOrigins::parse(&list(text)), |origins| origins.names().join(","), repeatable);
 format_of!(Compression: Compression, choices::<Compression>(), choice, name_of);
+format_of!(RebalanceMode: RebalanceMode, choices::<RebalanceMode>(), choice, name_of);
 format_of!(LogFormat: LogFormat, choices::<LogFormat>(), choice, name_of);
 
 impl<F: Format> Format for OrOff<F> {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use placement::{ClusterId, NodeId, PartitionId, Revision};
 use proto::v1::{WatchMapRequest, WatchMapResponse};
-use state_machine::meta::map_cache::apply_changes;
 use state_machine::meta::{MapCache, MetaState};
 use tokio::sync::watch;
 
@@ -157,9 +156,9 @@ impl MapWatcher {
         if response.revision < known || (response.revision == known && known > 0 && !response.full) {
             return;
         }
-        let mut next = MapCache::clone(&self.map.borrow());
-        match apply_changes(&mut next, response) {
-            Ok(()) => {
+        let current = Arc::clone(&self.map.borrow());
+        match current.with_changes(response) {
+            Ok(next) => {
                 self.map.send_replace(Arc::new(next));
             }
             Err(error) => tracing::error!(%error, "the metadata leader sent an invalid map"),

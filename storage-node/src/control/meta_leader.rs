@@ -1,7 +1,6 @@
 //! The state and tasks of the metadata leader, in addition to the meta group's records.
 
 use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use proto::v1::{
     ReportResponse, command, meta_result::Outcome,
 };
 use state_machine::meta::events;
+use state_machine::meta::leader_log::LeaderLog;
 use state_machine::meta::problems::{ProblemList, ReportedProblems};
 use state_machine::meta::reports::{BackupAge, ObservedReports};
 use state_machine::meta::{MetaState, Reports};
@@ -52,6 +52,7 @@ pub struct MetaLeader {
 struct TermReports {
     reports: Reports,
     problems: ProblemList,
+    leaders: LeaderLog,
     term: u64,
 }
 
@@ -59,6 +60,8 @@ struct TermReports {
 pub struct ClusterView {
     reports: Reports,
     now_ms: u64,
+    /// The term in which this node leads the meta group; 0: it does not.
+    pub term: u64,
 }
 
 impl ClusterView {
@@ -155,10 +158,11 @@ impl MetaLeader {
             *current = TermReports {
                 reports: Reports::starting_at(now_ms),
                 problems: ProblemList::continuing(self.reported_problems(), now_ms),
+                leaders: LeaderLog::for_term(term),
                 term,
             };
         }
-        ClusterView { reports: current.reports.clone(), now_ms }
+        ClusterView { reports: current.reports.clone(), now_ms, term }
     }
 
     /// Updates the list of problems, and returns it. This must happen regularly, because the list
@@ -300,29 +304,25 @@ impl MetaLeader {
         };
         let removed = state.map().nodes.get(&node).is_some_and(|node| node.state == NodeState::Removed);
         let members = state.map().nodes.values().filter(|node| node.state != NodeState::Removed).count();
-        let known = report.leaders_known;
         let view = self.view();
-        let problems = {
-            let mut current = self.reports.lock();
-            current.reports.record(node, report, self.now_ms());
-            current.problems.problems().to_vec()
-        };
-        self.report_received.notify_waiters();
         let alive = view.alive();
-        let leaders = view.reports.groups(&alive).leaders();
-        let leaders_known = fingerprint(&leaders);
-        let hint = |(partition, node): (&PartitionId, &NodeId)| LeaderHint {
+        let hint = |(partition, node): (PartitionId, NodeId)| LeaderHint {
             partition: partition.0,
             node: node.to_bytes().to_vec().into(),
         };
-        ReportResponse {
+        let mut current = self.reports.lock();
+        current.leaders.record(node, &report.groups, &alive);
+        let response = ReportResponse {
             common_clock_ms: view.reports.common_clock_ms(&alive, members, view.now_ms).unwrap_or(0),
             removed,
-            leaders: if leaders_known == known { Vec::new() } else { leaders.iter().map(hint).collect() },
-            leaders_known,
-            problems,
+            leaders: current.leaders.since(report.leaders_known).map(hint).collect(),
+            leaders_known: current.leaders.version(),
+            problems: current.problems.problems().to_vec(),
             ..ReportResponse::default()
-        }
+        };
+        current.reports.record(node, report, self.now_ms());
+        self.report_received.notify_waiters();
+        response
     }
 
     /// Proposes a command, and waits until it is applied.
@@ -344,12 +344,6 @@ impl MetaLeader {
             _ => Ok(answer),
         }
     }
-}
-
-fn fingerprint(leaders: &Leaders) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    leaders.hash(&mut hasher);
-    hasher.finish().max(1)
 }
 
 /// The error for a caller that must find the current metadata leader.

@@ -6,6 +6,7 @@ use placement::{BucketCount, Leaders, NodeId, NodeState, PartitionMap, TableName
 use proto::v1::{CreateTable, CreateTableRequest, Failure, NodeList};
 use proto::{Code, convert, failure};
 use state_machine::meta::MetaState;
+use state_machine::meta::disks::nodes_without_room;
 
 use super::meta_leader::MetaLeader;
 
@@ -41,7 +42,7 @@ pub fn new_table(
             .max(1),
         replicas => replicas,
     };
-    let full = meta.view().observed().policy(&map).full;
+    let full = nodes_without_room(meta.view().reports(), &alive);
     let with_room = without_unreachable(&map, &(&alive - &full));
     let count = with_room.nodes.values().filter(|node| node.state == NodeState::Serving).count() as u32;
     let map = if count >= replicas { with_room } else { map };

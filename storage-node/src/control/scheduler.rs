@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
-use placement::{NodeId, NodeState, PartitionId, plan};
+use placement::{NodeId, NodeState, PartitionId};
 use proto::v1::change_replicas_request::Step as Asked;
 use proto::v1::meta_command::Command;
 use proto::v1::{ChangeReplicasRequest, ChangeReplicasResponse, LogId, MoveStage, StartMoves, command};
@@ -18,9 +18,11 @@ use state_machine::meta::{MetaState, MoveId, MoveRecord, drain};
 use tokio::time::Instant;
 
 use self::merging::MergeState;
+use self::rebalancing::RebalancingState;
 use super::meta_client::{CHANGE_TIMEOUT, MetaClient};
 use super::meta_leader::{ClusterView, MAX_LAG, MetaLeader};
 use super::node_calls::NodeCalls;
+use super::planner::Planner;
 use crate::raft::network::wire;
 use crate::raft::{Group, GroupError, Groups};
 use crate::seams::clock;
@@ -33,6 +35,7 @@ const MAX_CONCURRENT_STEPS: usize = 16;
 
 mod disks;
 mod merging;
+mod rebalancing;
 mod recovering;
 mod splitting;
 
@@ -42,12 +45,14 @@ pub struct Scheduler {
     meta_client: Arc<MetaClient>,
     groups: Arc<Groups>,
     node_calls: Arc<NodeCalls>,
+    planner: Arc<Planner>,
     policy: MovePolicy,
     /// How many requests this scheduler has made for the current step of each move.
     attempts: HashMap<(MoveId, MoveStage), u32>,
     merges: MergeState,
-    /// When a split was last active.
-    last_split: Option<Instant>,
+    rebalancing: RebalancingState,
+    /// When the groups and the disks were last inspected.
+    last_inspection: Option<Instant>,
     /// When a replica was last moved off a full disk, or such a move was active.
     last_eviction: Option<Instant>,
     /// Since when each moving partition has had no known leader.
@@ -61,16 +66,19 @@ impl Scheduler {
         meta_client: Arc<MetaClient>,
         groups: Arc<Groups>,
         node_calls: Arc<NodeCalls>,
+        planner: Arc<Planner>,
     ) -> Self {
         Self {
             meta,
             meta_client,
             groups,
             node_calls,
+            planner,
             policy: MovePolicy::default(),
             attempts: HashMap::new(),
             merges: MergeState::default(),
-            last_split: None,
+            rebalancing: RebalancingState::default(),
+            last_inspection: None,
             last_eviction: None,
             leaderless: HashMap::new(),
         }
@@ -84,6 +92,7 @@ impl Scheduler {
                 None => {
                     self.attempts.clear();
                     self.leaderless.clear();
+                    self.rebalancing = RebalancingState::default();
                     false
                 }
             };
@@ -105,11 +114,16 @@ impl Scheduler {
         let moved = self.advance_moves(&state, &view).await;
         let split = self.split(&state, &view).await;
         let joined = self.merge(&state, &view).await;
-        let drained = self.drain(&state, &view).await;
+        let drained = self.drain(&state).await;
         let recovered = self.recover(&state, &view).await;
-        self.repair_groups(&state, &view).await;
-        self.relieve_disks(&state, &view).await;
-        grew || moved || split || joined || drained || recovered
+        // These look at all partitions, so they do not run more often while the scheduler is busy.
+        if self.last_inspection.is_none_or(|last| last.elapsed() >= IDLE_INTERVAL) {
+            self.last_inspection = Some(clock::now());
+            self.repair_groups(&state, &view).await;
+            self.relieve_disks(&state, &view).await;
+        }
+        // After a step, the state is outdated.
+        moved || split || joined || self.rebalance(&state).await || grew || drained || recovered
     }
 
     /// Changes the voters of the meta group.
@@ -130,6 +144,11 @@ impl Scheduler {
     }
 
     async fn advance_moves(&mut self, state: &Arc<MetaState>, view: &ClusterView) -> bool {
+        if state.active_moves().next().is_none() {
+            self.attempts.clear();
+            self.leaderless.clear();
+            return false;
+        }
         let (alive, gone) = (view.alive(), view.silent_for(state, GONE_AFTER));
         let known = view.reports().groups(&alive);
         // Elections and missing reports are normal for a short time.
@@ -144,7 +163,7 @@ impl Scheduler {
         let records: Vec<MoveRecord> =
             runnable.iter().filter_map(|id| state.move_record(*id).cloned()).collect();
         self.attempts
-            .retain(|(id, stage), _| records.iter().any(|record| record.id == *id && record.stage == *stage));
+            .retain(|(id, stage), _| state.move_record(*id).is_some_and(|record| record.stage == *stage));
         let mut steps = Vec::new();
         for record in &records {
             steps.push(self.advance_move(state, record, known.leader(record.partition()), &alive, &gone));
@@ -221,7 +240,7 @@ impl Scheduler {
     }
 
     /// Starts the moves that drain nodes and replace lost ones, and records which nodes are drained.
-    async fn drain(&self, state: &MetaState, view: &ClusterView) -> bool {
+    async fn drain(&mut self, state: &Arc<MetaState>) -> bool {
         let leaving = drain::nodes_to_empty(state);
         let is_draining =
             |node: &NodeId| state.map().nodes.get(node).is_some_and(|node| node.state == NodeState::Draining);
@@ -234,13 +253,9 @@ impl Scheduler {
         if leaving.is_empty() {
             return false;
         }
-        let alive = view.alive();
-        let policy = view.observed().policy(state.map());
-        let leaders = view.reports().groups(&alive).leaders();
-        let busy = state.busy_partitions();
-        let mut orders = plan(&state.map_without_tests(), &leaders, &policy);
+        let plan = self.plan_if_due(state).await;
+        let mut orders = plan.map(|plan| plan.moves.clone()).unwrap_or_default();
         orders.retain(|order| drain::helps_drain(state, &leaving, order));
-        orders.retain(|order| !busy.contains(&order.partition()));
         // The other moves are started when some of these have ended.
         orders.truncate(MAX_ACTIVE_MOVES.saturating_sub(state.active_moves().count()));
         let any_new = !orders.is_empty();

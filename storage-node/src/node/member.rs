@@ -31,6 +31,7 @@ use crate::control::meta_client::MetaClient;
 use crate::control::meta_leader::MetaLeader;
 use crate::control::node_calls::NodeCalls;
 use crate::control::node_clock::NodeClock;
+use crate::control::planner::Planner;
 use crate::control::scheduler::Scheduler;
 use crate::node::{indexes, maintenance, settings};
 use crate::observability::history::History;
@@ -100,6 +101,7 @@ pub struct Member {
     /// This node's state as metadata leader.
     pub meta: Arc<MetaLeader>,
     pub(super) admin: ClusterAdmin,
+    planner: Arc<Planner>,
     /// Handles requests from other nodes.
     pub inbound: Arc<Inbound>,
     pub node_calls: Arc<NodeCalls>,
@@ -290,8 +292,11 @@ impl Member {
             clocks.clone(),
             node.settings.live.clone(),
         );
-        let admin = ClusterAdmin::new(&meta, &node_calls, clocks.clone(), &backups, Arc::clone(&scrubber));
+        let planner = Planner::new(Arc::clone(&meta), node.settings.live.clone());
+        let admin =
+            ClusterAdmin::new(&meta, &node_calls, clocks.clone(), &backups, Arc::clone(&scrubber), &planner);
         let member = Arc::new(Self {
+            planner,
             cluster,
             node: id,
             groups,
@@ -362,7 +367,14 @@ impl Member {
         let (meta, groups) = (Arc::clone(&self.meta), Arc::clone(&self.groups));
         tasks.spawn(
             "scheduler",
-            Scheduler::new(meta, meta_client(), groups, Arc::clone(&self.node_calls)).run(),
+            Scheduler::new(
+                meta,
+                meta_client(),
+                groups,
+                Arc::clone(&self.node_calls),
+                Arc::clone(&self.planner),
+            )
+            .run(),
         );
         tasks.spawn_finite("clock check", clock_check::confirm_clock(meta_client(), node.clocks.clone()));
         tasks.spawn_finite("catch-up", this().catch_up());

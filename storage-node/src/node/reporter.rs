@@ -35,6 +35,9 @@ use crate::storage::disk::DiskMonitor;
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A node asks for all leaders with every this many reports, and else for the changes. Responses of other nodes
+/// may have replaced a leader by a former one.
+const REPORTS_PER_FULL_LIST: u64 = 30;
 /// The pause after a report, as a multiple of the time to create it. During many elections, the leaders
 /// change all the time, and the reports of a thousand replicas would slow the elections down.
 const REPORT_PAUSE_FACTOR: u32 = 10;
@@ -82,7 +85,7 @@ impl Reporter {
         // The partitions that this node leads: in the last report, and at the last check.
         let mut reported = BTreeSet::new();
         let mut previous = BTreeSet::new();
-        let mut known = 0;
+        let (mut known, mut count) = (0, 0);
         let mut recent = RecentOperations::default();
         let mut processor = ProcessorMeter::default();
         loop {
@@ -99,6 +102,10 @@ impl Reporter {
             if due || leads != reported {
                 let leaders = leads.iter().filter(|group| **group != PartitionId::META).count();
                 let started = clock::now();
+                count += 1;
+                if count % REPORTS_PER_FULL_LIST == 0 {
+                    known = 0;
+                }
                 let report = self.report(began.elapsed(), leaders, known, &mut recent, &mut processor);
                 self.meta.record_own_report(&report);
                 let sent = clock::now();
@@ -140,9 +147,9 @@ impl Reporter {
         self.metrics.expired_keys.set(expired_keys);
         let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (operations, write_queue_full) = recent.update(&self.metrics, clock::now());
-        let led = reports.iter().filter(|group| group.is_leader && group.partition != PartitionId::META.0);
-        let executed = led.map(|group| group.versions + group.reads).fold(0, u64::saturating_add);
-        let (processor_used_ms, processor_free_ms) = processor.measure(executed);
+        let counted = groups.iter().filter_map(|group| group.operations.take(&group.applied().descriptor()?));
+        let sample = processor.measure(counted.collect());
+        let (processor_used_ms, processor_free_ms) = processor.totals_ms();
         let load = NodeLoad {
             replicas: groups.iter().filter(|group| group.group != PartitionId::META).count() as u64,
             leaders: leaders as u64,
@@ -176,6 +183,7 @@ impl Reporter {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             restores: self.restorer.reports(),
             operations,
+            sample: Some(sample),
         }
     }
 

@@ -22,6 +22,7 @@ pub use self::hold::WriteHold;
 use self::leadership::{Leadership, confirm};
 use self::retention::{Retention, RetentionLimits};
 use super::barrier::SharedBarrier;
+use super::bucket_counters::BucketCounters;
 use super::groups::{Ownership, SplitChildren};
 use super::health::Health;
 use super::hibernation::Hibernation;
@@ -144,6 +145,7 @@ pub struct Group {
     saved_revision: AtomicU64,
     /// The number of reads that this replica has served.
     reads: AtomicU64,
+    pub operations: BucketCounters,
     flushed: Arc<Mutex<Option<FlushPoint>>>,
     retention: Mutex<Retention>,
     proposals: Arc<Proposals>,
@@ -287,6 +289,7 @@ impl Group {
             proposed_settings_version: AtomicU64::new(0),
             saved_revision: AtomicU64::new(0),
             reads: AtomicU64::new(0),
+            operations: BucketCounters::default(),
             flushed,
             retention: Mutex::default(),
             proposals,
@@ -380,9 +383,16 @@ impl Group {
         }
     }
 
-    /// Counts reads that this replica has served. Partitions are split by load.
+    /// Counts reads that this replica has served.
     pub fn count_reads(&self, reads: usize) {
         self.reads.fetch_add(reads as u64, Ordering::Relaxed);
+    }
+
+    /// Counts an operation that has written or read this many bytes as load of its buckets.
+    pub fn count_operation(&self, kind: &proto::OperationKind, bytes: usize) {
+        if let Some(owned) = self.applied.descriptor() {
+            self.operations.count(&owned, kind, bytes);
+        }
     }
 
     /// The reads that this replica has served since it started.

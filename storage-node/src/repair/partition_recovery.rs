@@ -10,6 +10,7 @@ use proto::failure::{self, rejected};
 use proto::v1::meta_command::Command;
 use proto::v1::{Failure, GroupReport, PartitionRecovery, RecoverRequest, RecoverResponse, StartRecovery};
 use state_machine::meta::MetaState;
+use state_machine::meta::rebalancing;
 use state_machine::meta::recovery::{Survivor, plan_recovery};
 
 use crate::control::meta_client::MetaClient;
@@ -31,7 +32,7 @@ impl PartitionRecoveries {
         check_responses(&state, &view, &lost)?;
         self.check_moves(&state, &view, &lost).await?;
 
-        let policy = view.observed().policy(state.map());
+        let policy = rebalancing::policy(&state, &view.observed());
         let mut partitions = plan_recovery(&state, &lost, &policy, survivors(&view));
         let ids = partitions.iter().map(|plan| PartitionId(plan.partition));
         let revision = state.last_change(ids);

@@ -102,9 +102,11 @@ fn begin_write(
     deadline: Instant,
 ) -> PendingResult {
     let operation = Operation::from(kind);
-    let Some(reserved) = admission.admit(operation.encoded_len()) else {
+    let bytes = operation.encoded_len();
+    let Some(reserved) = admission.admit(bytes) else {
         return std::future::ready(Err(LocalError::Failed(failure::write_queue_full()))).boxed();
     };
+    operation.operation.iter().for_each(|kind| group.count_operation(kind, bytes));
     let response = group.propose(Command::Operation(operation), Some(Box::new(reserved)));
     async move {
         let Ok(response) = tokio::time::timeout_at(deadline, response).await else {

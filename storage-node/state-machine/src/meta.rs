@@ -9,7 +9,7 @@
 //!
 //!   state + reports of the nodes ─▶ moves::next_step          the next step of a move
 //!                                ─▶ meta_voters::next_change  the next change of the meta group's voters
-//!                                ─▶ automatic                 splits and merges by load and size
+//!                                ─▶ rebalancing               splits, merges and moves by load and size
 //!                                ─▶ disks                     moves and drains for full and failing disks
 //!                                ─▶ drain, problems, status   for users and the operator
 //!                                ─▶ events::observe           what happened, for later
@@ -20,7 +20,6 @@
 //! ids come from counters in the state. So every replica that applies the same commands has the
 //! same state, and every decision can be tested with a table of inputs. Start reading in [`state`].
 
-pub mod automatic;
 mod capacity;
 pub mod changes;
 mod damage;
@@ -29,6 +28,7 @@ pub mod drain;
 pub mod events;
 mod indexes;
 pub mod jobs;
+pub mod leader_log;
 mod load;
 pub mod local;
 pub mod map_cache;
@@ -39,6 +39,7 @@ pub mod move_records;
 pub mod moves;
 mod nodes;
 pub mod problems;
+pub mod rebalancing;
 pub mod records;
 pub mod recovery;
 pub mod rejection;

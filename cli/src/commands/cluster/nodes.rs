@@ -124,6 +124,9 @@ pub fn status_text(status: &StatusResponse) -> String {
     if !status.local {
         lines.push(format!("moves       {} active{}", status.active_moves, balance(status)));
     }
+    if !status.idle_nodes.is_empty() {
+        lines.push(format!("idle        {}", status.idle_nodes));
+    }
     lines.push(format!("health      {}", health(status)));
     let nodes = short_node_columns(&status.nodes);
     match status.problems.is_empty() {
@@ -158,7 +161,7 @@ fn balance(status: &StatusResponse) -> &'static str {
     match status.balanced {
         true => ", balanced",
         false if status.active_moves == 0 && status.nodes.iter().all(|node| node.alive) => {
-            ", not balanced: `trilith rebalance --apply` moves leaders and replicas"
+            ", not balanced: `trilith rebalance` shows the plan"
         }
         false => "",
     }
@@ -262,7 +265,7 @@ info      1h1m  node-1 applies settings after a restart
         assert!(!text(&status).contains("rebalance"), "the node may come back");
         node.alive = true;
         status.nodes = vec![node];
-        assert!(text(&status).contains("not balanced: `trilith rebalance --apply`"), "{}", text(&status));
+        assert!(text(&status).contains("not balanced: `trilith rebalance`"), "{}", text(&status));
         status.balanced = true;
         assert!(text(&status).contains("0 active, balanced"), "{}", text(&status));
     }

@@ -90,6 +90,7 @@ async fn settled(replicas: i32) -> (ApiServer, FakeAdmin, Vec<Pod>, KVCluster, T
         meta_leader: node(0).as_bytes().to_vec().into(),
         nodes: (0..replicas).map(status).collect(),
         balanced: true,
+        idle_nodes: String::new(),
         ..v1::StatusResponse::default()
     };
     let pods: Vec<Pod> = pods.collect();
@@ -326,8 +327,8 @@ async fn an_idle_cluster_causes_no_api_requests_for_ten_minutes() {
         let action = reconcile_at(&resource, &context, now).await.unwrap();
         assert_eq!(
             action,
-            Action::requeue(RESYNC_INTERVAL),
-            "an idle cluster is reconciled only at the resync interval"
+            Action::requeue(std::time::Duration::from_secs(POLL_SECONDS)),
+            "an idle cluster is only polled"
         );
         // A reconcile for another reason, such as a pod event, writes nothing either.
         now += std::time::Duration::from_secs(20);
@@ -339,16 +340,15 @@ async fn an_idle_cluster_causes_no_api_requests_for_ten_minutes() {
 
 #[tokio::test]
 async fn metrics_that_cannot_be_updated_yet_requeue_the_cluster() {
-    let (server, admin, pods, resource, start) = settled(3).await;
+    let (server, admin, pods, resource, _) = settled(3).await;
     let context = context(&server, pods, claims(&server));
     for node in &mut admin.script.lock().status.nodes {
         node.load = Some(v1::NodeLoad { leaders: 7, replicas: 9, ..v1::NodeLoad::default() });
     }
     let updated = resource.status.as_ref().and_then(|status| status.metrics_updated_at.as_ref()).unwrap().0;
-    assert!(start.as_second() - updated.as_second() < 60);
-    let left = 60 - u64::try_from(start.as_second() - updated.as_second()).unwrap();
-    let action = reconcile_at(&resource, &context, start).await.unwrap();
-    assert_eq!(action, Action::requeue(std::time::Duration::from_secs(left)));
+    let action =
+        reconcile_at(&resource, &context, updated + std::time::Duration::from_secs(45)).await.unwrap();
+    assert_eq!(action, Action::requeue(std::time::Duration::from_secs(15)));
 }
 
 #[tokio::test]

@@ -28,7 +28,7 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
         }
     }
     if !view.moves.is_empty() {
-        return Decision::Wait(format!("{} moves are in progress", view.moves.len()));
+        return Decision::Wait(format!("waiting for {}", units::counted(view.moves.len(), "move")));
     }
     // An unreachable node may return soon, and then has its share again.
     if view.nodes.values().any(|node| !node.alive) {
@@ -47,7 +47,9 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
         RebalanceMode::Manual if is_approved(intent, view) => balance.collect(),
         RebalanceMode::Manual | RebalanceMode::Disabled => Vec::new(),
     };
-    if moves.is_empty() {
+    if view.proposal.is_empty() && !view.balanced && mode != RebalanceMode::Disabled {
+        Decision::Wait("partitions are being split or merged".to_owned())
+    } else if moves.is_empty() {
         Decision::Nothing
     } else {
         Decision::Act(vec![start_moves(view, moves.into_iter())])

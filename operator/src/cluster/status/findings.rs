@@ -343,7 +343,7 @@ fn balanced(facts: Facts<'_>) -> Finding {
         return say(ConditionStatus::Unknown, Reason::Unknown, "no node of the cluster responds".to_owned());
     };
     if !view.moves.is_empty() {
-        let message = format!("{} moves are in progress", view.moves.len());
+        let message = format!("waiting for {}", units::counted(view.moves.len(), "move"));
         return say(ConditionStatus::False, Reason::Rebalancing, message);
     }
     // The planner gives a new node replicas only after its first report.
@@ -351,14 +351,24 @@ fn balanced(facts: Facts<'_>) -> Finding {
     if let Some(node) = view.nodes.values().find(is_new) {
         return say(ConditionStatus::Unknown, Reason::Unknown, format!("{} has not reported yet", node.name));
     }
+    if !view.idle_nodes.is_empty() {
+        return say(ConditionStatus::True, Reason::IdleNodes, view.idle_nodes.clone());
+    }
     if view.balanced {
         return say(
             ConditionStatus::True,
             Reason::AsDeclared,
-            "replicas and leaders are balanced".to_owned(),
+            "load, data and leaders are balanced".to_owned(),
         );
     }
-    let message = format!("{} moves would improve the balance", view.proposal.len());
+    if view.proposal.is_empty() {
+        return say(
+            ConditionStatus::False,
+            Reason::Rebalancing,
+            "partitions are being split or merged".to_owned(),
+        );
+    }
+    let message = format!("{} would improve the balance", units::counted(view.proposal.len(), "move"));
     match facts.intent.rebalance.mode {
         RebalanceMode::Manual => say(ConditionStatus::False, Reason::ApprovalNeeded, message),
         RebalanceMode::Auto | RebalanceMode::Disabled => say(ConditionStatus::False, Reason::Idle, message),

@@ -133,6 +133,7 @@ fn runtime_settings_are_separated() {
         [
             "backup_store=file:///b",
             "min_free_disk_percent=7",
+            "rebalance=manual",
             "slow_operation=off",
             "snapshot_bytes_per_second=104857600"
         ]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::nodes::{Crowding, NodeIndex, NodeSet, Nodes, PerNode};
 use crate::id::{PartitionId, TableId};
 use crate::map::{PartitionMap, Replica};
-use crate::moves::{Leaders, Move};
+use crate::moves::{LARGE_PARTITION_BYTES, Leaders, Move, Policy};
 
 /// All partitions, and the load of each node after the plan.
 pub(super) struct Layout<'a> {
@@ -13,6 +13,7 @@ pub(super) struct Layout<'a> {
     partitions: Vec<PartitionReplicas>,
     by_node: PerNode<BTreeSet<usize>>,
     count_by_table: PerNode<BTreeMap<TableId, usize>>,
+    large_bytes: PerNode<u64>,
 }
 
 /// The replicas of one partition.
@@ -28,6 +29,10 @@ pub(super) struct PartitionReplicas {
     /// The nodes after the plan.
     pub after: Vec<NodeIndex>,
     pub leader: Option<NodeIndex>,
+    /// Its size if it is large, and else 0.
+    pub large_bytes: u64,
+    /// Whether it gets only required moves.
+    pub is_pinned: bool,
 }
 
 /// How far a plan may change the replicas of a partition.
@@ -42,12 +47,13 @@ pub(super) enum Freedom {
 }
 
 impl<'a> Layout<'a> {
-    pub(super) fn of(map: &PartitionMap, leaders: &Leaders, nodes: &'a Nodes) -> Self {
+    pub(super) fn of(map: &PartitionMap, leaders: &Leaders, policy: &Policy, nodes: &'a Nodes) -> Self {
         let mut layout = Self {
             nodes,
             partitions: Vec::with_capacity(map.partitions.len()),
             by_node: nodes.table(BTreeSet::new()),
             count_by_table: nodes.table(BTreeMap::new()),
+            large_bytes: nodes.table(0),
         };
         for partition in map.partitions.values() {
             let table = map.tables.get(&partition.table);
@@ -65,6 +71,10 @@ impl<'a> Layout<'a> {
                 leader: leader.filter(|leader| replica_nodes.contains(leader)),
                 before: replica_nodes.clone(),
                 after: replica_nodes,
+                large_bytes: Some(policy.bytes_of(partition.id))
+                    .filter(|bytes| *bytes >= LARGE_PARTITION_BYTES)
+                    .unwrap_or(0),
+                is_pinned: policy.pinned.contains(&partition.id),
             });
         }
         layout
@@ -75,6 +85,7 @@ impl<'a> Layout<'a> {
         let at = self.partitions.len();
         for &node in &replicas.after {
             self.by_node[node].insert(at);
+            self.large_bytes[node] += replicas.large_bytes;
             *self.count_by_table[node].entry(replicas.table).or_default() += 1;
         }
         self.partitions.push(replicas);
@@ -124,6 +135,7 @@ impl<'a> Layout<'a> {
         if let Some(node) = from {
             replicas.after.retain(|held| *held != node);
             self.by_node[node].remove(&at);
+            self.large_bytes[node] -= replicas.large_bytes;
             if let Some(count) = self.count_by_table[node].get_mut(&replicas.table) {
                 *count = count.saturating_sub(1);
             }
@@ -134,14 +146,18 @@ impl<'a> Layout<'a> {
             replicas.after.push(node);
             replicas.after.sort_unstable();
             self.by_node[node].insert(at);
+            self.large_bytes[node] += replicas.large_bytes;
             *self.count_by_table[node].entry(replicas.table).or_default() += 1;
         }
     }
 
-    /// The least loaded node of a set, and a full one only if there is no other. Among equals, the
-    /// one with the fewest replicas of this table.
-    pub(super) fn lightest(&self, among: &NodeSet, table: TableId) -> Option<NodeIndex> {
-        let load = |node| (self.is_full(node), self.load(node), self.load_of_table(table, node), node);
+    /// The least loaded node of a set, and a full one only if there is no other. For a large partition, bytes
+    /// count first. Among equals, the one with the fewest replicas of this table.
+    pub(super) fn lightest(&self, among: &NodeSet, replicas: &PartitionReplicas) -> Option<NodeIndex> {
+        let bytes = |node| if replicas.large_bytes > 0 { self.large_bytes[node] } else { 0 };
+        let load = |node| {
+            (self.is_full(node), bytes(node), self.load(node), self.load_of_table(replicas.table, node), node)
+        };
         among.iter().min_by_key(|node| load(*node))
     }
 
@@ -175,6 +191,7 @@ impl PartitionReplicas {
     /// that need at most one move from the current nodes.
     pub(super) fn alternatives(&self, from: NodeIndex, nodes: &Nodes) -> NodeSet {
         let lost = match self.freedom {
+            _ if self.is_pinned || self.large_bytes > 0 => return NodeSet::default(),
             Freedom::Fixed => return NodeSet::default(),
             Freedom::New => None,
             Freedom::OneMove => match (self.lost(), self.gained()) {

@@ -1,18 +1,12 @@
-//! Balances leaders: busy partitions by the processor time that they need, then all others by their
-//! number.
+//! Balances leaders: the load of a node is the number of partitions that it leads.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::balance::{Cost, Loads};
 use super::layout::{Freedom, Layout, PartitionReplicas};
 use super::nodes::{NodeIndex, NodeSet, Nodes, PerNode};
 use crate::id::PartitionId;
-use crate::moves::{LeaderLoads, Move};
-
-/// A busy partition moves only if its new node then has at most this percentage of the load that the
-/// old one has now. So small changes of the load cause no moves.
-const MAX_LOAD_AFTER_TRANSFER_PERCENT: u64 = 80;
+use crate::moves::Move;
 
 /// The leaders of all partitions after the plan.
 pub(super) struct LeaderLayout<'a> {
@@ -22,8 +16,6 @@ pub(super) struct LeaderLayout<'a> {
     by_node: PerNode<BTreeSet<usize>>,
     /// The number of other partitions that each node leads.
     fixed_counts: PerNode<usize>,
-    /// The processor time that busy partitions need on each node.
-    busy_loads: PerNode<u64>,
 }
 
 struct PartitionLeader {
@@ -33,15 +25,13 @@ struct PartitionLeader {
     after: NodeIndex,
     /// The nodes that can become the leader.
     voters: NodeSet,
-    /// The processor time that it needs; 0: it is not busy.
-    load: u64,
 }
 
 impl<'a> LeaderLayout<'a> {
     /// The current leaders, except that leaving nodes have already handed over leadership. If a
     /// partition's replicas move, its leader does not change. If the leader's own replica moves, it
     /// counts for no node, because the next leader is only known after the move.
-    pub(super) fn of(layout: &Layout<'a>, loads: &LeaderLoads) -> Self {
+    pub(super) fn of(layout: &Layout<'a>) -> Self {
         let nodes = layout.nodes;
         let mut leading = Self::none(nodes);
         let mut leaving = Vec::new();
@@ -50,57 +40,20 @@ impl<'a> LeaderLayout<'a> {
                 continue;
             };
             let fixed = replicas.freedom != Freedom::OneMove || replicas.is_moved();
-            let load = loads.get(&replicas.partition).copied().unwrap_or(0);
-            if fixed || nodes.unreachable.contains(leader) {
+            let is_leaving = nodes.leaving.contains(leader);
+            if fixed || nodes.unreachable.contains(leader) || (replicas.is_pinned && !is_leaving) {
                 leading.fixed_counts[leader] += 1;
-                leading.busy_loads[leader] += load;
-            } else if nodes.leaving.contains(leader) {
-                leaving.push((replicas, leader, load));
+            } else if is_leaving {
+                leaving.push((replicas, leader));
             } else {
-                leading.push(replicas, Some(leader), leader, load);
+                leading.push(replicas, Some(leader), leader);
             }
         }
-        for (replicas, leader, load) in leaving {
+        for (replicas, leader) in leaving {
             let successor = leading.lightest(replicas);
-            leading.push(replicas, Some(leader), successor.unwrap_or(leader), load);
+            leading.push(replicas, Some(leader), successor.unwrap_or(leader));
         }
         leading
-    }
-
-    /// Moves the leaders of busy partitions until no transfer makes their loads clearly more even.
-    pub(super) fn balance_busy(&mut self) {
-        // Each transfer lowers the sum of the squared loads, and each return does not raise it and
-        // saves a transfer. So this terminates.
-        while let Some((at, to)) = self.best_transfer().or_else(|| self.useless_transfer()) {
-            if let Some(from) = self.partitions.get(at).map(|led| led.after) {
-                self.move_item(at, from, to);
-            }
-        }
-    }
-
-    /// The transfer of a busy partition that lowers the sum of the squared loads most.
-    fn best_transfer(&self) -> Option<(usize, NodeIndex)> {
-        let busy = self.partitions.iter().enumerate().filter(|(_, led)| led.load > 0);
-        let transfers = busy.filter_map(|(at, led)| {
-            let targets = led.voters.iter().filter(|node| *node != led.after);
-            let to = targets.min_by_key(|node| (self.busy_loads[*node], *node))?;
-            let (from_load, to_load) = (self.busy_loads[led.after], self.busy_loads[to] + led.load);
-            let helps = to_load * 100 <= from_load * MAX_LOAD_AFTER_TRANSFER_PERCENT;
-            helps.then(|| (led.load * (from_load - to_load), at, to))
-        });
-        let best = transfers.max_by_key(|(gain, at, _)| (*gain, Reverse(*at)));
-        best.map(|(_, at, to)| (at, to))
-    }
-
-    /// A planned transfer of a busy partition without which the loads are just as even, and the node to
-    /// which it returns.
-    fn useless_transfer(&self) -> Option<(usize, NodeIndex)> {
-        self.partitions.iter().enumerate().find_map(|(at, led)| {
-            let before = led.before.filter(|before| {
-                *before != led.after && led.load > 0 && self.nodes.available.contains(*before)
-            })?;
-            (self.busy_loads[before] + led.load <= self.busy_loads[led.after]).then_some((at, before))
-        })
     }
 
     /// Chooses the first leaders of new partitions. The existing leaders are not known here. So
@@ -115,7 +68,7 @@ impl<'a> LeaderLayout<'a> {
         for replicas in layout.iter().filter(|replicas| replicas.freedom == Freedom::New) {
             let voters = order.iter().copied().filter(|node| replicas.after.contains(node));
             if let Some(leader) = voters.min_by_key(|node| leading.load(*node)) {
-                leading.push(replicas, None, leader, 0);
+                leading.push(replicas, None, leader);
             }
         }
         leading
@@ -141,15 +94,13 @@ impl<'a> LeaderLayout<'a> {
             partitions: Vec::new(),
             by_node: nodes.table(BTreeSet::new()),
             fixed_counts: nodes.table(0),
-            busy_loads: nodes.table(0),
         }
     }
 
-    fn push(&mut self, replicas: &PartitionReplicas, before: Option<NodeIndex>, now: NodeIndex, load: u64) {
+    fn push(&mut self, replicas: &PartitionReplicas, before: Option<NodeIndex>, now: NodeIndex) {
         self.by_node[now].insert(self.partitions.len());
-        self.busy_loads[now] += load;
         let (partition, voters) = (replicas.partition, self.voters(replicas));
-        self.partitions.push(PartitionLeader { partition, before, after: now, voters, load });
+        self.partitions.push(PartitionLeader { partition, before, after: now, voters });
     }
 
     fn voters(&self, replicas: &PartitionReplicas) -> NodeSet {
@@ -158,13 +109,13 @@ impl<'a> LeaderLayout<'a> {
 
     fn lightest(&self, replicas: &PartitionReplicas) -> Option<NodeIndex> {
         let voters = self.voters(replicas);
-        voters.iter().min_by_key(|node| (self.busy_loads[*node], self.load(*node), *node))
+        voters.iter().min_by_key(|node| (self.load(*node), *node))
     }
 
-    /// The partitions that a node leads and that are balanced by their number.
+    /// The partitions that a node leads.
     fn led_by(&self, node: NodeIndex, price: Cost) -> impl Iterator<Item = (usize, &PartitionLeader)> {
         let led = self.by_node[node].iter().filter_map(|at| Some((*at, self.partitions.get(*at)?)));
-        led.filter(move |(_, led)| led.load == 0 && led.price() == price)
+        led.filter(move |(_, led)| led.price() == price)
     }
 }
 
@@ -209,16 +160,13 @@ impl Loads for LeaderLayout<'_> {
             led.after = to;
             self.by_node[from].remove(&at);
             self.by_node[to].insert(at);
-            self.busy_loads[from] -= led.load;
-            self.busy_loads[to] += led.load;
         }
     }
 
     fn balancing_moves(&self) -> Vec<(usize, NodeIndex, NodeIndex)> {
         let balancing_move = |(at, led): (usize, &PartitionLeader)| {
-            let from = led.before.filter(|before| {
-                *before != led.after && led.load == 0 && self.nodes.available.contains(*before)
-            })?;
+            let from =
+                led.before.filter(|before| *before != led.after && self.nodes.available.contains(*before))?;
             Some((at, from, led.after))
         };
         self.partitions.iter().enumerate().filter_map(balancing_move).collect()

@@ -36,7 +36,7 @@ pub fn place_table(
     if serving < usize::from(replicas) {
         return Err(NotEnoughNodes { replicas, serving });
     }
-    let mut layout = Layout::of(map, &Leaders::new(), &nodes);
+    let mut layout = Layout::of(map, &Leaders::new(), &Policy::default(), &nodes);
     layout.fix();
     let turn = map.tables.keys().last().map_or(0, |last| last.0);
     let table = TableId(turn.saturating_add(1));
@@ -50,11 +50,12 @@ pub fn place_table(
             before: Vec::new(),
             after: Vec::new(),
             leader: None,
+            large_bytes: 0,
+            is_pinned: false,
         });
         new.push(at);
         for _ in 0..replicas {
-            let chosen = layout.get(at).map(|partition| partition.after.as_slice()).unwrap_or_default();
-            let place = layout.lightest(&nodes.least_crowded(chosen), table);
+            let place = layout.get(at).and_then(|new| layout.lightest(&nodes.least_crowded(&new.after), new));
             layout.change(at, None, place);
         }
     }

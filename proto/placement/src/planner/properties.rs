@@ -8,7 +8,7 @@ use proptest::sample::{Index, select};
 use super::place_table;
 use super::test_cluster::{TestCluster, is_even, node};
 use crate::check::check;
-use crate::id::{NodeId, PartitionId, ReplicaId};
+use crate::id::{NodeId, ReplicaId};
 use crate::map::{NodeState, Partition, Role};
 use crate::moves::Move;
 
@@ -25,11 +25,9 @@ fn any_cluster() -> impl Strategy<Value = TestCluster> {
     let places = prop::collection::vec((prop::collection::vec(any::<Index>(), 1..6), any::<Index>()), 0..16);
     let table = (select(vec![1_u8, 3, 5]), places);
     let nodes = prop::collection::vec(known, 1..10);
-    let loads = prop::collection::btree_map((1..32_u64).prop_map(PartitionId), 100..2_000_u64, 0..6);
-    (nodes, prop::collection::vec(table, 1..3), prop::bool::weighted(0.3), any::<Index>(), loads).prop_map(
-        |(nodes, tables, is_moving, which, loads)| {
+    (nodes, prop::collection::vec(table, 1..3), prop::bool::weighted(0.3), any::<Index>()).prop_map(
+        |(nodes, tables, is_moving, which)| {
             let mut sketch = TestCluster::default();
-            sketch.policy.leader_loads = loads;
             let zones = ["", "a", "b", "c"];
             for (number, (zone, host, state, unreachable)) in nodes.iter().enumerate() {
                 // A host is in one zone, or its zone is unknown.

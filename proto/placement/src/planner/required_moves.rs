@@ -19,7 +19,7 @@ pub(super) fn fix_counts_and_drain(layout: &mut Layout<'_>) {
             continue;
         }
         if replicas.after.len() < replicas.wanted {
-            let place = layout.lightest(&layout.nodes.least_crowded(&replicas.after), replicas.table);
+            let place = layout.lightest(&layout.nodes.least_crowded(&replicas.after), replicas);
             if place.is_some() {
                 layout.change(at, None, place);
                 continue;
@@ -31,7 +31,7 @@ pub(super) fn fix_counts_and_drain(layout: &mut Layout<'_>) {
         let Some(from) = leaving.min_by_key(|node| (!nodes.unreachable.contains(*node), *node)) else {
             continue;
         };
-        let place = layout.lightest(&nodes.least_crowded(&replicas.others(from)), replicas.table);
+        let place = layout.lightest(&nodes.least_crowded(&replicas.others(from)), replicas);
         if place.is_some() {
             layout.change(at, Some(from), place);
         }
@@ -76,7 +76,7 @@ fn best_separating_move(replicas: &PartitionReplicas, layout: &Layout<'_>) -> Op
     let candidates = replicas.after.iter().copied().filter(|node| nodes.available.contains(*node));
     let options = candidates.filter_map(|from| {
         let mut nodes_after = replicas.others(from);
-        let to = layout.lightest(&nodes.least_crowded(&nodes_after), replicas.table)?;
+        let to = layout.lightest(&nodes.least_crowded(&nodes_after), replicas)?;
         nodes_after.push(to);
         let crowding = PartitionReplicas::crowding(&nodes_after, nodes);
         let is_leader = replicas.leader == Some(from);

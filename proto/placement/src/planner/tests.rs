@@ -1,11 +1,9 @@
 //! Snapshots of plans as text, and the planning time for a large cluster.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::test_cluster::{TestCluster, is_even, node};
 use super::{NotEnoughNodes, Policy, place_table};
-use crate::id::PartitionId;
 use crate::map::{NodeState, PartitionMap, Role};
 use crate::moves::{Move, apply};
 
@@ -94,29 +92,6 @@ fn leaders_skewed() {
     let mut sketch = three_nodes();
     sketch.leaders.values_mut().for_each(|leader| *leader = node(1));
     insta::assert_snapshot!(sketch.render_plans());
-}
-
-/// Node 1 leads three busy partitions. They are spread by their load, and the others by their number.
-#[test]
-fn busy_leaders_are_spread_by_load() {
-    let mut sketch = three_nodes();
-    sketch.leaders.values_mut().for_each(|leader| *leader = node(1));
-    sketch.policy.leader_loads =
-        [(1, 900), (2, 500), (3, 400)].map(|(id, load)| (PartitionId(id), load)).into();
-    let plans = sketch.execute_all_plans();
-    assert_eq!(plans.len(), 1);
-    let leads = |id| sketch.leaders[&PartitionId(id)];
-    assert_eq!([1, 2, 3].map(leads).into_iter().collect::<BTreeSet<_>>().len(), 3);
-    assert!(is_even(&sketch.leader_counts()));
-
-    // A change of the load by a tenth is no reason for a move.
-    sketch.policy.leader_loads =
-        [(1, 800), (2, 550), (3, 440)].map(|(id, load)| (PartitionId(id), load)).into();
-    assert_eq!(sketch.plan(), []);
-    sketch.policy.balance_leaders = false;
-    sketch.policy.leader_loads =
-        [(4, 900), (5, 900), (6, 900)].map(|(id, load)| (PartitionId(id), load)).into();
-    assert_eq!(sketch.plan(), []);
 }
 
 #[test]

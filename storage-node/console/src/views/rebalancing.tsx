@@ -21,7 +21,8 @@ const isActive = ({ stage }: Move) => !ENDED_STAGES.includes(stage);
 export function Rebalancing() {
   const plan = useGet('/api/v1/cluster/rebalance', {}, 5_000);
   const moves = useGet('/api/v1/cluster/moves', {}, 2_000);
-  const nodes = useStatus().value?.nodes ?? [];
+  const status = useStatus().value;
+  const nodes = status?.nodes ?? [];
   const draining = nodes.filter(({ state }) => state === 'draining');
   const apply = async (mapRevision: number) => {
     await unwrap(api.POST('/api/v1/cluster/rebalance', { params: { query: { mapRevision } } }));
@@ -38,7 +39,12 @@ export function Rebalancing() {
       <Loaded live={plan}>
         {({ balanced, moves: lines, changes, mapRevision }) =>
           balanced ? (
-            <p class="notice healthy">The cluster is balanced.</p>
+            <>
+              <p class="notice healthy">The cluster is balanced.</p>
+              {status?.idleNodes && <p class="notice">{status.idleNodes}.</p>}
+            </>
+          ) : lines.length === 0 ? (
+            <p class="notice">Partitions are being moved, split or merged. Further moves may follow.</p>
           ) : (
             <>
               <p>{count(lines.length, 'move')} would balance the cluster:</p>

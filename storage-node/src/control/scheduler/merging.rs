@@ -16,7 +16,6 @@ use proto::v1::{
     Thaw,
 };
 use state_machine::meta::MetaState;
-use state_machine::meta::automatic::automatic_merges;
 use state_machine::meta::merges::{Gathering, Pair, gather, next_merges};
 use state_machine::meta::reports::Groups;
 use tokio::time::Instant;
@@ -52,11 +51,18 @@ struct Merge<'a> {
     timed_out: bool,
 }
 
+impl MergeState {
+    /// Whether no merge may start now.
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused_until.is_some_and(|until| until > clock::now())
+    }
+}
+
 impl Scheduler {
     /// Advances the active merges, and starts new ones. Returns whether there are any.
     pub(super) async fn merge(&mut self, state: &Arc<MetaState>, view: &ClusterView) -> bool {
         let alive = view.alive();
-        let known = view.reports().groups(&alive);
+        let known = state.active_merges().next().map(|_| view.reports().groups(&alive)).unwrap_or_default();
         let now = clock::now();
         let mut merges = Vec::new();
         let mut freezing = HashMap::new();
@@ -90,11 +96,10 @@ impl Scheduler {
         if thawed.contains(&true) {
             self.merges.paused_until = Some(clock::now() + MERGE_BACKOFF);
         }
-        if self.merges.paused_until.is_some_and(|until| until > clock::now()) {
+        if self.merges.is_paused() {
             return any_active;
         }
-        let mut orders = next_merges(state, &alive);
-        orders.extend(automatic_merges(state, &view.observed()));
+        let orders = next_merges(state, &alive);
         let any_new = !orders.is_empty();
         for order in orders {
             self.propose(Command::StartMerge(order)).await;

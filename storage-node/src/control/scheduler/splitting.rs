@@ -1,5 +1,5 @@
 //! Splits of partitions: the scheduler requests the split from the partition's leader, and records
-//! the result. After a split that was not requested, another node gets the leader of the new partition.
+//! the result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,39 +8,29 @@ use futures::stream::{self, StreamExt};
 use placement::{BucketRange, NodeId, Partition, PartitionId};
 use proto::v1::change_replicas_request::Step as Asked;
 use proto::v1::meta_command::Command;
-use proto::v1::{ChangeReplicasRequest, GroupReport, RecordSplit, Split, StartMoves};
-use state_machine::meta::automatic::{automatic_splits, first_transfer};
+use proto::v1::{ChangeReplicasRequest, GroupReport, RecordSplit, Split};
 use state_machine::meta::splits::next_splits;
 use state_machine::meta::{MetaState, PendingSplit};
 
 use super::{MAX_CONCURRENT_STEPS, Scheduler};
-use crate::control::meta_leader::{ALIVE_TIMEOUT, ClusterView};
-use crate::seams::clock;
+use crate::control::meta_leader::ClusterView;
 
 impl Scheduler {
     /// Advances the active splits, and starts new ones. Returns whether there are any.
-    pub(super) async fn split(&mut self, state: &Arc<MetaState>, view: &ClusterView) -> bool {
+    pub(super) async fn split(&self, state: &Arc<MetaState>, view: &ClusterView) -> bool {
         let alive = view.alive();
-        let known = view.reports().groups(&alive);
+        let known = state.active_splits().next().map(|_| view.reports().groups(&alive)).unwrap_or_default();
         let mut steps = Vec::new();
         let recovering: BTreeSet<PartitionId> =
             state.active_recoveries().map(|(partition, _)| partition.id).collect();
         let splits = state.active_splits().filter(|(partition, _)| !recovering.contains(&partition.id));
         for (partition, pending) in splits {
             let leader = known.leader(partition.id);
-            steps.push(self.advance_split(state, partition, pending, leader, &alive, view));
+            steps.push(self.advance_split(state, partition, pending, leader, &alive));
         }
         let any_active = !steps.is_empty();
         let _: Vec<()> = stream::iter(steps).buffer_unordered(MAX_CONCURRENT_STEPS).collect().await;
-        if any_active {
-            self.last_split = Some(clock::now());
-        }
-        let mut orders = next_splits(state);
-        // Until each node has reported again, the loads are from before the last split.
-        if self.last_split.is_none_or(|last| last.elapsed() > ALIVE_TIMEOUT) {
-            orders.extend(automatic_splits(state, &view.observed()));
-        }
-        orders.truncate(MAX_CONCURRENT_STEPS);
+        let orders = next_splits(state);
         let any_new = !orders.is_empty();
         for order in orders {
             self.propose(Command::StartSplit(order)).await;
@@ -55,7 +45,6 @@ impl Scheduler {
         pending: &PendingSplit,
         leader: Option<NodeId>,
         alive: &BTreeSet<NodeId>,
-        view: &ClusterView,
     ) {
         let Some(leader) = leader else {
             tracing::debug!(partition = %partition.id, "a split is waiting: the partition has no reachable leader");
@@ -92,12 +81,6 @@ impl Scheduler {
         if let Some(since) = split_at(&report) {
             let record = RecordSplit { partition: partition.id.0, child: pending.child.0, log_index: since };
             self.propose(Command::RecordSplit(record)).await;
-            // A new partition is led by the node of the old one at first.
-            if let Some(order) = first_transfer(state, &view.observed(), (partition, pending), leader) {
-                tracing::info!(%order, "spreading the load of a split partition");
-                let moves = vec![(&order).into()];
-                self.propose(Command::StartMoves(StartMoves { moves, expected_revision: 0 })).await;
-            }
         }
     }
 

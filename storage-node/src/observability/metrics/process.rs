@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proto::v1::{BucketOperations, LoadSample};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -12,63 +13,80 @@ use crate::seams::{clock, simulation};
 /// The unit of times in `/proc`.
 const TICK: Duration = Duration::from_millis(10);
 
-/// Adds up the processor time that this process uses, and the time that it could have used in addition.
+/// Measures the processor time that this process uses, and the time that it could have used in addition.
 #[derive(Debug, Default)]
 pub struct ProcessorMeter {
     /// The time of the last measurement, and the counters at that time.
-    last: Option<(Instant, Counters)>,
+    last: Option<(Instant, Option<Counters>)>,
     used: Duration,
     free: Duration,
 }
 
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 struct Counters {
     /// The processor time of this process.
     process: Duration,
     /// The time for which the machine's processors were idle, all together.
     idle: Duration,
-    /// The operations that this node has served as a leader.
-    operations: u64,
 }
 
 impl ProcessorMeter {
-    /// Returns the used and the free time since the first call, in milliseconds. Both are 0 if they are
-    /// unknown. A simulated node needs processor time for its operations only.
+    /// The processor time since the last call, in which the node has served these operations. A simulated node has
+    /// one processor, and needs it for its operations only.
+    pub fn measure(&mut self, operations: Vec<BucketOperations>) -> LoadSample {
+        let (now, speed) = (clock::now(), simulation::node_speed());
+        let counters = speed.is_none().then(Counters::read).flatten();
+        let (at, before) = self.last.replace((now, counters)).unwrap_or((now, counters));
+        let passed = now.duration_since(at);
+        let (limit, machine, used, idle) = match (speed, before.zip(counters)) {
+            (Some(speed @ 1..), _) => {
+                let served =
+                    operations.iter().flat_map(|counted| counted.reads.iter().chain(&counted.writes));
+                let used = Duration::from_secs(served.sum::<u32>().into()).div_f64(speed as f64).min(passed);
+                (1.0, 0, used, passed.saturating_sub(used))
+            }
+            (None, Some((before, now))) => {
+                let (used, idle) =
+                    (now.process.saturating_sub(before.process), now.idle.saturating_sub(before.idle));
+                (usable_processors(), machine().unwrap_or(0), used, idle)
+            }
+            _ => (0.0, 0, Duration::ZERO, Duration::ZERO),
+        };
+        self.used += used;
+        self.free += passed.mul_f64(limit).saturating_sub(used).min(idle);
+        LoadSample {
+            interval_ms: milliseconds(passed),
+            processor_used_ms: milliseconds(used),
+            processor_limit_millicores: (limit * 1_000.0) as u64,
+            machine,
+            machine_idle_ms: milliseconds(idle),
+            operations,
+        }
+    }
+
+    /// The used and the free time of all measurements. Both are 0 if they are unknown.
     ///
     /// The free time is limited by the threads and the control group of this process, and by the idle
-    /// processors of the machine. So nodes that share busy processors have no free time.
-    pub fn measure(&mut self, operations: u64) -> (u64, u64) {
-        let now = clock::now();
-        let speed = simulation::node_speed();
-        let counters = match speed {
-            Some(_) => Counters { operations, ..Counters::default() },
-            None => Counters {
-                process: process_time().unwrap_or_default(),
-                idle: idle_time().unwrap_or_default(),
-                operations,
-            },
-        };
-        if let Some((at, before)) = self.last.replace((now, counters)) {
-            let passed = now.duration_since(at);
-            let (used, free) = match speed {
-                Some(0) => (Duration::ZERO, Duration::ZERO),
-                Some(speed) => {
-                    let served = operations.saturating_sub(before.operations);
-                    let used = Duration::from_secs(served).div_f64(speed as f64).min(passed);
-                    (used, passed.saturating_sub(used))
-                }
-                None => {
-                    let used = counters.process.saturating_sub(before.process);
-                    let idle = counters.idle.saturating_sub(before.idle);
-                    (used, passed.mul_f64(usable_processors()).saturating_sub(used).min(idle))
-                }
-            };
-            self.used += used;
-            self.free += free;
-        }
-        let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    /// processors of the machine.
+    pub fn totals_ms(&self) -> (u64, u64) {
         (milliseconds(self.used), milliseconds(self.free))
     }
+}
+
+impl Counters {
+    fn read() -> Option<Self> {
+        Some(Self { process: process_time()?, idle: idle_time()? })
+    }
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// A number that all processes of a running kernel share, also in containers. Only available on Linux.
+fn machine() -> Option<u64> {
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    Some(id.trim().parse::<uuid::Uuid>().ok()?.as_u64_pair().1)
 }
 
 /// The number of processors that this process can use at the same time.
@@ -138,12 +156,14 @@ mod tests {
     #[test]
     fn the_time_of_this_process_is_measured() {
         let mut meter = ProcessorMeter::default();
-        assert_eq!(meter.measure(0), (0, 0));
+        assert_eq!(meter.measure(Vec::new()).processor_used_ms, 0);
         let start = clock::now();
         while start.elapsed() < Duration::from_millis(100) {
             std::hint::spin_loop();
         }
-        let (used, _) = meter.measure(0);
-        assert!(used > 0 || !cfg!(target_os = "linux"), "{used} ms");
+        let sample = meter.measure(Vec::new());
+        let is_known = [sample.processor_used_ms, sample.processor_limit_millicores, sample.machine]
+            .map(|value| value > 0);
+        assert_eq!(is_known, [cfg!(target_os = "linux"); 3], "{sample:?}");
     }
 }

@@ -36,7 +36,7 @@ impl Group {
         } else {
             Vec::new()
         };
-        let (counter, owned) = (self.applied.progress().counter, self.applied.descriptor());
+        let owned = self.applied.descriptor();
         GroupReport {
             partition: self.group.0,
             replica: self.replica.0,
@@ -52,13 +52,10 @@ impl Group {
             last_index: metrics.last_log_index.unwrap_or(0),
             indexes: if leads { self.applied.indexes() } else { Vec::new() },
             descriptor: owned.map(|owned| owned.to_message()),
-            // The versions that a recovery skips are no load.
-            versions: counter.saturating_sub(owned.map_or(0, |owned| owned.version_floor)),
             entry_bytes: self.applied.entry_bytes(),
             last_term: last_log.map_or(0, |id| position_of(&id).term),
             clock_ms: self.applied.progress().clock_ms,
             configuration: metrics.membership_config.log_id().as_ref().map(wire::encode_log_id),
-            reads: self.reads(),
             is_damaged: self.applied.health().get() != Health::Healthy,
         }
     }

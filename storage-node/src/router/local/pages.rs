@@ -16,7 +16,7 @@ use crate::router::page_requests::PageScope;
 use crate::router::read_snapshots::{self, SnapshotSource};
 use crate::seams::threads;
 
-/// As load of the partition, a page counts as this number of single reads. This is only an estimate: the
+/// In the metrics of the partition, a page counts as this number of single reads. This is only an estimate: the
 /// cost of a page depends on its items.
 const READS_PER_PAGE: usize = 20;
 
@@ -45,6 +45,7 @@ pub(in crate::router) async fn read_page<P: Send + 'static>(
     .await;
     let page = page.map_err(|error| error.or_other_replica(group))?;
     group.count_reads(READS_PER_PAGE);
+    group.operations.count_page(&wanted);
     if held || still_owns(group, buckets) { Ok(page) } else { Err(LocalError::WrongEpoch) }
 }
 

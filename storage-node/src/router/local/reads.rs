@@ -33,14 +33,15 @@ pub(super) fn begin(group: &Arc<Group>, kind: OperationKind, deadline: Instant) 
             let outcome = tokio::time::timeout_at(deadline, group.read(read)).await;
             outcome.map_err(|_| LocalError::Failed(deadline_exceeded()))?.map_err(LocalError::of_read)?
         };
-        outcome.inspect(|_| count(&group, &kind)).ok_or(LocalError::WrongEpoch)
+        outcome.inspect(|result| count(&group, &kind, result)).ok_or(LocalError::WrongEpoch)
     }
     .map_err(move |error| error.or_other_replica(&replica))
     .boxed()
 }
 
 /// Counts the reads of an operation as load of the partition.
-fn count(group: &Group, kind: &OperationKind) {
+fn count(group: &Group, kind: &OperationKind, result: &ResultKind) {
+    group.count_operation(kind, result.encoded_len());
     group.count_reads(match kind {
         OperationKind::Batch(batch) => batch.operations.len(),
         _ => 1,
@@ -55,7 +56,7 @@ pub fn read_at_once(group: &Group, kind: &OperationKind) -> Option<ResultKind> {
     }
     let read = |engine: &dyn StateEngine, clock_ms, now_ms| read(group, kind, engine, clock_ms, now_ms);
     // An error is ignored here: the normal path runs into it again and handles it.
-    group.read_at_once(read).ok().flatten().flatten().inspect(|_| count(group, kind))
+    group.read_at_once(read).ok().flatten().flatten().inspect(|result| count(group, kind, result))
 }
 
 /// Reads the keys of an operation. Returns none if the partition does not own all of them.

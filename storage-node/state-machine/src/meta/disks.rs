@@ -86,7 +86,7 @@ pub fn failing_node_to_drain(state: &MetaState, observed: &ObservedReports<'_>) 
 
 /// The nodes that should get no more replicas. Among them are those that would have to give the largest one
 /// away again. If no node has clearly more room, as on a shared disk, only those count that it would fill.
-pub(super) fn nodes_without_room(reports: &Reports, alive: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+pub fn nodes_without_room(reports: &Reports, alive: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let all = alive.iter().flat_map(|node| replicas_of(reports, *node));
     let largest = all.map(|group| group.approximate_bytes).max().unwrap_or_default();
     let is_preferred = |node, margin| {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   AlterTableRequest    lowers the maximum number of partitions of the table
-//!        │ next_merges, automatic_merges: two neighbours; the lower survives and absorbs the upper
+//!        │ next_merges, rebalancing: two neighbours; the lower survives and absorbs the upper
 //!        ▼
 //!   GATHERING     the upper one's replicas move to the nodes of the lower one ──────────▶ aborted
 //!        ▼
@@ -241,7 +241,7 @@ pub fn gather(state: &MetaState, pair: Pair<'_>, alive: &BTreeSet<NodeId>, max_l
     if let Err(why) = state.can_gather(lower, upper) {
         return Gathering::Abort(why);
     }
-    // Without a requested number, the merge was started because the partitions are quiet.
+    // Without a requested number, the merge was started by the rebalancer.
     let needed = state.tables.get(&lower.table).map_or(0, |details| match details.wanted_partitions {
         0 => details.min_partitions,
         wanted => wanted,

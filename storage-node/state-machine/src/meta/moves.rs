@@ -365,17 +365,16 @@ pub fn repair_step(
     observed: &Observed<'_>,
     policy: &MovePolicy,
 ) -> Option<LeaderStep> {
-    if state.active_moves().any(|record| record.partition() == partition.id) {
-        return None;
-    }
     let view = GroupView::new(partition, observed.group?, observed.alive, policy.max_lag);
     let voters = state.voters_of(partition.id);
-    match view.next_change_to(&voters) {
+    let step = match view.next_change_to(&voters) {
         VoterChange::Done if view.learners().is_empty() => None,
         VoterChange::Done => Some(LeaderStep::SetVoters(voters)),
         VoterChange::Request(step) => Some(step),
         VoterChange::Wait(_) => None,
-    }
+    };
+    // This comes last, because there may be thousands of moves, and few groups differ from the map.
+    step.filter(|_| state.active_moves().all(|record| record.partition() != partition.id))
 }
 
 #[cfg(test)]

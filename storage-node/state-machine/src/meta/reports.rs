@@ -4,13 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use placement::{
-    LeaderLoads, Leaders, MIN_LEADER_LOAD, NodeId, Partition, PartitionId, PartitionMap, Policy,
-};
+use placement::{Leaders, Loads, NodeId, Partition, PartitionId};
 use proto::v1::{DamageReport, GroupReport, OperationsReport, ReportRequest, RestoreProgress};
 
-use super::disks;
-use super::load::NodeMeasurement;
+use super::load::Samples;
 
 /// The last report of each node. Times are milliseconds on the caller's monotonic clock.
 #[derive(Debug, Clone, Default)]
@@ -20,7 +17,7 @@ pub struct Reports {
     /// Shared, because reports are cloned for each decision.
     nodes: BTreeMap<NodeId, Arc<NodeReport>>,
     /// The measured load of each node.
-    loads: BTreeMap<NodeId, Arc<NodeMeasurement>>,
+    loads: BTreeMap<NodeId, Arc<Samples>>,
     /// The last restarts of each node, at most [`FREQUENT_RESTARTS`].
     restarts: BTreeMap<NodeId, VecDeque<u64>>,
     /// The damaged data of each node. A node that cannot use its data sends only this.
@@ -100,7 +97,9 @@ impl Reports {
         for follower in followers.filter(|follower| damaged.contains(&follower.replica)) {
             follower.matched_index = 0;
         }
-        Arc::make_mut(self.loads.entry(node).or_default()).record(&report, now_ms);
+        if let Some(sample) = report.sample.take() {
+            Arc::make_mut(self.loads.entry(node).or_default()).record(sample, now_ms);
+        }
         let uptime_ms = |report: &ReportRequest| report.load.map_or(0, |load| load.uptime_ms);
         if self.nodes.get(&node).is_some_and(|last| uptime_ms(&report) < uptime_ms(&last.report)) {
             let restarts = self.restarts.entry(node).or_default();
@@ -170,17 +169,12 @@ impl Reports {
         applied.into_iter().filter(|(_, index)| *index == 0).map(|(partition, _)| partition).collect()
     }
 
-    /// The measured load of a node; none: it has never reported.
-    pub fn load(&self, node: NodeId) -> Option<&NodeMeasurement> {
-        self.loads.get(&node).map(|load| &**load)
-    }
-
-    /// The loads of busy partitions, for the planner.
-    pub fn leader_loads(&self, alive: &BTreeSet<NodeId>) -> LeaderLoads {
+    /// The measured load of these nodes.
+    pub fn loads(&self, alive: &BTreeSet<NodeId>) -> Loads {
+        let mut loads = Loads::default();
         let measured = self.loads.iter().filter(|(node, _)| alive.contains(node));
-        let loads = measured.flat_map(|(_, load)| load.partitions());
-        let busy = loads.filter(|(_, load)| load.processor_ms >= MIN_LEADER_LOAD);
-        busy.map(|(partition, load)| (partition, load.processor_ms)).collect()
+        measured.for_each(|(node, samples)| samples.add_to(&mut loads, *node));
+        loads
     }
 
     /// The last report of a node.
@@ -262,14 +256,6 @@ impl ObservedReports<'_> {
     /// The nodes that are alive.
     pub fn alive(&self) -> BTreeSet<NodeId> {
         self.reports.alive(self.now_ms, self.alive_within_ms)
-    }
-
-    /// What the planner must know besides the map and the leaders.
-    pub fn policy(&self, map: &PartitionMap) -> Policy {
-        let alive = self.alive();
-        let unreachable = map.nodes.keys().filter(|node| !alive.contains(node)).copied().collect();
-        let full = disks::nodes_without_room(self.reports, &alive);
-        Policy { unreachable, full, leader_loads: self.reports.leader_loads(&alive), ..Policy::default() }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   AlterTableRequest      raises the minimum number of partitions of the table
-//!        │ next_splits, automatic_splits: the scheduler starts a few at a time, never on a moving one
+//!        │ next_splits, rebalancing: the scheduler starts a few at a time, never on a moving one
 //!        ▼
 //!   StartSplit      ids of the new partition and its replicas, in the old one's bootstrap data
 //!        │ the partition's leader proposes the split; it is done once the entry is applied

@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use placement::{
-    Leaders, NodeId, NodeState, Partition, PartitionId, PartitionMap, Policy, TableName, describe, plan,
-};
+use placement::{NodeId, NodeState, Partition, PartitionId, Plan, TableName, describe};
 use proto::convert;
 use proto::v1::{
     IndexReport, IndexSettings, IndexStatus, MoveStatus, NodeStatus, PartitionStatus, Problem,
@@ -28,13 +26,6 @@ pub struct Responder {
     pub version: String,
 }
 
-/// Whether the cluster was balanced at the last request, with all inputs of the planner. With a
-/// thousand partitions, a plan takes half of the time of a status.
-#[derive(Debug, Default)]
-pub struct BalanceCache {
-    last: Option<(PartitionMap, Leaders, Policy, bool)>,
-}
-
 /// The numbers of unhealthy partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PartitionCounts {
@@ -56,34 +47,20 @@ impl PartitionCounts {
     }
 }
 
-impl BalanceCache {
-    fn is_balanced(&mut self, map: &PartitionMap, leaders: Leaders, policy: Policy) -> bool {
-        if let Some((known_map, known_leaders, known_policy, is_balanced)) = &self.last
-            && (known_map, known_leaders, known_policy) == (map, &leaders, &policy)
-        {
-            return *is_balanced;
-        }
-        let is_balanced = plan(map, &leaders, &policy).is_empty();
-        self.last = Some((map.clone(), leaders, policy, is_balanced));
-        is_balanced
-    }
-}
-
-/// The status of the whole cluster.
+/// The status of the whole cluster. It is not balanced without a `plan`.
 pub fn status(
     state: &MetaState,
     observed: &ObservedReports<'_>,
     problems: Vec<Problem>,
     answering: &Responder,
-    balance: &mut BalanceCache,
+    plan: Option<&Plan>,
 ) -> StatusResponse {
     let alive = observed.alive();
     let groups = observed.reports.groups(&alive);
     let counts = count_partitions(state, &groups, &alive, observed.max_lag);
     let moves = state.active_moves().count() as u64;
-    let policy = observed.policy(state.map());
     let map = state.map_without_tests();
-    let balanced = moves == 0 && balance.is_balanced(&map, groups.leaders(), policy);
+    let balanced = plan.filter(|plan| moves == 0 && plan.is_balanced());
     let bytes = |id: [u8; 16]| bytes::Bytes::copy_from_slice(&id);
     let mut response = StatusResponse {
         cluster: state.cluster().map(|id| bytes(id.to_bytes())).unwrap_or_default(),
@@ -99,7 +76,8 @@ pub fn status(
         partitions_under_replicated: counts.under_replicated,
         unhealthy_partitions: counts.unhealthy.iter().map(|partition| partition.0).collect(),
         active_moves: moves,
-        balanced,
+        balanced: balanced.is_some(),
+        idle_nodes: balanced.map(|plan| plan.idle_nodes.clone()).unwrap_or_default(),
         summary: String::new(),
         local: false,
         problems,
@@ -387,7 +365,7 @@ mod tests {
         list.update(state, &observed);
         let problems = list.update(state, &ObservedReports { now_ms, alive_within_ms, ..observed }).to_vec();
         let responder = Responder { node: node(1), version: "0.1.0".to_owned() };
-        status(state, &observed, problems, &responder, &mut BalanceCache::default())
+        status(state, &observed, problems, &responder, Some(&Plan::default()))
     }
 
     #[test]
@@ -405,17 +383,6 @@ mod tests {
             summary(&state, &restarting),
             "Healthy: 3 nodes, 1 table, 3 partitions; node-3 is unreachable."
         );
-    }
-
-    #[test]
-    fn the_balance_is_planned_again_if_the_leaders_change() {
-        let (state, mut cache) = (state(), BalanceCache::default());
-        let alive = BTreeSet::from([node(1), node(2), node(3)]);
-        let spread = reports(&state, &[1, 2, 3]).groups(&alive).leaders();
-        let on_one_node: Leaders = spread.keys().map(|partition| (*partition, node(1))).collect();
-        let results = [&spread, &spread, &on_one_node, &on_one_node, &spread]
-            .map(|leaders| cache.is_balanced(state.map(), leaders.clone(), Policy::default()));
-        assert_eq!(results, [true, true, false, false, true]);
     }
 
     #[test]

@@ -429,6 +429,7 @@ impl World {
                     cluster: self.intent.uid,
                     cluster_version: 1,
                     balanced: true,
+                    idle_nodes: String::new(),
                     ..ClusterView::default()
                 };
                 self.observed.data = DataPlane::Known(Box::new(view));

@@ -44,6 +44,7 @@ impl Case {
             meta_leader: Some(id(0)),
             nodes: nodes.collect(),
             balanced: true,
+            idle_nodes: String::new(),
             ..ClusterView::default()
         };
         let observed = Observed {
@@ -142,6 +143,23 @@ fn the_conditions_follow_the_problems_that_the_nodes_report() {
         assert_eq!(condition(&report, ConditionType::Degraded), (degraded, reason), "{kind:?}");
         assert_eq!(condition(&report, ConditionType::Ready), (ready, reason), "{kind:?}");
     }
+}
+
+#[test]
+fn the_balance_names_idle_nodes_and_splits() {
+    let mut case = Case::healthy();
+    let DataPlane::Known(view) = &mut case.found.observed.data else { panic!("no view") };
+    "orders-main-3 has no replicas".clone_into(&mut view.idle_nodes);
+    assert_eq!(
+        condition(&case.report(), ConditionType::Balanced),
+        (ConditionStatus::True, Reason::IdleNodes)
+    );
+    let DataPlane::Known(view) = &mut case.found.observed.data else { panic!("no view") };
+    (view.idle_nodes, view.balanced) = (String::new(), false);
+    assert_eq!(
+        condition(&case.report(), ConditionType::Balanced),
+        (ConditionStatus::False, Reason::Rebalancing)
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use proto::v1::{
 };
 
 use super::*;
-use crate::meta::automatic::automatic_splits;
+use crate::meta::rebalancing::{plan, reshapes};
 use crate::meta::reports::{ObservedReports, Reports};
 use crate::meta::splits::next_splits;
 use crate::meta::testing::{
@@ -111,12 +111,13 @@ fn automatic_splits_need_room() {
         });
         let mut reports = Reports::starting_at(0);
         reports.record(node(1), ReportRequest { groups: large.collect(), ..ReportRequest::default() }, 0);
+        (2..=3).for_each(|number| reports.record(node(number), ReportRequest::default(), 0));
         let observed = ObservedReports { reports: &reports, now_ms: 0, alive_within_ms: 1, max_lag: 0 };
-        automatic_splits(state, &observed)
+        reshapes(state, &plan(&mut placement::Rebalancer::default(), state, &observed, true))
     };
     assert_eq!(due(&state).len(), 2);
-    let split = due(&state)[0];
-    must(&mut state, Command::StartSplit(split));
+    let split = due(&state).remove(0);
+    must(&mut state, split);
     assert!(due(&state).is_empty(), "the started split needs the last room");
     no_room(&mut state, &Command::StartSplit(StartSplit { partition: 2, first_bucket: 40 }));
 }

@@ -88,7 +88,8 @@ fn one_failing_node_at_a_time_is_drained_if_others_can_take_its_replicas() {
 fn the_balancer_gives_no_node_a_replica_that_it_would_have_to_evict() {
     let mut state = cluster(3);
     must(&mut state, table("orders", &[&[1][..]; 15]));
-    let full = |used: &[u64]| observed(&reports(&state, used)).policy(state.map()).full;
+    let full =
+        |used: &[u64]| crate::meta::rebalancing::policy(&state, &observed(&reports(&state, used))).full;
     assert_eq!(full(&[80, 75, 72]), [node(1), node(2)].into());
     assert_eq!(full(&[85, 80, 79]), [node(1)].into(), "no node has clearly more room");
 }

@@ -1,0 +1,142 @@
+//! Splits, merges and moves that were not requested: the inputs of [`placement::Rebalancer`], and the part of its
+//! plan that starts now.
+
+use std::collections::BTreeMap;
+
+use placement::{
+    BucketRange, Cluster, Move, NodeId, PartitionId, PartitionMap, Plan, Policy, Rebalancer, TableId,
+};
+use proto::convert;
+use proto::v1::meta_command::Command;
+use proto::v1::{StartMerge, StartMoves, StartSplit};
+
+use super::disks;
+use super::reports::ObservedReports;
+use super::splits::{MAX_CONCURRENT_RESHAPES, max_partitions};
+use super::state::MetaState;
+use super::tables::MAX_PARTITIONS;
+
+/// A node that is unreachable may return soon, and then has its share again. The cluster is balanced without it
+/// after this time.
+const RETURN_TIMEOUT_MS: u64 = 5 * 60 * 1_000;
+/// A node takes part in at most this number of replica moves before the cluster is planned again.
+const MAX_MOVES_PER_NODE: usize = 4;
+/// The same for all moves together, including leader transfers.
+const MAX_MOVES: usize = 256;
+
+/// Plans the next changes. `may_reshard`: whether partitions are split and merged for a better balance.
+pub fn plan(
+    rebalancer: &mut Rebalancer,
+    state: &MetaState,
+    observed: &ObservedReports<'_>,
+    may_reshard: bool,
+) -> Plan {
+    let (map, alive) = (state.map_without_tests(), observed.alive());
+    let has_room = state.map.partitions.len() < MAX_PARTITIONS;
+    // Requested splits and merges come first.
+    let settled = state
+        .tables
+        .iter()
+        .filter(|(_, details)| details.restore.is_none() && details.wanted_partitions == 0);
+    let limits = settled.filter_map(|(id, details)| {
+        let most = max_partitions(details.max_partitions, map.tables.get(id)?.buckets.get().into());
+        Some((
+            *id,
+            details.min_partitions as usize..=if has_room { most } else { details.partitions } as usize,
+        ))
+    });
+    let cluster = Cluster {
+        map: &map,
+        leaders: &observed.reports.groups(&alive).leaders(),
+        policy: &policy(state, observed),
+        loads: &observed.reports.loads(&alive),
+        limits: &limits.collect(),
+        busy: &state.busy_partitions(),
+        may_reshard: may_reshard && !awaits_node(state, observed),
+    };
+    rebalancer.plan(&cluster, observed.now_ms)
+}
+
+/// What the planner must know besides the map and the leaders.
+pub fn policy(state: &MetaState, observed: &ObservedReports<'_>) -> Policy {
+    let (map, alive) = (state.map(), observed.alive());
+    let restored = map.partitions.values().filter(|partition| state.is_being_restored(partition.table));
+    Policy {
+        unreachable: map.nodes.keys().filter(|node| !alive.contains(node)).copied().collect(),
+        full: disks::nodes_without_room(observed.reports, &alive),
+        bytes: partition_bytes(map, observed),
+        pinned: restored.map(|partition| partition.id).collect(),
+        ..Policy::default()
+    }
+}
+
+/// The splits and merges of a plan that start now.
+pub fn reshapes(state: &MetaState, plan: &Plan) -> Vec<Command> {
+    let splits = plan
+        .splits
+        .iter()
+        .map(|split| StartSplit { partition: split.partition.0, first_bucket: split.at.0.into() });
+    let merges =
+        plan.merges.iter().map(|merge| StartMerge { partition: merge.lower.0, source: merge.upper.0 });
+    let under_way = state.active_splits().count() + state.active_merges().count();
+    let all = splits.map(Command::StartSplit).chain(merges.map(Command::StartMerge));
+    all.take(MAX_CONCURRENT_RESHAPES.saturating_sub(under_way)).collect()
+}
+
+/// The moves of a plan that start now if the cluster moves by itself. The last ones must have ended.
+pub fn next_moves(state: &MetaState, observed: &ObservedReports<'_>, plan: &Plan) -> Option<StartMoves> {
+    if state.active_moves().next().is_some() || awaits_node(state, observed) {
+        return None;
+    }
+    let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
+    let fits = |order: &&Move| {
+        let nodes = || order.from().into_iter().chain(order.to()).filter(|_| order.moves_replica());
+        let fits = nodes().all(|node| counts.get(&node).is_none_or(|count| *count < MAX_MOVES_PER_NODE));
+        nodes().filter(|_| fits).for_each(|node| *counts.entry(node).or_default() += 1);
+        fits
+    };
+    let moves: Vec<_> = plan.moves.iter().filter(fits).take(MAX_MOVES).map(Into::into).collect();
+    (!moves.is_empty()).then(|| StartMoves { moves, expected_revision: state.map().revision.0 })
+}
+
+/// Whether a serving node is unreachable, and may return soon.
+fn awaits_node(state: &MetaState, observed: &ObservedReports<'_>) -> bool {
+    let alive = observed.alive();
+    let mut missing = state.serving_nodes().filter(|node| !alive.contains(node));
+    missing.any(|node| observed.reports.silence_ms(node, observed.now_ms) < RETURN_TIMEOUT_MS)
+}
+
+/// The size of each partition: the median of its replicas, which compact at different times. Right after a split
+/// or merge, it is estimated from the reports about the former partitions.
+fn partition_bytes(map: &PartitionMap, observed: &ObservedReports<'_>) -> BTreeMap<PartitionId, u64> {
+    let mut current: BTreeMap<PartitionId, Vec<u64>> = BTreeMap::new();
+    let mut former: BTreeMap<TableId, Vec<(BucketRange, u64)>> = BTreeMap::new();
+    for node in observed.alive() {
+        for group in observed.reports.last_report(node).iter().flat_map(|last| &last.report.groups) {
+            let Some(owned) = group.descriptor else { continue };
+            let Ok(buckets) = convert::bucket_range(owned.first_bucket, owned.last_bucket) else { continue };
+            match map.partitions.get(&PartitionId(group.partition)).filter(|known| known.buckets == buckets) {
+                Some(known) if known.voters().any(|voter| voter.node == node) => {
+                    current.entry(known.id).or_default().push(group.approximate_bytes);
+                }
+                Some(_) => {}
+                None => {
+                    former.entry(TableId(owned.table)).or_default().push((buckets, group.approximate_bytes));
+                }
+            }
+        }
+    }
+    let sizes = map.partitions.values().filter_map(|partition| {
+        if let Some(sizes) = current.get_mut(&partition.id) {
+            sizes.sort_unstable();
+            return Some((partition.id, *sizes.get(sizes.len() / 2)?));
+        }
+        let (buckets, bytes) =
+            former.get(&partition.table)?.iter().find(|(old, _)| old.overlap(partition.buckets) > 0)?;
+        Some((partition.id, bytes / u64::from(buckets.count()) * u64::from(partition.buckets.count())))
+    });
+    sizes.collect()
+}
+
+#[cfg(test)]
+mod tests;
