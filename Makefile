@@ -221,6 +221,10 @@ bench-backups: optimised ## Measure backups and restores beside cp, and their ef
 bench-node: optimised ## Measure one node by gRPC, the Redis protocol and REST, for example: make bench-node ARGS=--markdown
 	@'$(OPTIMISED)/trilith-bench' node $(ARGS)
 
+.PHONY: bench-scaling
+bench-scaling: optimised ## Grow a cluster with processor quotas from 3 to 9 nodes under load; needs root
+	@'$(OPTIMISED)/trilith-bench' scaling $(ARGS)
+
 # Without Docker, the images contain the programs that are built on this machine.
 .PHONY: images
 images: ## Build the images of the node, the operator, the command line and the shop as archives

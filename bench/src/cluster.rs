@@ -8,6 +8,7 @@ pub mod http;
 pub mod nats;
 pub mod noop;
 pub mod process;
+pub mod quotas;
 pub mod redis;
 pub mod servers;
 pub mod trilith;

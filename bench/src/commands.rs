@@ -12,6 +12,7 @@ mod node;
 mod noop;
 mod protocols;
 mod restart;
+mod scaling;
 mod scans;
 mod security;
 mod speed;
@@ -67,6 +68,8 @@ pub enum Command {
     Backups(backups::BackupsArguments),
     /// Kill the leader and measure the write outage, for Trilith and etcd.
     Failover(failover::FailoverArguments),
+    /// Grow a cluster with processor quotas from 3 to 9 nodes under load; needs root.
+    Scaling(scaling::ScalingArguments),
     /// Run a no-op server, to measure the overhead of tonic itself.
     Noop(noop::NoopArguments),
 }
@@ -89,6 +92,7 @@ impl Command {
             Self::Security(arguments) => security::run(arguments).await,
             Self::Backups(arguments) => backups::run(arguments).await,
             Self::Failover(arguments) => failover::run(arguments).await,
+            Self::Scaling(arguments) => scaling::run(arguments).await,
             Self::Noop(arguments) => noop::run(arguments).await,
         }
     }

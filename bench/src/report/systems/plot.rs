@@ -1,4 +1,4 @@
-//! Bar charts as SVG, with a short source, and readable on light and dark backgrounds.
+//! Bar charts and line charts as SVG, with a short source, and readable on light and dark backgrounds.
 
 use std::fmt::Write as _;
 
@@ -22,6 +22,19 @@ pub struct Panel {
     pub bars: Vec<Option<Bar>>,
 }
 
+/// A value for each second.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Curve {
+    /// The title above the curve, with the unit.
+    pub title: String,
+    pub values: Vec<f64>,
+    /// The name and the value of a horizontal line.
+    pub reference: (String, f64),
+}
+
+/// The width and the height of the area of a curve.
+const CURVE_SIZE: (f64, f64) = (340.0, 200.0);
+const AXIS_WIDTH: f64 = 50.0;
 const NAME_COLUMN_WIDTH: f64 = 122.0;
 const PANEL_WIDTH: f64 = 246.0;
 /// Leaves room for the number after the longest bar.
@@ -34,25 +47,64 @@ const HEADER_HEIGHT: f64 = 62.0;
 pub fn bars(title: &str, rows: &[&str], highlighted: &str, panels: &[Panel]) -> String {
     let width = NAME_COLUMN_WIDTH + PANEL_WIDTH * panels.len() as f64;
     let bottom = HEADER_HEIGHT + ROW_HEIGHT * rows.len() as f64;
-    let height = bottom + 28.0;
-    let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width:.0} {height:.0}\" width=\"{width:.0}\" \
-         height=\"{height:.0}\" role=\"img\" aria-label=\"{title}\">\n{STYLE}",
-        title = escaped(title)
-    );
-    let mut put_text = |x: f64, y: f64, class: &str, text: &str| {
-        // Writing to a string cannot fail.
-        let _ = writeln!(svg, "<text x=\"{x:.1}\" y=\"{y:.1}\" class=\"{class}\">{}</text>", escaped(text));
-    };
-    put_text(0.0, 16.0, "title", title);
+    let mut svg = begin(title, width, bottom + 28.0);
     for (row, name) in rows.iter().enumerate() {
-        put_text(NAME_COLUMN_WIDTH - 10.0, row_center(row) + 4.0, "name", name);
+        put_text(&mut svg, NAME_COLUMN_WIDTH - 10.0, row_center(row) + 4.0, "name", name);
     }
     for (number, panel) in panels.iter().enumerate() {
         let left = NAME_COLUMN_WIDTH + PANEL_WIDTH * number as f64;
         draw(&mut svg, left, bottom, panel, rows, highlighted);
     }
     svg + "</svg>\n"
+}
+
+/// Draws curves side by side. `marks` are the seconds at which something happened, with its name.
+pub fn curves(title: &str, marks: &[(usize, String)], curves: &[Curve]) -> String {
+    let ((width, height), bottom) = (CURVE_SIZE, HEADER_HEIGHT + CURVE_SIZE.1);
+    let mut svg = begin(title, (AXIS_WIDTH + width) * curves.len() as f64 + 20.0, bottom + 40.0);
+    for (number, Curve { title, values, reference: (name, reference) }) in curves.iter().enumerate() {
+        let left = AXIS_WIDTH + (AXIS_WIDTH + width) * number as f64;
+        let max = values.iter().copied().fold(*reference, f64::max) * 1.1;
+        let x = |second: usize| left + width * second as f64 / values.len() as f64;
+        let y = |value: f64| bottom - height * value / max;
+        put_text(&mut svg, left, HEADER_HEIGHT - 16.0, "panel", title);
+        let step = tick_distance(max);
+        for tick in (0..=(max / step) as usize).map(|tick| tick as f64 * step) {
+            let _ = writeln!(svg, "<path d=\"M{left:.1} {:.1}h{width}\" class=\"grid\"/>", y(tick));
+            put_text(&mut svg, left - 6.0, y(tick) + 4.0, "name", &tick_label(tick));
+        }
+        for (second, name) in marks {
+            let _ = writeln!(svg, "<path d=\"M{:.1} {HEADER_HEIGHT}V{bottom}\" class=\"grid\"/>", x(*second));
+            put_text(&mut svg, x(*second), bottom + 14.0, "tick", &format!("{second} s"));
+            put_text(&mut svg, x(*second), bottom + 28.0, "tick", name);
+        }
+        put_text(&mut svg, x(values.len()), bottom + 14.0, "tick", &format!("{} s", values.len()));
+        let _ = writeln!(svg, "<path d=\"M{left:.1} {:.1}h{width}\" class=\"range\"/>", y(*reference));
+        put_text(&mut svg, left + 4.0, y(*reference) - 5.0, "reference", name);
+        let points =
+            values.iter().enumerate().map(|(second, value)| format!("{:.1},{:.1}", x(second), y(*value)));
+        let points = points.collect::<Vec<_>>().join(" ");
+        let _ = writeln!(
+            svg,
+            "<polyline points=\"{points}\" fill=\"none\" stroke=\"#2f7de1\" stroke-width=\"2\"/>"
+        );
+    }
+    svg + "</svg>\n"
+}
+
+fn begin(title: &str, width: f64, height: f64) -> String {
+    let mut svg = format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width:.0} {height:.0}\" width=\"{width:.0}\" \
+         height=\"{height:.0}\" role=\"img\" aria-label=\"{title}\">\n{STYLE}",
+        title = escaped(title)
+    );
+    put_text(&mut svg, 0.0, 16.0, "title", title);
+    svg
+}
+
+fn put_text(svg: &mut String, x: f64, y: f64, class: &str, text: &str) {
+    // Writing to a string cannot fail.
+    let _ = writeln!(svg, "<text x=\"{x:.1}\" y=\"{y:.1}\" class=\"{class}\">{}</text>", escaped(text));
 }
 
 /// The default greys are readable on white and on black, for viewers without support for color
