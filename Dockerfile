@@ -1,4 +1,4 @@
-# One build stage, and one image per program.
+# One image per program. A build compiles only the programs of its target.
 #
 #     docker build --target trilith-node -t trilith-node .
 #
@@ -11,6 +11,8 @@
 ARG RUST=rust:1.95-bookworm
 ARG BASE=debian:bookworm-slim
 ARG NODE=node:22-bookworm-slim
+# An image that has the programs in /out, and CA certificates. With it, nothing is compiled.
+ARG PREBUILT=
 
 # The web console, which nodes serve at /console.
 FROM ${NODE} AS console
@@ -18,33 +20,43 @@ WORKDIR /src
 COPY storage-node/console .
 RUN npm ci --no-audit --no-fund && npm run build
 
-FROM ${RUST} AS build
-# The Cargo profile: dist, or dev for tests, which builds in a fraction of the time.
-ARG PROFILE=dist
+FROM ${RUST} AS source
 RUN apt-get update \
     && apt-get install -y --no-install-recommends clang libclang-dev \
     && rm -rf /var/lib/apt/lists/*
+# The Cargo profile: dist, or dev for tests, which builds in a fraction of the time.
+ARG PROFILE=dist
+# The following stages share their downloads and compiled dependencies.
+ENV PROFILE=${PROFILE} CARGO_HOME=/cache/cargo CARGO_TARGET_DIR=/cache/target XDG_CACHE_HOME=/cache
 WORKDIR /src
 COPY . .
+
+FROM source AS build-node
 COPY --from=console /src/dist storage-node/console/dist
-# All packages are built together. A selection would enable other features, and RocksDB would be
-# built again.
-# The target folder is shared by all clones on a machine. Their files may be older than its
-# contents, so all files get a new modification time.
-# Line tables are only for debuggers, and are most of a program's size. Function names are kept.
-RUN --mount=type=cache,target=/usr/local/cargo/registry \
-    --mount=type=cache,id=trilith-target,target=/src/target,sharing=locked \
-    find . -path ./target -prune -o -type f -exec touch {} + \
-    && programs="trilith-node trilith-operator trilith trilith-shop e2e-workload-checker" \
-    && if [ "$PROFILE" = dev ]; then \
-        folder=target/debug && cargo build --locked --workspace --exclude trilith-fuzz --bins; \
-    else \
-        folder=target/optimised && scripts/optimised.sh $programs; \
-    fi \
-    && mkdir -p /out/data \
-    && for program in $programs; do \
-        strip --strip-debug -o "/out/$program" "$folder/$program" || exit 1; \
-    done
+RUN --mount=type=cache,id=trilith,target=/cache,sharing=locked \
+    scripts/image-programs.sh trilith-node trilith
+
+FROM source AS build-operator
+RUN --mount=type=cache,id=trilith,target=/cache,sharing=locked \
+    scripts/image-programs.sh trilith-operator
+
+FROM source AS build-cli
+RUN --mount=type=cache,id=trilith,target=/cache,sharing=locked \
+    scripts/image-programs.sh trilith
+
+FROM source AS build-shop
+RUN --mount=type=cache,id=trilith,target=/cache,sharing=locked \
+    scripts/image-programs.sh trilith-shop
+
+FROM source AS build-workload-checker
+RUN --mount=type=cache,id=trilith,target=/cache,sharing=locked \
+    scripts/image-programs.sh e2e-workload-checker
+
+FROM ${PREBUILT:-build-node} AS node-programs
+FROM ${PREBUILT:-build-operator} AS operator-programs
+FROM ${PREBUILT:-build-cli} AS cli-programs
+FROM ${PREBUILT:-build-shop} AS shop-programs
+FROM ${PREBUILT:-build-workload-checker} AS workload-checker-programs
 
 FROM ${BASE} AS base
 ARG VERSION=0.1.0
@@ -60,12 +72,12 @@ WORKDIR /
 FROM base AS trilith-node
 LABEL org.opencontainers.image.title="trilith-node" \
       org.opencontainers.image.description="The storage node of Trilith, a replicated key-value store"
-COPY --from=build /out/trilith-node /usr/local/bin/trilith-node
+COPY --from=node-programs /out/trilith-node /usr/local/bin/trilith-node
 # The command line is used by probes, and to inspect the cluster from inside.
-COPY --from=build /out/trilith /usr/local/bin/trilith
+COPY --from=node-programs /out/trilith /usr/local/bin/trilith
 # For the TLS certificates of backup stores.
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --from=build --chown=10001:10001 /out/data /var/lib/trilith
+COPY --from=node-programs /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=node-programs --chown=10001:10001 /out/data /var/lib/trilith
 ENV TRILITH_DATA=/var/lib/trilith \
     TRILITH_LISTEN_GRPC=0.0.0.0:7400 \
     TRILITH_LISTEN_PEER=0.0.0.0:7401 \
@@ -76,22 +88,22 @@ ENTRYPOINT ["/usr/local/bin/trilith-node"]
 FROM base AS trilith-operator
 LABEL org.opencontainers.image.title="trilith-operator" \
       org.opencontainers.image.description="The Kubernetes operator of Trilith"
-COPY --from=build /out/trilith-operator /usr/local/bin/trilith-operator
+COPY --from=operator-programs /out/trilith-operator /usr/local/bin/trilith-operator
 EXPOSE 8080
 ENTRYPOINT ["/usr/local/bin/trilith-operator"]
 
 FROM base AS trilith
 LABEL org.opencontainers.image.title="trilith" \
       org.opencontainers.image.description="The command line of Trilith"
-COPY --from=build /out/trilith /usr/local/bin/trilith
+COPY --from=cli-programs /out/trilith /usr/local/bin/trilith
 # `trilith backup read` connects to backup stores.
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=cli-programs /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 ENTRYPOINT ["/usr/local/bin/trilith"]
 
 FROM base AS trilith-shop
 LABEL org.opencontainers.image.title="trilith-shop" \
       org.opencontainers.image.description="A small online shop that keeps everything in Trilith"
-COPY --from=build /out/trilith-shop /usr/local/bin/trilith-shop
+COPY --from=shop-programs /out/trilith-shop /usr/local/bin/trilith-shop
 EXPOSE 8000
 ENTRYPOINT ["/usr/local/bin/trilith-shop"]
 
@@ -99,6 +111,6 @@ ENTRYPOINT ["/usr/local/bin/trilith-shop"]
 FROM base AS trilith-workload-checker
 LABEL org.opencontainers.image.title="trilith-workload-checker" \
       org.opencontainers.image.description="Writes and reads a Trilith cluster and checks the results, for tests"
-COPY --from=build /out/e2e-workload-checker /usr/local/bin/e2e-workload-checker
+COPY --from=workload-checker-programs /out/e2e-workload-checker /usr/local/bin/e2e-workload-checker
 EXPOSE 8080
 ENTRYPOINT ["/usr/local/bin/e2e-workload-checker"]

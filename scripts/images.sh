@@ -8,9 +8,12 @@
 # revision than that of the commit gives an image with another digest. The images are named
 # local.test/IMAGE:TAG. This host does not exist, so a cluster never tries to pull a missing image.
 #
-# With Docker the build stage of the Dockerfile compiles the programs. Without Docker, buildah
-# builds the images with the programs from a folder (--binaries; by default Cargo's), because
-# compiling them again in a container would take many minutes. All other stages are the same.
+# With Docker the build stages of the Dockerfile compile the programs, unless --binaries names a
+# folder that has them. Without Docker, buildah builds the images with the programs from a folder (by
+# default Cargo's), because compiling them again in a container would take many minutes. All other
+# stages are the same.
+#
+# With Docker and without --binaries, this must also work on macOS: its bash 3.2 rejects "${empty[@]}".
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -62,35 +65,37 @@ programs() {
     esac
 }
 
-# Copies the programs and the CA certificates to a folder, as the build stage has them.
+# Copies the programs and the CA certificates to a folder, as the build stages have them.
 gather() {
     local image program authorities=/etc/ssl/certs/ca-certificates.crt
-    mkdir -p "$work/build/out/data"
+    mkdir -p "$work/programs/out/data"
     [ -f "$authorities" ] || fail "$authorities is missing: install the package ca-certificates"
-    install -D --mode=644 "$authorities" "$work/build$authorities"
+    install -D --mode=644 "$authorities" "$work/programs$authorities"
     for image in "${selected[@]}"; do
         for program in $(programs "$image"); do
             [ -x "$binaries/$program" ] || fail "$binaries/$program is missing: make binaries builds it"
-            [ -f "$work/build/out/$program" ] || strip --strip-debug -o "$work/build/out/$program" "$binaries/$program"
+            [ -f "$work/programs/out/$program" ] || strip --strip-debug -o "$work/programs/out/$program" "$binaries/$program"
         done
     done
 }
 
 with_docker() {
-    local image from=()
+    local image
     if [ -n "$binaries" ]; then
         gather
-        from=(--build-context "build=$work/build")
+        tar -C "$work/programs" -c . | docker import - "$registry/programs:1" >/dev/null
+        arguments+=(--build-arg "PREBUILT=$registry/programs:1")
         # Programs that were linked on this machine need its libraries.
         if command -v dpkg-query >/dev/null; then
             base_files "$work/base"
             tar -C "$work/base" -c . | docker import - "$registry/base:1" >/dev/null
-            from+=(--build-arg "BASE=$registry/base:1")
+            arguments+=(--build-arg "BASE=$registry/base:1")
         fi
     fi
     for image in "${selected[@]}"; do
-        docker buildx build --quiet --load --build-arg PROFILE=dev "${arguments[@]}" "${from[@]}" \
-            --target "$image" --tag "$registry/$image:$tag" . >/dev/null
+        say "building $image"
+        docker buildx build --load --build-arg PROFILE=dev "${arguments[@]}" \
+            --target "$image" --tag "$registry/$image:$tag" . >&2
         docker save --output "$work/image.tar" "$registry/$image:$tag"
         finished "$image"
     done
@@ -101,16 +106,19 @@ with_docker() {
 build_with() { buildah --storage-driver vfs --root "$work/root" --runroot "$work/runroot" "$@"; }
 
 with_buildah() {
-    local image base=$registry/base:1 from
+    local image from
     binaries=${binaries:-${CARGO_TARGET_DIR:-target}/debug}
     gather
     base_files "$work/base"
-    from=$(build_with from scratch)
-    build_with add --quiet "$from" "$work/base" / >/dev/null
-    build_with commit --quiet --timestamp "$SOURCE_DATE_EPOCH" "$from" "$base" >/dev/null
+    for image in base programs; do
+        from=$(build_with from scratch)
+        build_with add --quiet "$from" "$work/$image" / >/dev/null
+        build_with commit --quiet --rm --timestamp "$SOURCE_DATE_EPOCH" "$from" "$registry/$image:1" >/dev/null
+    done
     for image in "${selected[@]}"; do
+        say "building $image"
         build_with build --quiet --isolation chroot --pull-never --timestamp "$SOURCE_DATE_EPOCH" \
-            "${arguments[@]}" --build-arg "BASE=$base" --build-context "build=$work/build" \
+            "${arguments[@]}" --build-arg "BASE=$registry/base:1" --build-arg "PREBUILT=$registry/programs:1" \
             --target "$image" --tag "$registry/$image:$tag" . >/dev/null
         build_with push --quiet "$registry/$image:$tag" "oci-archive:$work/image.tar:$registry/$image:$tag"
         finished "$image"
