@@ -62,6 +62,9 @@ check() {
             rustup run nightly rustc --version >/dev/null 2>&1 ||
                 problems+=("Nightly Rust is missing: run \`rustup toolchain install nightly\`.")
             ;;
+        micromamba)
+            has micromamba || problems+=("micromamba is missing: install it from https://mamba.readthedocs.io, or start Docker.")
+            ;;
         java)
             has javac || missing+=(default-jdk-headless)
             ! has javac || has_version 17 javac --version || problems+=("The JDK is older than 17.")
@@ -83,6 +86,7 @@ check() {
         netcat) [[ $(nc -h 2>&1) = *-N* ]] || missing+=(netcat-openbsd) ;;
         nginx) has nginx || missing+=(nginx-light libnginx-mod-stream) ;;
         cni) exists {/usr/lib/cni,/opt/cni/bin,/usr/libexec/cni}/bridge || missing+=(containernetworking-plugins) ;;
+        dockerd) has dockerd docker || missing+=(docker.io) ;;
         ip) has ip tc || missing+=(iproute2) ;;
         nft) has nft || missing+=(nftables) ;;
         promtool) has promtool || missing+=(prometheus) ;;

@@ -30,6 +30,7 @@ redis       go java node python redis netcat socat clients libraries
 programs    go java node python redis netcat nginx chromium openssl grpcurl clients libraries
 api         python
 console     node chromium
+docker      docker
 kubernetes  cluster go versitygw kubernetes
 torture     root ip nft
 fuzz        nightly
@@ -72,6 +73,7 @@ run_part() {
                     npx playwright test --project="$width" "${filters[@]}"
             done
             ;;
+        docker) build && suite compose e2e/docker/engine.sh e2e/docker/compose.sh ;;
         kubernetes)
             build && suite kubernetes scripts/e2e.sh "${filters[@]}"
             ! is_selected provisioner || suite provisioner go -C e2e/cluster/provisioner test -count=1 .
@@ -101,7 +103,7 @@ prepare() {
     local need program system=() downloads=()
     for need in $(for part in "$@"; do sed -n "s/^$part //p" <<<"$table"; done | xargs -rn 1 | sort -u); do
         case $need in
-            azurite | clients | etcd | grpcurl | kubernetes | libraries | versitygw) downloads+=("$need") ;;
+            azurite | clients | docker | etcd | grpcurl | kubernetes | libraries | versitygw) downloads+=("$need") ;;
             *) system+=("$need") ;;
         esac
     done
@@ -110,6 +112,7 @@ prepare() {
         case $need in
             azurite) e2e/clients/prepare.sh azurite >/dev/null ;;
             clients) clients/build.sh ;;
+            docker) e2e/docker/engine.sh --prepare ;;
             etcd) bench/etcd.sh >/dev/null ;;
             kubernetes) e2e/cluster/cluster build ;;
             libraries) e2e/clients/prepare.sh >/dev/null ;;

@@ -126,8 +126,8 @@ impl Balancer {
         let mut config = example;
         for port in BALANCED_PORTS {
             for node in 1..=NODES {
-                let (there, here) = (format!("node-{node}:{port}"), port + nodes.offset + 10 * (node - 1));
-                config = config.replace(&there, &format!("127.0.0.1:{here}"));
+                let here = format!("127.0.0.1:{}", port + nodes.offset + 10 * (node - 1));
+                config = config.replace(&format!("node-{node}:{port} resolve"), &here);
             }
             config =
                 config.replace(&format!("listen {port};"), &format!("listen 127.0.0.1:{};", port + offset));
