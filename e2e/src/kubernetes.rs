@@ -73,11 +73,11 @@ impl Kubernetes {
         self.machines.first().map(String::as_str).context("the cluster has no machine")
     }
 
-    /// The storage class whose volumes are bound to a machine. None: the default class, which binds
-    /// them too on kind.
-    pub async fn local_storage_class(&self) -> anyhow::Result<Option<String>> {
+    /// The storage class whose volumes can be used on every machine. Only the native cluster has it. The
+    /// default class binds volumes to their machines, there and on kind.
+    pub async fn network_storage_class(&self) -> anyhow::Result<Option<String>> {
         let classes: Api<StorageClass> = Api::all(self.client.clone());
-        Ok(classes.get_opt("local").await?.map(|class| class.name_any()))
+        Ok(classes.get_opt("network").await?.map(|class| class.name_any()))
     }
 
     /// The full name of an image.

@@ -60,7 +60,8 @@ spec:
   selector: {k8s-app: kube-dns}
   ports: [{name: dns, port: 53, protocol: UDP}, {name: dns-tcp, port: 53, protocol: TCP}]
 ---
-# Every volume is a folder that belongs to the user of Trilith's images.
+# Every volume is a folder that belongs to the user of Trilith's images. As on kind, those of the default
+# class can only be used on the machine of their first pod, like local disks.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata: {name: standard, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}
@@ -68,7 +69,7 @@ provisioner: trilith.dev/folder
 parameters: {owner: "10001:10001"}
 allowVolumeExpansion: true
 reclaimPolicy: Delete
-volumeBindingMode: Immediate
+volumeBindingMode: WaitForFirstConsumer
 ---
 # The same, but its claims cannot be expanded.
 apiVersion: storage.k8s.io/v1
@@ -78,17 +79,17 @@ provisioner: trilith.dev/folder
 parameters: {owner: "10001:10001"}
 allowVolumeExpansion: false
 reclaimPolicy: Delete
-volumeBindingMode: Immediate
+volumeBindingMode: WaitForFirstConsumer
 ---
-# The volumes can only be used on the machine of their first pod, like local disks.
+# The volumes can be used on every machine, like network disks.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
-metadata: {name: local}
+metadata: {name: network}
 provisioner: trilith.dev/folder
 parameters: {owner: "10001:10001"}
 allowVolumeExpansion: true
 reclaimPolicy: Delete
-volumeBindingMode: WaitForFirstConsumer
+volumeBindingMode: Immediate
 ---
 # The volumes are in memory and have the size of their claim, so they can fill up.
 apiVersion: storage.k8s.io/v1

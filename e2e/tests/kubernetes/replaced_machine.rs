@@ -17,9 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const MAX_BUDGET_DELAY: Duration = Duration::from_secs(10);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
-    let mut orders = samples::with_repair_delay(samples::cluster("orders", 3), "10s");
-    let pool = orders.spec.pools.first_mut().context("the cluster has no pool")?;
-    pool.storage.storage_class_name = stage.kube.local_storage_class().await?;
+    let orders = samples::with_repair_delay(samples::cluster("orders", 3), "10s");
     let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
     checker.await_more_writes(300).await?;
 

@@ -2,7 +2,7 @@
 //! cluster must recover. At the end, no acknowledged write may be lost.
 //!
 //! It runs only on request: `make torture-kube`. The seed determines the faults and their order.
-//! With an odd seed, the volumes are bound to machines.
+//! With an even seed, the volumes of the native cluster are not bound to machines.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,8 +42,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         toleration_seconds: Some(10),
         value: None,
     }]);
-    if seed % 2 == 1 {
-        pool.storage.storage_class_name = stage.kube.local_storage_class().await?;
+    if seed % 2 == 0 {
+        pool.storage.storage_class_name = stage.kube.network_storage_class().await?;
     }
     let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
 
