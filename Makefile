@@ -130,7 +130,7 @@ soak: prerequisites ## Simulate ten thousand seeds at low priority; continues af
 	@nice '$(OPTIMISED)/trilith-simulation' --runs 10000 --progress '$(SOAKED)' $(ARGS)
 
 .PHONY: verify
-verify: checks lints ## Check format, lints, dependencies, generated files, links and the chart
+verify: checks lints ## Check format, lints, dependencies, generated files, links, the chart and the workflow
 
 # The part of `make verify` that compiles nothing.
 .PHONY: checks
@@ -143,6 +143,7 @@ checks: prerequisites
 	@scripts/words.sh
 	@scripts/links.sh
 	@scripts/chart.sh
+	@actionlint=$$(e2e/cluster/cluster tool actionlint) && "$$actionlint" -shellcheck= -pyflakes=
 
 # Clones share the results of clippy. This argument makes it check again after another clone has run it.
 CLONE := --cfg 'clone="$(CURDIR)"'

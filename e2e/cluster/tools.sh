@@ -32,6 +32,11 @@ build_tool() {
             package=github.com/versity/versitygw/cmd/versitygw
             compiler_flags=$unoptimised
             ;;
+        actionlint)
+            "$scripts/prerequisites.sh" go-1.21
+            [ -x "$bin/actionlint" ] || GOBIN=$bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+            return
+            ;;
         grpcurl)
             [ -x "$bin/grpcurl" ] || GOBIN=$bin go install github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.3
             return
@@ -60,7 +65,7 @@ build_tool() {
 # where_is NAME: prints the path of a tool. Other major versions of Helm render charts differently.
 where_is() {
     case $1 in
-        kubectl | grpcurl | versitygw) ;;
+        kubectl | actionlint | grpcurl | versitygw) ;;
         helm)
             if ! [[ $(helm version --short 2>/dev/null) = v3.* ]]; then
                 one_at_a_time build_tool helm >&2
@@ -68,7 +73,7 @@ where_is() {
                 return
             fi
             ;;
-        *) fail "$1 is not a known tool; choose kubectl, helm, grpcurl or versitygw" ;;
+        *) fail "$1 is not a known tool; choose kubectl, helm, actionlint, grpcurl or versitygw" ;;
     esac
     build_missing "$1" >&2
     PATH=$PATH:$bin command -v "$1"
