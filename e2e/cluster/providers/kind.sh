@@ -3,9 +3,12 @@
 # The name depends on the folder, so that several clusters can run.
 kind_name=$(basename "$run")
 readonly kind_name kubeconfig=$run/kind.kubeconfig
-PATH=$PATH:$bin
+PATH=$bin:$PATH
 
-cluster_build() { build_missing kubectl helm; }
+cluster_build() {
+    where_is kubectl >/dev/null
+    where_is helm >/dev/null
+}
 
 cluster_up() {
     local machines=${1:-3} i
@@ -23,10 +26,23 @@ cluster_up() {
         done
     } >"$run/kind.yaml"
     kind create cluster --name "$kind_name" --config "$run/kind.yaml" --kubeconfig "$kubeconfig" --wait 120s
+    # kind waits only for the control plane.
+    kind_kubectl wait --for=condition=Ready nodes --all --timeout=240s >/dev/null
+    keep_on_control_plane kube-system coredns
+    keep_on_control_plane local-path-storage local-path-provisioner
     say "kind is running with $machines machines: eval \"\$($0 env)\""
 }
 
-cluster_env() { printf 'export TRILITH_CLUSTER=kind TRILITH_CLUSTER_RUN=%q KUBECONFIG=%q PATH="$PATH":%q\n' "$run" "$kubeconfig" "$bin"; }
+kind_kubectl() { kubectl --kubeconfig "$kubeconfig" "$@"; }
+
+# keep_on_control_plane NAMESPACE DEPLOYMENT: a killed machine must not take DNS or the provisioner with it.
+keep_on_control_plane() {
+    kind_kubectl --namespace "$1" patch deployment "$2" \
+        --patch '{"spec": {"template": {"spec": {"nodeSelector": {"node-role.kubernetes.io/control-plane": ""}}}}}' >/dev/null
+    kind_kubectl --namespace "$1" rollout status "deployment/$2" --timeout=240s >/dev/null
+}
+
+cluster_env() { printf 'export TRILITH_CLUSTER=kind TRILITH_CLUSTER_RUN=%q KUBECONFIG=%q PATH=%q:"$PATH"\n' "$run" "$kubeconfig" "$bin"; }
 
 cluster_machines() { kind get nodes --name "$kind_name" | grep -- '-worker' | sort -V; }
 
