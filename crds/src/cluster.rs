@@ -15,6 +15,7 @@ pub mod listeners;
 pub mod pod_template;
 pub mod policies;
 pub mod pool;
+mod scaled_pool;
 pub mod security;
 pub mod setting;
 pub mod status;
@@ -53,6 +54,11 @@ pub const NODES_SUFFIX: &str = "-nodes";
     kind = "KVCluster",
     namespaced,
     status = "KVClusterStatus",
+    scale(
+        spec_replicas_path = ".spec.replicas",
+        status_replicas_path = ".status.replicas",
+        label_selector_path = ".status.selector"
+    ),
     derive = "PartialEq",
     shortname = "kvc",
     category = "all",
@@ -117,6 +123,31 @@ pub const NODES_SUFFIX: &str = "-nodes";
         "rule": "!has(self.restore) || has(self.restore.store) || has(self.backup) || has(self.config) && 'backup_store' in self.config",
         "message": "restore needs a store: set backup.store or restore.store",
     },
+    {
+        "rule": "self.pools.exists(p, has(p.replicas) ? p.replicas > 0 : !has(self.replicas) || self.replicas > 0)",
+        "message": "at least one pool needs a replica, or there is no quorum; to stop all pods and keep the data, set hibernate: Enabled",
+    },
+    {
+        "rule": "self.pools.map(p, has(p.replicas) ? p.replicas : has(self.replicas) ? self.replicas : 3).sum() <= 100",
+        "message": "all pools together have at most 100 replicas",
+    },
+    {
+        "rule": "!has(self.scaledPool) || self.pools.exists(p, p.name == self.scaledPool)",
+        "message": "scaledPool must be the name of a pool",
+    },
+    {
+        "rule": "size(self.pools) == 1 || self.pools.all(p, has(p.replicas) || has(self.scaledPool) && p.name == self.scaledPool)",
+        "message": "in a cluster with several pools, each pool needs its own replicas, except the one that scaledPool names",
+    },
+    {
+        "rule": "!has(self.replicas) || has(oldSelf.replicas) && self.replicas == oldSelf.replicas || size(self.pools) == 1 || has(self.scaledPool)",
+        "message": "the cluster has several pools: set spec.scaledPool to the pool that kubectl scale and autoscalers change",
+    },
+    // The operator copies a new number to the scaled pool. The rules above must accept that.
+    {
+        "rule": "!has(self.replicas) || has(oldSelf.replicas) && self.replicas == oldSelf.replicas || [self.pools.map(p, has(p.replicas) && has(self.scaledPool) && p.name != self.scaledPool ? p.replicas : 0).sum() + self.replicas].all(nodes, nodes >= 1 && nodes <= 100)",
+        "message": "a cluster can only be scaled to between 1 and 100 nodes in all pools; to stop all pods and keep the data, set hibernate: Enabled",
+    },
 ]))]
 pub struct KVClusterSpec {
     /// The version to run: a tag of the image that the operator was installed with. If neither
@@ -142,22 +173,19 @@ pub struct KVClusterSpec {
     /// drained before its pods are deleted.
     #[schemars(
         length(min = 1, max = 16),
-        extend(
-            "x-kubernetes-list-type" = "map",
-            "x-kubernetes-list-map-keys" = ["name"],
-            "x-kubernetes-validations" = [
-                {
-                    "rule": "self.exists(p, p.replicas > 0)",
-                    "message": "at least one pool needs a replica, or there is no quorum; to stop all pods and keep the data, set hibernate: Enabled",
-                },
-                {
-                    "rule": "self.map(p, p.replicas).sum() <= 100",
-                    "message": "all pools together have at most 100 replicas",
-                },
-            ],
-        )
+        extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"])
     )]
     pub pools: Vec<Pool>,
+    /// The number of nodes of the only pool, or of the one that scaledPool names. kubectl scale and
+    /// autoscalers change this field, and the operator fills it in. If the pool has replicas too, the
+    /// operator copies a change of one field to the other, so a manifest must not contain both.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 100))]
+    pub replicas: Option<i32>,
+    /// The pool that kubectl scale and autoscalers change, if there are several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 20))]
+    pub scaled_pool: Option<String>,
     /// How strictly nodes are spread over zones and machines: Preferred starts a node also if it
     /// has to share a machine. Required does not start it then. Nodes that already run are not
     /// restarted. Pools with their own topologySpreadConstraints are not affected.
@@ -235,6 +263,8 @@ impl KVClusterSpec {
             image_pull_policy: ImagePullPolicy::default(),
             image_pull_secrets: Vec::new(),
             pools,
+            replicas: None,
+            scaled_pool: None,
             spread: Spread::default(),
             security: None,
             backup: None,

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use crds::{KVCluster, KVTable, KVUser};
+use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -47,14 +48,24 @@ fn samples_use_only_known_fields() {
     for file in ["smallest.yaml", "three-zones.yaml", "development.yaml", "eks/cluster.yaml"] {
         let (cluster, table) = sample(file);
         assert_eq!(Some(&table.spec.cluster), cluster.metadata.name.as_ref(), "{file}");
-        let nodes: i32 = cluster.spec.pools.iter().map(|pool| pool.replicas).sum();
-        assert!(table.spec.replicas <= nodes, "{file}");
+        assert!(table.spec.replicas <= cluster.nodes(), "{file}");
     }
     let user: KVUser = round_trip(&documents("user.yaml")[0]);
     let (cluster, _) = sample("smallest.yaml");
     assert_eq!(Some(user.spec.cluster), cluster.metadata.name);
     let user: KVUser = round_trip(&documents("service-account.yaml")[1]);
     assert!(!user.spec.authentication.is_default());
+}
+
+#[test]
+fn the_autoscaler_fits_the_smallest_cluster() {
+    let autoscaler: HorizontalPodAutoscaler = round_trip(&documents("autoscaler.yaml")[0]);
+    let spec = serde_json::to_value(autoscaler.spec).unwrap();
+    let (cluster, table) = sample("smallest.yaml");
+    assert_eq!(spec["scaleTargetRef"]["name"].as_str(), cluster.metadata.name.as_deref());
+    assert!(spec["minReplicas"].as_i64() >= Some(table.spec.replicas.into()));
+    // Each apply of the manifest would undo what the autoscaler has set.
+    assert_eq!((cluster.spec.replicas, cluster.spec.pools[0].replicas), (None, None));
 }
 
 #[test]

@@ -65,6 +65,44 @@ fn a_cluster_has_1_to_100_nodes() {
     assert!(cluster_errors(&many, None).contains("at most 100 replicas"));
 }
 
+/// The errors for a change through the scale subresource.
+fn scale_errors(before: &KVCluster, replicas: i32) -> String {
+    let mut after = before.clone();
+    after.spec.replicas = Some(replicas);
+    cluster_errors(&after, Some(before))
+}
+
+#[test]
+fn a_cluster_is_scaled_to_between_1_and_100_nodes() {
+    for replicas in [Some(3), None] {
+        let one = cluster("orders", vec![Pool { replicas, ..Pool::new("a", 0) }]);
+        assert_eq!([1, 100].map(|replicas| scale_errors(&one, replicas)), ["", ""]);
+        assert!(scale_errors(&one, 0).contains("set hibernate: Enabled"));
+
+        let mut two = one.clone();
+        two.spec.pools.push(Pool::new("b", 40));
+        two.spec.scaled_pool = Some("a".to_owned());
+        assert_eq!([0, 60].map(|replicas| scale_errors(&two, replicas)), ["", ""]);
+        assert!(scale_errors(&two, 61).contains("between 1 and 100 nodes"));
+    }
+}
+
+#[test]
+fn one_of_several_pools_is_scaled_only_if_it_is_named() {
+    let mut one = cluster("orders", vec![Pool::new("a", 3)]);
+    one.spec.replicas = Some(3);
+    let mut two = one.clone();
+    two.spec.pools.push(Pool::new("b", 3));
+    assert_eq!(cluster_errors(&two, Some(&one)), "", "the operator has filled in the field");
+    assert!(scale_errors(&two, 4).contains("set spec.scaledPool"));
+    two.spec.pools[0].replicas = None;
+    assert!(cluster_errors(&two, None).contains("each pool needs its own replicas"));
+    two.spec.scaled_pool = Some("a".to_owned());
+    assert_eq!(scale_errors(&two, 4), "");
+    two.spec.scaled_pool = Some("c".to_owned());
+    assert!(cluster_errors(&two, None).contains("must be the name of a pool"));
+}
+
 #[test]
 fn names_leave_room_for_pod_names() {
     let long = cluster(&"c".repeat(40), vec![Pool::new("backup", 3)]);
@@ -297,7 +335,7 @@ fn defaults_of_schema_and_types_are_equal() {
     let mut by_schema = given.clone();
     fill_defaults(&schema(definitions::kvclusters()), &mut by_schema);
     let by_types: KVClusterSpec = serde_json::from_value(given["spec"].clone()).unwrap();
-    assert_eq!(by_types, KVClusterSpec::of_pools(vec![Pool::new("main", 3)]));
+    assert_eq!(by_types, KVClusterSpec::of_pools(vec![Pool { replicas: None, ..Pool::new("main", 0) }]));
     assert_eq!(serde_json::to_value(&by_types).unwrap(), by_schema["spec"]);
 
     let given = json!({ "spec": { "cluster": "orders" } });

@@ -12,6 +12,7 @@
 pub mod bulk;
 pub mod checker;
 pub mod isolated_reader;
+pub mod random_items;
 pub mod report;
 pub mod server;
 

@@ -21,6 +21,7 @@ pub mod observe;
 pub mod observed;
 pub mod owned_objects;
 pub mod plan;
+pub mod scale_subresource;
 pub mod stateful_sets;
 pub mod status;
 pub mod validate;

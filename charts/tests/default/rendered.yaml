@@ -104,6 +104,9 @@ rules:
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters, kvtables, kvusers, kvbackups, kvclusters/status, kvtables/status, kvusers/status, kvbackups/status]
     verbs: [get, list, watch]
+  - apiGroups: [kv.trilith.dev]
+    resources: [kvclusters/scale]
+    verbs: [get]
 ---
 # Source: trilith/templates/user-roles.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -123,6 +126,9 @@ rules:
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters, kvtables, kvusers, kvbackups]
     verbs: [create, update, patch, delete, deletecollection]
+  - apiGroups: [kv.trilith.dev]
+    resources: [kvclusters/scale]
+    verbs: [update, patch]
 ---
 # Source: trilith/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -3478,8 +3478,7 @@ spec:
                           type: object
                       type: object
                     replicas:
-                      default: 3
-                      description: The number of nodes. When it is lowered, the nodes with the highest numbers are drained and then removed. Raising it again cancels the removal of nodes that are still there.
+                      description: 'The number of nodes. When it is lowered, the nodes with the highest numbers are drained and then removed. Raising it again cancels the removal of nodes that are still there. Only the scaled pool can omit it: then it has the cluster''s replicas, initially 3.'
                       format: int32
                       maximum: 100.0
                       minimum: 0.0
@@ -3793,11 +3792,6 @@ spec:
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
-                x-kubernetes-validations:
-                - message: 'at least one pool needs a replica, or there is no quorum; to stop all pods and keep the data, set hibernate: Enabled'
-                  rule: self.exists(p, p.replicas > 0)
-                - message: all pools together have at most 100 replicas
-                  rule: self.map(p, p.replicas).sum() <= 100
               rebalance:
                 default:
                   bytesPerSecond: 100Mi
@@ -3847,6 +3841,12 @@ spec:
                     - Disabled
                     type: string
                 type: object
+              replicas:
+                description: The number of nodes of the only pool, or of the one that scaledPool names. kubectl scale and autoscalers change this field, and the operator fills it in. If the pool has replicas too, the operator copies a change of one field to the other, so a manifest must not contain both.
+                format: int32
+                maximum: 100.0
+                minimum: 0.0
+                type: integer
               restore:
                 description: 'Selects other data than the newest of this namespace and name: an earlier state, another store, or none. It never replaces tables.'
                 properties:
@@ -3882,6 +3882,11 @@ spec:
                     minLength: 1
                     type: string
                 type: object
+              scaledPool:
+                description: The pool that kubectl scale and autoscalers change, if there are several.
+                maxLength: 20
+                minLength: 1
+                type: string
               security:
                 description: 'Encryption and authentication. Default: Required for new clusters; a cluster that is older than this field stays Open.'
                 properties:
@@ -4060,6 +4065,18 @@ spec:
               rule: '!has(self.backup) || !has(self.config) || !(''backup_store'' in self.config) && !(has(self.backup.credentials) && ''backup_credentials'' in self.config) && !(has(self.backup.schedule) && ''backup_schedule'' in self.config) && !(has(self.backup.keep) && ''backup_keep'' in self.config) && !(has(self.backup.testSchedule) && ''backup_test_schedule'' in self.config)'
             - message: 'restore needs a store: set backup.store or restore.store'
               rule: '!has(self.restore) || has(self.restore.store) || has(self.backup) || has(self.config) && ''backup_store'' in self.config'
+            - message: 'at least one pool needs a replica, or there is no quorum; to stop all pods and keep the data, set hibernate: Enabled'
+              rule: 'self.pools.exists(p, has(p.replicas) ? p.replicas > 0 : !has(self.replicas) || self.replicas > 0)'
+            - message: all pools together have at most 100 replicas
+              rule: 'self.pools.map(p, has(p.replicas) ? p.replicas : has(self.replicas) ? self.replicas : 3).sum() <= 100'
+            - message: scaledPool must be the name of a pool
+              rule: '!has(self.scaledPool) || self.pools.exists(p, p.name == self.scaledPool)'
+            - message: in a cluster with several pools, each pool needs its own replicas, except the one that scaledPool names
+              rule: size(self.pools) == 1 || self.pools.all(p, has(p.replicas) || has(self.scaledPool) && p.name == self.scaledPool)
+            - message: 'the cluster has several pools: set spec.scaledPool to the pool that kubectl scale and autoscalers change'
+              rule: '!has(self.replicas) || has(oldSelf.replicas) && self.replicas == oldSelf.replicas || size(self.pools) == 1 || has(self.scaledPool)'
+            - message: 'a cluster can only be scaled to between 1 and 100 nodes in all pools; to stop all pods and keep the data, set hibernate: Enabled'
+              rule: '!has(self.replicas) || has(oldSelf.replicas) && self.replicas == oldSelf.replicas || [self.pools.map(p, has(p.replicas) && has(self.scaledPool) && p.name != self.scaledPool ? p.replicas : 0).sum() + self.replicas].all(nodes, nodes >= 1 && nodes <= 100)'
           status:
             description: The observed state of a cluster.
             properties:
@@ -4417,6 +4434,12 @@ spec:
               readyNodes:
                 description: Ready nodes and declared nodes, such as 3/3.
                 type: string
+              replicas:
+                description: The number of existing nodes of the scaled pool.
+                format: int32
+                maximum: 2147483647.0
+                minimum: -2147483647.0
+                type: integer
               restoreHash:
                 description: The hash of the backup store and of spec.restore for which the condition Restored is True.
                 type: string
@@ -4444,6 +4467,9 @@ spec:
                 - message
                 - pod
                 type: object
+              selector:
+                description: The label selector for the pods of the scaled pool. Autoscalers read the metrics of these pods.
+                type: string
               summary:
                 description: The current operation or problem, in a few words.
                 type: string
@@ -4467,4 +4493,8 @@ spec:
     served: true
     storage: true
     subresources:
+      scale:
+        labelSelectorPath: .status.selector
+        specReplicasPath: .spec.replicas
+        statusReplicasPath: .status.replicas
       status: {}

@@ -13,6 +13,9 @@ rules:
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters, kvtables, kvusers, kvbackups, kvclusters/status, kvtables/status, kvusers/status, kvbackups/status]
     verbs: [get, list, watch]
+  - apiGroups: [kv.trilith.dev]
+    resources: [kvclusters/scale]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -26,4 +29,7 @@ rules:
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters, kvtables, kvusers, kvbackups]
     verbs: [create, update, patch, delete, deletecollection]
+  - apiGroups: [kv.trilith.dev]
+    resources: [kvclusters/scale]
+    verbs: [update, patch]
 {{- end }}

@@ -19,9 +19,10 @@ pub struct Pool {
     pub name: String,
     /// The number of nodes. When it is lowered, the nodes with the highest numbers are drained and
     /// then removed. Raising it again cancels the removal of nodes that are still there.
-    #[serde(default = "replicas")]
+    /// Only the scaled pool can omit it: then it has the cluster's replicas, initially 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 100))]
-    pub replicas: i32,
+    pub replicas: Option<i32>,
     /// The zone of all nodes of the pool: the label topology.kubernetes.io/zone of the machines.
     /// Cannot change once the pool has volumes. Default: the nodes are spread over all zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,7 +74,7 @@ impl Pool {
     pub fn new(name: &str, replicas: i32) -> Self {
         Self {
             name: name.to_owned(),
-            replicas,
+            replicas: Some(replicas),
             zone: None,
             resources: resources(),
             storage: Storage::default(),
@@ -123,10 +124,6 @@ impl Default for Storage {
     fn default() -> Self {
         Self { size: size(), max_size: None, storage_class_name: None }
     }
-}
-
-fn replicas() -> i32 {
-    3
 }
 
 fn size() -> ByteQuantity {

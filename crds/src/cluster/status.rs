@@ -55,6 +55,12 @@ pub struct KVClusterStatus {
     /// Ready nodes and declared nodes, such as 3/3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready_nodes: Option<String>,
+    /// The number of existing nodes of the scaled pool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<i32>,
+    /// The label selector for the pods of the scaled pool. Autoscalers read the metrics of these pods.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub selector: Option<String>,
     /// The leader of the meta group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub meta_leader: Option<String>,

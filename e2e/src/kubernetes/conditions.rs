@@ -83,7 +83,7 @@ pub fn is_settled(cluster: &KVCluster) -> anyhow::Result<()> {
     cluster.check_condition("Degraded", "False")?;
     cluster.check_condition("Balanced", "True")?;
     let status = cluster.status.as_ref().context("the cluster has no status")?;
-    let declared: i32 = cluster.spec.pools.iter().map(|pool| pool.replicas).sum();
+    let declared = cluster.nodes();
     let there: i32 = status.pools.iter().map(|pool| pool.replicas).sum();
     let updated: i32 = status.pools.iter().map(|pool| pool.updated).sum();
     ensure!(

@@ -22,7 +22,7 @@ use super::deletion_auditor::DeletionAuditor;
 use super::objects::MANAGER;
 use super::pods::{self, Uids};
 use super::workload_checker::WorkloadChecker;
-use super::{Kubernetes, chart, events, objects};
+use super::{Kubernetes, chart, events, objects, repository};
 use crate::commands::CommandResult;
 use crate::programs;
 use crate::until::until_every;
@@ -299,6 +299,17 @@ impl Stage {
         let name = claim.spec.and_then(|spec| spec.volume_name).context("the claim has no volume")?;
         let volume = Api::<PersistentVolume>::all(self.kube.client.clone()).get(&name).await?;
         Ok(volume.spec.and_then(|spec| spec.host_path).context("the volume is not a folder")?.path.into())
+    }
+
+    /// Runs `kubectl` in the scenario's namespace and in the root folder of the repository. Returns its
+    /// output, or fails with its error message.
+    pub async fn kubectl(&self, arguments: &str) -> anyhow::Result<String> {
+        let line = format!("kubectl {arguments}");
+        let mut command = Command::new("kubectl");
+        command.current_dir(repository()).args(["--namespace", &self.namespace]).args(arguments.split(' '));
+        let output = programs::run_to_end(&line, &mut command, b"").await?;
+        ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr).trim());
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// Runs `kubectl trilith` in the scenario's namespace, from outside the cluster as users do.

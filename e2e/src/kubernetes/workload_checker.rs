@@ -12,11 +12,14 @@ use super::pods;
 use crate::TIMEOUT;
 use crate::until::until_every;
 use crate::workload_checker::bulk::{IndexCount, IndexQuery, Load};
+use crate::workload_checker::random_items::{ITEM_BYTES, RandomItems};
 use crate::workload_checker::report::{ClusterReport, CounterValue, IsolatedReaderReport, Report, Verdict};
 
 /// How long a request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The number of random items that one request writes or verifies.
+const RANDOM_ITEMS_PER_REQUEST: u64 = 2_048;
 
 /// A workload checker in the cluster.
 #[derive(Clone)]
@@ -66,6 +69,16 @@ impl WorkloadChecker {
     /// Writes many items into a table.
     pub async fn load(&self, load: &Load) -> anyhow::Result<()> {
         self.request(Method::POST, "load", serde_json::to_vec(load)?, 3 * TIMEOUT).await
+    }
+
+    /// Writes this much data that cannot be compressed into a table.
+    pub async fn write_random(&self, table: &str, mebibytes: usize) -> anyhow::Result<()> {
+        self.request_random("write-random", table, mebibytes).await
+    }
+
+    /// Checks every item that [`WorkloadChecker::write_random`] has written.
+    pub async fn verify_random(&self, table: &str, mebibytes: usize) -> anyhow::Result<()> {
+        self.request_random("verify-random", table, mebibytes).await
     }
 
     /// Counts the items that an index finds, and those that it should find.
@@ -137,6 +150,16 @@ impl WorkloadChecker {
             Ok(pod)
         })
         .await
+    }
+
+    async fn request_random(&self, path: &str, table: &str, mebibytes: usize) -> anyhow::Result<()> {
+        let count = ((mebibytes as u64) << 20) / ITEM_BYTES;
+        for first in (0..count).step_by(RANDOM_ITEMS_PER_REQUEST as usize) {
+            let numbers = first..count.min(first + RANDOM_ITEMS_PER_REQUEST);
+            let body = serde_json::to_vec(&RandomItems { table: table.to_owned(), numbers })?;
+            self.request::<()>(Method::POST, path, body, TIMEOUT).await?;
+        }
+        Ok(())
     }
 
     async fn request<T: DeserializeOwned>(

@@ -88,6 +88,8 @@ pub struct NodeReport {
     pub replicas: u64,
     /// The number of partitions that it leads.
     pub leaders: u64,
+    /// The size of its files.
+    pub disk_used_bytes: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::bulk;
 use super::checker::Checker;
 use super::isolated_reader::IsolatedReader;
+use super::random_items;
 use super::report::{ClusterReport, CounterValue, MoveReport, NodeReport, PartitionReport, Verdict};
 
 /// The maximum number of planning rounds. A correct planner needs fewer.
@@ -51,6 +52,8 @@ pub fn checker_routes(state: ServerState) -> Router {
         .route("/stale", post(find_stale).layer(DefaultBodyLimit::disable()))
         .route("/load", post(load_items))
         .route("/count-by-index", post(count_by_index))
+        .route("/write-random", post(write_random))
+        .route("/verify-random", post(verify_random))
         .route("/finish", post(finish))
         .with_state(state)
 }
@@ -85,6 +88,16 @@ async fn count_by_index(State(state): State<ServerState>, body: Bytes) -> Respon
         .await
         .map_err(unavailable)
         .and_then(|found| json(&found))
+}
+
+async fn write_random(State(state): State<ServerState>, body: Bytes) -> Response {
+    let items = serde_json::from_slice(&body).map_err(|error| unavailable(error.into()))?;
+    random_items::write(state.checker.client(), items).await.map_err(unavailable).and_then(|()| json(&()))
+}
+
+async fn verify_random(State(state): State<ServerState>, body: Bytes) -> Response {
+    let items = serde_json::from_slice(&body).map_err(|error| unavailable(error.into()))?;
+    random_items::verify(state.checker.client(), items).await.map_err(unavailable).and_then(|()| json(&()))
 }
 
 /// Stops the checker, and returns its verdict.
@@ -158,6 +171,7 @@ fn node_report(node: &NodeStatus) -> NodeReport {
         host: entry.host,
         replicas: load.replicas,
         leaders: load.leaders,
+        disk_used_bytes: load.disk_used_bytes,
     }
 }
 

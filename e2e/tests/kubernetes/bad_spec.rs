@@ -88,13 +88,13 @@ async fn two_tables_with_one_name(stage: &Stage) -> anyhow::Result<()> {
 
 async fn impossible_pool(stage: &Stage) -> anyhow::Result<()> {
     let mut orders = samples::cluster("orders", 3);
-    orders.spec.pools.first_mut().context("no pool")?.replicas = 0;
+    orders.spec.pools.first_mut().context("no pool")?.replicas = Some(0);
     let refused = stage.declare(&orders).await;
     let why = refused.err().map(|error| format!("{error:#}")).unwrap_or_default();
     ensure!(why.contains("quorum"), "a cluster without nodes is accepted, or rejected with {why:?}");
 
     // Fewer nodes than replicas: the spec is stored, but not applied.
-    orders.spec.pools.first_mut().context("no pool")?.replicas = 2;
+    orders.spec.pools.first_mut().context("no pool")?.replicas = Some(2);
     stage.declare(&orders).await?;
     let why = ("Progressing", "False", "Blocked", "replicas");
     stage.await_reason::<KVCluster>("orders", why).await?;

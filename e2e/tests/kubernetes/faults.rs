@@ -79,7 +79,7 @@ async fn crash_at_each(stage: &Stage, faults: &[&str], orders: &KVCluster) -> an
 }
 
 fn set_replicas(orders: &mut KVCluster, replicas: i32) -> anyhow::Result<()> {
-    orders.spec.pools.first_mut().context("the cluster has no pool")?.replicas = replicas;
+    orders.spec.pools.first_mut().context("the cluster has no pool")?.replicas = Some(replicas);
     Ok(())
 }
 

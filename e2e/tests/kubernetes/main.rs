@@ -26,6 +26,7 @@ mod restart;
 mod roll;
 mod runbook;
 mod scale;
+mod scale_subresource;
 mod security;
 mod shared_machine;
 mod shop;
@@ -72,7 +73,7 @@ const fn scenario(number: u32, name: &'static str, needs: Access, run: Run) -> S
     Scenario { number, name, needs, run }
 }
 
-static SCENARIOS: [Scenario; 26] = [
+static SCENARIOS: [Scenario; 27] = [
     scenario(1, "create", Api, |stage| Box::pin(create::run(stage))),
     scenario(2, "scale", Api, |stage| Box::pin(scale::run(stage))),
     scenario(3, "roll", Api, |stage| Box::pin(roll::run(stage))),
@@ -99,6 +100,7 @@ static SCENARIOS: [Scenario; 26] = [
     scenario(24, "full-volume", Volumes, |stage| Box::pin(full_volume::run(stage))),
     scenario(25, "lost-namespace", Api, |stage| Box::pin(lost_namespace::run(stage))),
     scenario(26, "emergencies", Api, |stage| Box::pin(emergencies::run(stage))),
+    scenario(27, "kubectl-scale", Api, |stage| Box::pin(scale_subresource::run(stage))),
 ];
 
 /// Runs only on request, for as long as requested.

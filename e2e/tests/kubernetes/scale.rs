@@ -148,7 +148,7 @@ async fn scale_down(
 
 async fn scale(stage: &Stage, orders: &mut KVCluster, replicas: i32) -> anyhow::Result<()> {
     let pool = orders.spec.pools.first_mut().context("the cluster has no pool")?;
-    pool.replicas = replicas;
+    pool.replicas = Some(replicas);
     stage.log(format_args!("scaling the cluster to {replicas} nodes"));
     stage.declare(orders).await
 }

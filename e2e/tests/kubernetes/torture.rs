@@ -107,7 +107,7 @@ impl FaultInjector<'_> {
             Fault::OperatorKilled => kube.kill_operator().await?,
             Fault::Scaled(nodes) => {
                 let pool = self.orders.spec.pools.first_mut().context("the cluster has no pool")?;
-                pool.replicas = *nodes;
+                pool.replicas = Some(*nodes);
             }
             Fault::Updated(tag) => self.orders.spec.image = Some(kube.image("trilith-node", tag)),
             Fault::Configured(value) => {
@@ -187,7 +187,7 @@ impl FaultInjector<'_> {
             }
             is_settled(&cluster)?;
             let pods = self.stage.pods("orders").await?;
-            let declared: i32 = self.orders.spec.pools.iter().map(|pool| pool.replicas).sum();
+            let declared = self.orders.nodes();
             ensure!(
                 pods.len() as i32 == declared && pods.iter().all(pods::is_ready),
                 "not all pods are ready"

@@ -19,6 +19,7 @@ use super::intent::Intent;
 use super::observe::{self, ClusterState};
 use super::owned_objects;
 use super::plan::{Plan, Problem, Restore, Step, plan, plan_deletion, restore_state};
+use super::scale_subresource;
 use super::stateful_sets;
 use super::status::{Facts, Report, deletion_report, invalid_report, metrics_refresh_in, status, tag};
 use super::validate::{Invalid, ValidCluster, validate};
@@ -164,6 +165,7 @@ async fn execute(
         (if taken { Reason::ObjectConflict } else { Reason::ObjectRejected }, error.to_string())
     };
     let api_server = |error: kube::Error| (Reason::ObjectRejected, objects::api_error_message(&error));
+    note(scale_subresource::synchronize(&context.client, resource).await.map_err(api_server));
     note(owned_objects::apply(context, cluster, &found.observed).await.map_err(object));
     let executor = Executor::new(context, resource, Some(cluster), found, plan);
     let outcome = executor.execute().await;
@@ -347,7 +349,7 @@ fn recorded_image(resource: &KVCluster, found: &ClusterState) -> Option<String> 
         return None;
     }
     // Pools without nodes prove nothing, and their template may be very old.
-    let pools = resource.spec.pools.iter().filter(|pool| pool.replicas > 0);
+    let pools = resource.spec.pools.iter().filter(|pool| resource.replicas_of(pool) > 0);
     let templates = pools.filter_map(|pool| stateful_sets::good_template(found.sets.get(&pool.name)?));
     let good: Vec<String> =
         templates.filter_map(|template| stateful_sets::image(&template).map(str::to_owned)).collect();

@@ -13,6 +13,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use super::apply::Outcome;
 use super::intent::Intent;
+use super::objects::labels;
 use super::observe::ClusterState;
 use super::observed::{Identity, Pod, Volume};
 use super::plan::{DrainReason, Operation, Plan, Restore, Step, plan_id, restore_state};
@@ -68,6 +69,8 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
     let known: Vec<Condition> = before.conditions.iter().filter(is_wanted).cloned().collect();
     let is_restored =
         matches!(restore_state(intent, observed), Some(Restore::Complete(_) | Restore::Recorded));
+    let pools = pools(intent, found);
+    let scaled = pools.iter().find(|pool| Some(&pool.name) == cluster.scaled_pool.as_ref());
     KVClusterStatus {
         observed_generation: Some(cluster.generation),
         conditions: merge_conditions(&known, &report.findings, cluster.generation, now),
@@ -84,11 +87,13 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
         version: if current { Some(tag(&cluster.image)) } else { before.version.clone() },
         cluster_version: view.map(|view| view.cluster_version.into()).or(before.cluster_version),
         ready_nodes: Some(format!("{ready}/{}", intent.nodes())),
+        replicas: scaled.map(|pool| pool.replicas),
+        selector: scaled.map(|pool| labels::query(&labels::pods_of_pool(&cluster.name, &pool.name))),
         meta_leader: view
             .and_then(|view| view.nodes.get(view.meta_leader.as_ref()?))
             .map(|node| node.name.clone())
             .or_else(|| before.meta_leader.clone().filter(|_| view.is_none())),
-        pools: pools(intent, found),
+        pools,
         nodes,
         partitions: partitions(found).or_else(|| before.partitions.clone()),
         operation: operation(before, plan, found, now),

@@ -52,6 +52,8 @@ pub struct ValidCluster {
     pub image_pull_secrets: Vec<LocalObjectReference>,
     /// The pools in the order of the spec. Names are unique, and at least one pool has replicas.
     pub pools: Vec<ValidPool>,
+    /// The name of the pool that the scale subresource changes.
+    pub scaled_pool: Option<String>,
     /// How strictly the nodes are spread.
     pub spread: Spread,
     /// Encryption and authentication. None: the nodes have no certificates, and the cluster is open.
@@ -220,7 +222,7 @@ pub fn validate(
     let spec = &cluster.spec;
     let name = cluster.metadata.name.clone().unwrap_or_default();
     problems.cluster_name(&name);
-    let pools = problems.pools(&name, &spec.pools);
+    let pools = problems.pools(&name, cluster);
     let config = problems.settings(&spec.config);
     let config = problems.backup(spec.backup.as_ref(), config);
     let namespace = cluster.metadata.namespace.clone().unwrap_or_default();
@@ -251,6 +253,7 @@ pub fn validate(
         image_pull_policy: spec.image_pull_policy,
         image_pull_secrets: spec.image_pull_secrets.clone(),
         pools,
+        scaled_pool: cluster.scaled_pool().map(|pool| pool.name.clone()),
         spread: spec.spread,
         security,
         starts_secure: is_required && was_created_secure(cluster),
@@ -388,10 +391,10 @@ impl Problems {
         }
     }
 
-    fn pools(&mut self, cluster: &str, pools: &[Pool]) -> Vec<ValidPool> {
+    fn pools(&mut self, cluster: &str, resource: &KVCluster) -> Vec<ValidPool> {
         let mut names = BTreeSet::new();
         let mut valid = Vec::new();
-        for (at, pool) in pools.iter().enumerate() {
+        for (at, pool) in resource.spec.pools.iter().enumerate() {
             let field = |name: &str| format!("spec.pools[{at}].{name}");
             if !is_dns_label(&pool.name) {
                 self.add(
@@ -409,8 +412,9 @@ impl Problems {
             if !names.insert(pool.name.as_str()) {
                 self.add(field("name"), format!("there are several pools with the name {:?}", pool.name));
             }
-            let replicas = u32::try_from(pool.replicas).unwrap_or_else(|_| {
-                self.add(field("replicas"), format!("{} must not be negative", pool.replicas));
+            let replicas = resource.replicas_of(pool);
+            let replicas = u32::try_from(replicas).unwrap_or_else(|_| {
+                self.add(field("replicas"), format!("{replicas} must not be negative"));
                 0
             });
             let storage_bytes = self.bytes(field("storage.size"), &pool.storage.size);
@@ -437,13 +441,13 @@ impl Problems {
             let storage_bytes = storage_bytes.unwrap_or_default();
             valid.push(ValidPool { replicas, storage_bytes, max_storage_bytes, spec: pool.clone() });
         }
-        let total: i64 = pools.iter().map(|pool| i64::from(pool.replicas)).sum();
+        let total = resource.nodes();
         if total < 1 {
             self.add(
                 "spec.pools",
                 "at least one replica is needed; to stop all pods and keep the data, set hibernate: Enabled",
             );
-        } else if total > i64::from(MAX_NODES) {
+        } else if total > MAX_NODES {
             self.add("spec.pools", format!("{total} replicas exceed the maximum of {MAX_NODES}"));
         }
         valid

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crds::KVClusterSpec;
-use crds::annotations::{FENCED, FINALIZER, NODE_ID, POOL, SECURITY};
+use crds::annotations::{FENCED, FINALIZER, NODE_ID, POOL, SCALED, SECURITY};
 use crds::cluster::{Certificates, Pool};
 use insta::assert_snapshot;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -36,6 +36,8 @@ fn resource(replicas: i32) -> KVCluster {
     resource.metadata.generation = Some(1);
     // As a cluster that is older than users.
     resource.annotations_mut().insert(SECURITY.to_owned(), "Open".to_owned());
+    resource.spec.replicas = Some(replicas);
+    resource.annotations_mut().insert(SCALED.to_owned(), format!("a={replicas}"));
     resource
 }
 
@@ -373,6 +375,46 @@ async fn a_problem_that_ended_between_two_reconciles_is_published() {
     }
 }
 
+/// Reconciles the stored resource, and returns its size in `spec.replicas`, the pool and the `StatefulSet`.
+async fn sizes_after_reconcile(server: &ApiServer) -> [Option<i64>; 3] {
+    let stored: KVCluster = serde_json::from_value(server.object(PATH).unwrap()).unwrap();
+    let context = context(server, Vec::new(), server.of_kind("persistentvolumeclaims"));
+    reconcile_at(&stored, &context, Timestamp::now()).await.unwrap();
+    let (spec, set) = (server.object(PATH).unwrap()["spec"].clone(), server.object(SET).unwrap());
+    [&spec["replicas"], &spec["pools"][0]["replicas"], &set["spec"]["replicas"]]
+        .map(serde_json::Value::as_i64)
+}
+
+#[tokio::test]
+async fn the_scale_subresource_and_the_pool_follow_each_other() {
+    let server = ApiServer::default();
+    let mut new = resource(2);
+    new.spec.replicas = None;
+    new.annotations_mut().remove(SCALED);
+    server.seed(PATH, &new);
+    assert_eq!(sizes_after_reconcile(&server).await, [Some(2); 3]);
+    let selector = server.object(PATH).unwrap()["status"]["selector"].to_string();
+    assert!(selector.contains("instance=kv,") && selector.contains("pool=a"), "{selector}");
+
+    server.change(PATH, &json!({ "spec": { "replicas": 4 } }));
+    assert_eq!(sizes_after_reconcile(&server).await, [Some(4); 3]);
+    server.change(PATH, &json!({ "spec": { "pools": [{ "name": "a", "replicas": 5 }] } }));
+    assert_eq!(sizes_after_reconcile(&server).await, [Some(5); 3]);
+    server.change(PATH, &json!({ "spec": { "pools": [{ "name": "a" }], "replicas": 6 } }));
+    assert_eq!(sizes_after_reconcile(&server).await, [Some(6), None, Some(6)]);
+}
+
+#[tokio::test]
+async fn a_newer_size_is_not_overwritten_from_the_cache() {
+    let server = ApiServer::default();
+    let context = context(&server, Vec::new(), Vec::new());
+    server.change(PATH, &json!({ "spec": { "pools": [{ "name": "a", "replicas": 2 }] } }));
+    let cached: KVCluster = serde_json::from_value(server.object(PATH).unwrap()).unwrap();
+    server.change(PATH, &json!({ "spec": { "replicas": 7 } }));
+    reconcile_at(&cached, &context, Timestamp::now()).await.unwrap();
+    assert_eq!(server.object(PATH).unwrap()["spec"]["replicas"], 7);
+}
+
 /// Declares another image.
 fn change_image(resource: &mut KVCluster) {
     resource.metadata.generation = Some(2);
@@ -576,7 +618,7 @@ async fn a_pod_that_started_in_the_meantime_is_not_deleted() {
 async fn a_stateful_set_that_was_changed_in_the_meantime_is_not_overwritten() {
     let (server, _admin, pods, mut resource, now) = settled(3).await;
     resource.metadata.generation = Some(2);
-    resource.spec.pools[0].replicas = 4;
+    resource.spec.pools[0].replicas = Some(4);
     let context = context(&server, pods, claims(&server));
     // Another client has scaled it, and the cache does not show it yet.
     server.change(SET, &json!({ "spec": { "replicas": 6 } }));
@@ -590,7 +632,7 @@ async fn a_stateful_set_that_was_changed_in_the_meantime_is_not_overwritten() {
 async fn a_claim_that_cannot_grow_does_not_block_other_steps() {
     let (server, _admin, pods, mut resource, now) = settled(3).await;
     resource.metadata.generation = Some(2);
-    resource.spec.pools[0].replicas = 4;
+    resource.spec.pools[0].replicas = Some(4);
     resource.spec.pools[0].storage.size = crds::ByteQuantity::new("20Gi");
     server.reject(&format!("PATCH {CLAIMS}"), "exceeded quota: storage");
     reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
@@ -752,7 +794,7 @@ async fn a_problem_is_published_once() {
     admin.script.lock().tables =
         vec![v1::TableEntry { name: "orders".to_owned(), replicas: 3, ..v1::TableEntry::default() }];
     resource.metadata.generation = Some(2);
-    resource.spec.pools[0].replicas = 2;
+    resource.spec.pools[0].replicas = Some(2);
     let mut events = 0;
     for _ in 0..3 {
         let context = context(&server, pods.clone(), claims(&server));

@@ -32,6 +32,28 @@ fn a_cluster_grows() {
     assert_snapshot!(world.run(50));
 }
 
+/// The world checks each step, so no size can lose data, whenever it arrives.
+#[test]
+fn a_cluster_follows_an_autoscaler_that_flaps() {
+    for (retention, plans) in [Retention::Retain, Retention::Delete]
+        .into_iter()
+        .flat_map(|retention| (1..=12).map(move |plans| (retention, plans)))
+    {
+        let mut world = World::settled(3);
+        world.intent.claims_when_scaled = retention;
+        for replicas in [6, 3, 6, 4, 1, 5, 2, 6, 4] {
+            world.intent.pools[0].replicas = replicas;
+            for _ in 0..plans {
+                world.advance();
+                assert!(world.view().serving_alive().count() >= 3, "{}", world.transcript);
+            }
+        }
+        let transcript = world.run(100);
+        let ready = world.observed.pods.iter().filter(|pod| pod.ready).count();
+        assert_eq!((world.view().nodes.len(), world.observed.pods.len(), ready), (4, 4, 4), "{transcript}");
+    }
+}
+
 #[test]
 fn a_cluster_shrinks_from_the_highest_and_one_pod_at_a_time() {
     let mut world = World::settled(5);
