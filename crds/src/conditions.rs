@@ -150,7 +150,8 @@ names! {
         Unhealthy,
         /// An object with this name has another owner.
         ObjectConflict,
-        /// The API server rejected an object because of a quota, a policy or missing permissions.
+        /// The API server rejected an object, or would reject a pod, because of a quota, a policy or
+        /// missing permissions.
         ObjectRejected,
         /// A pod cannot start. The message says whether the image, scheduling or a crash is the
         /// cause.

@@ -45,7 +45,8 @@ pub const RUN: &[Rule] = &[
     rule("", "secrets", &["get", "create", "patch"], Scope::Watched),
     rule("", "namespaces", &["get"], Scope::Watched),
     rule("apps", "statefulsets", MANAGE_AND_DELETE, Scope::Watched),
-    rule("", "pods", &["get", "list", "watch", "patch", "delete"], Scope::Watched),
+    // Pods are created only in dry runs.
+    rule("", "pods", MANAGE_AND_DELETE, Scope::Watched),
     rule("", "persistentvolumeclaims", MANAGE_AND_DELETE, Scope::Watched),
     rule("", "services", MANAGE, Scope::Watched),
     rule("", "configmaps", MANAGE_AND_DELETE, Scope::Watched),
@@ -53,7 +54,7 @@ pub const RUN: &[Rule] = &[
     rule("policy", "poddisruptionbudgets", MANAGE_AND_DELETE, Scope::Watched),
     rule("networking.k8s.io", "networkpolicies", MANAGE_AND_DELETE, Scope::Watched),
     rule("monitoring.coreos.com", "servicemonitors", &["get", "create", "patch", "delete"], Scope::Watched),
-    rule("", "events", &["get", "create", "patch"], Scope::Watched),
+    rule("", "events", &["get", "list", "create", "patch"], Scope::Watched),
     rule("", "nodes", READ, Scope::Cluster),
     rule("", "persistentvolumes", READ, Scope::Cluster),
     rule("storage.k8s.io", "storageclasses", READ, Scope::Cluster),

@@ -10,6 +10,7 @@
 //! decisions. The operator keeps no state between reconciles: it derives the current operation from
 //! the spec, the claims, the pods and the data plane. So it can be restarted at any time.
 
+pub mod admission;
 pub mod annotations;
 pub mod apply;
 pub mod certificates;

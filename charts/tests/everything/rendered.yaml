@@ -1812,10 +1812,10 @@ rules:
     resources: [services, serviceaccounts]
     verbs: [get, list, watch, create, patch]
   # StatefulSets create the pods. To restart a pod, the operator deletes it. A changed annotation updates the
-  # certificates of a pod at once.
+  # certificates of a pod at once. The operator creates pods only in dry runs, to learn whether they are admitted.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [get, list, watch, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch, delete]
@@ -1825,9 +1825,10 @@ rules:
   - apiGroups: [monitoring.coreos.com]
     resources: [servicemonitors]
     verbs: [get, create, patch, delete]
+  # The Events of a StatefulSet say why it cannot create a pod.
   - apiGroups: [""]
     resources: [events]
-    verbs: [get, create, patch]
+    verbs: [get, list, create, patch]
 ---
 # Source: trilith/templates/user-roles.yaml
 # Kubernetes adds these rules to its own roles view, edit and admin.

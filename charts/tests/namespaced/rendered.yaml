@@ -101,19 +101,20 @@ rules:
     resources: [services, serviceaccounts]
     verbs: [get, list, watch, create, patch]
   # StatefulSets create the pods. To restart a pod, the operator deletes it. A changed annotation updates the
-  # certificates of a pod at once.
+  # certificates of a pod at once. The operator creates pods only in dry runs, to learn whether they are admitted.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [get, list, watch, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [get, list, watch, create, patch, delete]
+  # The Events of a StatefulSet say why it cannot create a pod.
   - apiGroups: [""]
     resources: [events]
-    verbs: [get, create, patch]
+    verbs: [get, list, create, patch]
 ---
 # Source: trilith/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -162,19 +163,20 @@ rules:
     resources: [services, serviceaccounts]
     verbs: [get, list, watch, create, patch]
   # StatefulSets create the pods. To restart a pod, the operator deletes it. A changed annotation updates the
-  # certificates of a pod at once.
+  # certificates of a pod at once. The operator creates pods only in dry runs, to learn whether they are admitted.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [get, list, watch, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [get, list, watch, create, patch, delete]
+  # The Events of a StatefulSet say why it cannot create a pod.
   - apiGroups: [""]
     resources: [events]
-    verbs: [get, create, patch]
+    verbs: [get, list, create, patch]
 ---
 # Source: trilith/templates/rbac.yaml
 # The namespace of the operator: a Lease elects the leader among its replicas.

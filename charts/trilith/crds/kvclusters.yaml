@@ -4367,6 +4367,27 @@ spec:
                       maximum: 2147483647.0
                       minimum: -2147483647.0
                       type: integer
+                    missingPod:
+                      description: The first pod that the StatefulSet has not created.
+                      properties:
+                        inputsHash:
+                          description: The hash of the inputs in the template of the StatefulSet.
+                          type: string
+                        ordinal:
+                          description: The number at the end of its name.
+                          format: int32
+                          maximum: 2147483647.0
+                          minimum: -2147483647.0
+                          type: integer
+                        since:
+                          description: Since when it is missing with this template.
+                          format: date-time
+                          type: string
+                      required:
+                      - inputsHash
+                      - ordinal
+                      - since
+                      type: object
                     name:
                       description: The name of the pool.
                       type: string
@@ -4459,7 +4480,7 @@ spec:
                     description: Why the pod did not become ready, with its last log lines if it crashed.
                     type: string
                   pod:
-                    description: The pod that did not become ready. It was restarted with the last good template.
+                    description: The pod that was rejected or did not become ready. It was restarted with the last good template.
                     type: string
                 required:
                 - generation

@@ -33,10 +33,10 @@
   resources: [services, serviceaccounts]
   verbs: [get, list, watch, create, patch]
 # StatefulSets create the pods. To restart a pod, the operator deletes it. A changed annotation updates the
-# certificates of a pod at once.
+# certificates of a pod at once. The operator creates pods only in dry runs, to learn whether they are admitted.
 - apiGroups: [""]
   resources: [pods]
-  verbs: [get, list, watch, patch, delete]
+  verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch, delete]
@@ -48,9 +48,10 @@
   resources: [servicemonitors]
   verbs: [get, create, patch, delete]
 {{- end }}
+# The Events of a StatefulSet say why it cannot create a pod.
 - apiGroups: [""]
   resources: [events]
-  verbs: [get, create, patch]
+  verbs: [get, list, create, patch]
 {{- end }}
 
 {{/* Cluster-scoped resources: which pods machines can run, which machines can mount a volume, and whether storage classes allow volume expansion. */}}

@@ -113,6 +113,21 @@ pub struct PoolStatus {
     /// The number of existing volumes. Without any, the zone and the storage class can change.
     #[serde(default)]
     pub volumes: i32,
+    /// The first pod that the StatefulSet has not created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_pod: Option<MissingPod>,
+}
+
+/// A pod that its StatefulSet has not created.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MissingPod {
+    /// The number at the end of its name.
+    pub ordinal: i32,
+    /// The hash of the inputs in the template of the StatefulSet.
+    pub inputs_hash: String,
+    /// Since when it is missing with this template.
+    pub since: Time,
 }
 
 /// The status of a node.
@@ -263,7 +278,7 @@ pub struct RolledBack {
     pub generation: i64,
     /// The hash of its inputs.
     pub inputs_hash: String,
-    /// The pod that did not become ready. It was restarted with the last good template.
+    /// The pod that was rejected or did not become ready. It was restarted with the last good template.
     pub pod: String,
     /// Why the pod did not become ready, with its last log lines if it crashed.
     pub message: String,

@@ -21,6 +21,7 @@ mod lost_volumes;
 mod network_cut;
 mod operator_upgrade;
 mod out_of_memory;
+mod rejected_pods;
 mod replaced_machine;
 mod restart;
 mod roll;
@@ -73,7 +74,7 @@ const fn scenario(number: u32, name: &'static str, needs: Access, run: Run) -> S
     Scenario { number, name, needs, run }
 }
 
-static SCENARIOS: [Scenario; 27] = [
+static SCENARIOS: [Scenario; 28] = [
     scenario(1, "create", Api, |stage| Box::pin(create::run(stage))),
     scenario(2, "scale", Api, |stage| Box::pin(scale::run(stage))),
     scenario(3, "roll", Api, |stage| Box::pin(roll::run(stage))),
@@ -101,6 +102,7 @@ static SCENARIOS: [Scenario; 27] = [
     scenario(25, "lost-namespace", Api, |stage| Box::pin(lost_namespace::run(stage))),
     scenario(26, "emergencies", Api, |stage| Box::pin(emergencies::run(stage))),
     scenario(27, "kubectl-scale", Api, |stage| Box::pin(scale_subresource::run(stage))),
+    scenario(28, "rejected-pods", Api, |stage| Box::pin(rejected_pods::run(stage))),
 ];
 
 /// Runs only on request, for as long as requested.

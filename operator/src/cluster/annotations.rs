@@ -13,3 +13,5 @@ pub const FAILED_PULL: &str = "kv.trilith.dev/failed-pull";
 /// The names of machines that were free when a pod was last moved or added for the sake of the
 /// spread, separated by commas.
 pub const TRIED_MACHINES: &str = "kv.trilith.dev/tried-machines";
+/// When the operator last made the `StatefulSet` retry the creation of pods, in seconds since 1970.
+pub const RETRIED_AT: &str = "kv.trilith.dev/retried-at";

@@ -240,6 +240,9 @@ impl Executor<'_> {
                 self.apply_present_size(pool, &note).await
             }
             Step::ForgetGoodTemplate { pool } => self.apply_present_size(pool, &TemplateNote::NotGood).await,
+            Step::RetryPods { pool } => {
+                self.apply_present_size(pool, &TemplateNote::Retried(self.found.observed.now)).await
+            }
             Step::DeleteStatefulSet { pool } => self.delete_set(pool).await,
             Step::Init { pod } => {
                 let address = self.current_address(pod).await?;

@@ -13,12 +13,13 @@ use proto::v1::ClusterEvent;
 use proto::v1::problem::Kind as ProblemKind;
 use serde_json::json;
 
+use super::admission;
 use super::apply::{BlockedBy, Executor, Outcome};
 use super::certificates;
 use super::intent::Intent;
 use super::observe::{self, ClusterState};
 use super::owned_objects;
-use super::plan::{Plan, Problem, Restore, Step, plan, plan_deletion, restore_state};
+use super::plan::{Plan, Problem, Restore, Step, plan_deletion, restore_state};
 use super::scale_subresource;
 use super::stateful_sets;
 use super::status::{Facts, Report, deletion_report, invalid_report, metrics_refresh_in, status, tag};
@@ -93,7 +94,7 @@ async fn reconcile_spec(
         found.observed.predecessor =
             Box::pin(observe::find_predecessor(&context.connections, key, &own)).await;
     }
-    let plan = plan(&intent, &found.observed);
+    let plan = Box::pin(admission::plan_with_dry_runs(context, &cluster, &intent, &mut found)).await;
     let (outcome, refused) = Box::pin(execute(resource, context, &cluster, &found, &plan)).await;
     let refused = refused.or_else(|| Some((Reason::CertificatesMissing, certified.problem?)));
 

@@ -116,7 +116,7 @@ fn is_large_enough(machine: &Node, requests: Option<&BTreeMap<String, Quantity>>
 }
 
 /// A quantity in thousandths. None for notations that are rare in requests, such as `0.5`.
-fn thousandths(quantity: &Quantity) -> Option<u64> {
+pub(super) fn thousandths(quantity: &Quantity) -> Option<u64> {
     match quantity.0.strip_suffix('m') {
         Some(number) => number.parse().ok(),
         None => ByteQuantity::new(&quantity.0).bytes().ok()?.checked_mul(1_000),

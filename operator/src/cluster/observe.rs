@@ -20,7 +20,9 @@ use kube::{Api, Client, ResourceExt};
 use placement::{ClusterId, NodeId};
 use proto::v1::BackupSource;
 
-use super::annotations::{FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, TRIED_MACHINES};
+use super::annotations::{
+    FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, RETRIED_AT, TRIED_MACHINES,
+};
 use super::machines;
 use super::objects::{
     names,
@@ -28,8 +30,8 @@ use super::objects::{
     ports::{GRPC, PEER},
 };
 use super::observed::{
-    Claim, FailedChange, IMAGE_PULL_FAILED, Identity, Machine, Observed, Pod, Predecessor, Recorded,
-    RestartRequests, Running, Seat, Set, Volume,
+    Claim, FailedChange, IMAGE_PULL_FAILED, Identity, Machine, MissingPod, Observed, Pod, Predecessor,
+    Recorded, RestartRequests, Running, Seat, Set, Volume,
 };
 use super::stateful_sets;
 use super::validate::ValidCluster;
@@ -138,6 +140,7 @@ pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
         data: DataPlane::Unknown,
         recorded: recorded(status),
         predecessor: Predecessor::Unknown,
+        rejections: BTreeMap::new(),
     };
     ClusterState { observed, sets, hosts, cluster_id, ..ClusterState::default() }
 }
@@ -170,7 +173,13 @@ fn recorded(status: KVClusterStatus) -> Recorded {
     });
     let holds =
         |type_| find_condition(&status.conditions, type_).is_some_and(|condition| condition.status == "True");
+    let missing_pods = status.pools.into_iter().filter_map(|pool| {
+        let missing = pool.missing_pod?;
+        let seat = Seat { pool: pool.name, ordinal: u32::try_from(missing.ordinal).ok()? };
+        Some(MissingPod { seat, inputs: missing.inputs_hash, since: missing.since.0.as_second() })
+    });
     Recorded {
+        missing_pods: missing_pods.collect(),
         is_secure: holds(ConditionType::Secure),
         restore_hash: status.restore_hash,
         cluster_version: status.cluster_version.and_then(|version| u32::try_from(version).ok()),
@@ -624,6 +633,8 @@ fn set_of(set: &StatefulSet) -> Set {
         tried_machines: note(TRIED_MACHINES)
             .map(|names| names.split(',').map(str::to_owned).collect())
             .unwrap_or_default(),
+        retried_at: note(RETRIED_AT).and_then(|seconds| seconds.parse().ok()),
+        create_error: None,
     }
 }
 

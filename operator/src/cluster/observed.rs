@@ -11,6 +11,9 @@ use crate::dataplane::DataPlane;
 pub const IMAGE_PULL_FAILED: &str = "ImagePullBackOff";
 /// The prefix if the image is missing and the pull policy is `Never`.
 const IMAGE_NEVER_PULLED: &str = "ErrImageNeverPull";
+/// How long a `StatefulSet` may take to create a pod, in seconds. A quota still counts the previous pod
+/// for a moment, and a new `ServiceAccount` is not known at once.
+pub const POD_CREATION_SECONDS: i64 = 10;
 
 /// The input of planning, together with the desired state.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -31,6 +34,26 @@ pub struct Observed {
     pub recorded: Recorded,
     /// The last cluster that has saved backups under this namespace and name.
     pub predecessor: Predecessor,
+    /// Why the API server would reject pods. It is asked only about those that the plan depends on.
+    pub rejections: BTreeMap<NewPod, String>,
+}
+
+/// A pod that a `StatefulSet` would create, in place of the one at its seat if there is any.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NewPod {
+    pub seat: Seat,
+    /// The hash of the inputs in its template.
+    pub inputs: String,
+}
+
+/// A pod that its `StatefulSet` has not created.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MissingPod {
+    pub seat: Seat,
+    /// The hash of the inputs in the template of the `StatefulSet`.
+    pub inputs: String,
+    /// Since when it is missing with this template, in seconds since 1970.
+    pub since: i64,
 }
 
 /// The result of the search for a cluster's name in its backup store.
@@ -66,6 +89,8 @@ pub struct Recorded {
     pub failed_change: Option<FailedChange>,
     /// The names of the nodes that were fenced when their pods last existed.
     pub fenced: BTreeSet<String>,
+    /// The first missing pod of each pool.
+    pub missing_pods: Vec<MissingPod>,
 }
 
 /// A change that was rolled back.
@@ -236,6 +261,10 @@ pub struct Set {
     /// Machines that were free when a pod was last moved or added for the sake of the spread. The
     /// scheduler had the choice, so they are not tried again.
     pub tried_machines: BTreeSet<String>,
+    /// When the operator last made it retry the creation of pods, in seconds since 1970.
+    pub retried_at: Option<i64>,
+    /// Why it has failed to create its overdue pod.
+    pub create_error: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -313,6 +342,36 @@ impl Observed {
     /// The number of pods that a pool's `StatefulSet` requests.
     pub fn replicas(&self, pool: &str) -> u32 {
         self.sets.get(pool).map_or(0, |set| set.replicas)
+    }
+
+    /// The seats for which the `StatefulSet` of a pool has not created a pod.
+    pub fn empty_seats(&self, pool: &str) -> impl Iterator<Item = Seat> {
+        Seat::of_pool(pool, self.replicas(pool)).filter(|seat| self.pod(seat).is_none())
+    }
+
+    /// The first pod that the `StatefulSet` of a pool has not created.
+    pub fn missing_pod(&self, pool: &str) -> Option<MissingPod> {
+        let (seat, inputs) = (self.empty_seats(pool).next()?, self.sets.get(pool)?.inputs.clone());
+        let mut recorded = self.recorded.missing_pods.iter();
+        let recorded = recorded.find(|recorded| recorded.seat == seat && recorded.inputs == inputs);
+        Some(MissingPod { seat, inputs, since: recorded.map_or(self.now, |recorded| recorded.since) })
+    }
+
+    /// The same, if the `StatefulSet` has had enough time.
+    pub fn overdue_pod(&self, pool: &str) -> Option<MissingPod> {
+        self.missing_pod(pool).filter(|missing| self.now - missing.since >= POD_CREATION_SECONDS)
+    }
+
+    /// Why the API server would reject a pod with these inputs. None: it would not, or it was not asked.
+    pub fn rejection(&self, seat: &Seat, inputs: &str) -> Option<&str> {
+        self.rejections.get(&NewPod { seat: seat.clone(), inputs: inputs.to_owned() }).map(String::as_str)
+    }
+
+    /// The message of the API server about a missing pod. A dry run shows the current cause, but some
+    /// rules apply only to the requests of the `StatefulSet`.
+    pub fn why_missing(&self, pod: &MissingPod) -> Option<&str> {
+        self.rejection(&pod.seat, &pod.inputs)
+            .or_else(|| self.sets.get(&pod.seat.pool)?.create_error.as_deref())
     }
 
     /// The zone of a pod, from its machine.

@@ -4,7 +4,8 @@
 //!   paused? ──▶ no steps
 //!   deleted? ─▶ deletion
 //!   always:     claims (labels, sizes), joins, runtime settings, the restore of a new cluster, good
-//!               templates, rollbacks; while a temporary node is needed, it counts as declared
+//!               templates, rollbacks, missing pods; while a temporary node is needed, it counts as
+//!               declared
 //!   then the first operation that has something to do. Only one operation changes the topology at
 //!   a time, but nodes can be added while others are drained:
 //!      fence ─▶ create ─▶ heal ─▶ drain (finish one) ─▶ scale ─▶ roll ─▶ rebalance
@@ -16,6 +17,7 @@
 //! No state is kept between plans. If a plan was executed only partly, the next plan continues from
 //! there. If the observed state matches the desired state, the plan is empty.
 
+mod admission;
 mod claims;
 mod create;
 mod declare;
@@ -29,6 +31,7 @@ mod raise;
 mod rebalance;
 mod restore;
 mod roll;
+mod rolled_back;
 mod scale;
 mod security;
 mod spread;
@@ -42,6 +45,7 @@ use std::fmt;
 
 use crds::conditions::Reason;
 
+pub use admission::{new_pods, rejected_pod};
 pub use rebalance::plan_id;
 pub use restore::{RESTORE_RETRY_SECONDS, Restore, restore_state};
 pub use security::{current_mode, obstacle as security_obstacle};
@@ -49,7 +53,7 @@ pub use spread::shared_machine;
 pub use step::{DrainReason, Gate, Step};
 
 use super::intent::Intent;
-use super::observed::Observed;
+use super::observed::{Observed, Set};
 use crate::dataplane::DataPlane;
 
 /// The seconds until the next reconcile while an operation is in progress. Watches trigger most
@@ -173,6 +177,12 @@ pub fn plan(declared: &Intent, observed: &Observed) -> Plan {
     let rollbacks = roll::roll_back(intent, observed);
     let rolls_back = !rollbacks.is_empty();
     plan.steps.extend(rollbacks);
+    if !rolls_back {
+        plan.steps.extend(admission::recover_missing_pods(intent, observed));
+    }
+    if let Some(message) = rejected_pod(intent, observed) {
+        plan.add_problem(Problem { reason: Reason::ObjectRejected, message });
+    }
 
     let operations: [(Operation, DecideFn); 7] = [
         (Operation::Fence, fence::decide),
@@ -192,7 +202,7 @@ pub fn plan(declared: &Intent, observed: &Observed) -> Plan {
             true if operation == Operation::Roll => roll::restart_stuck_pods(intent, observed),
             true => continue,
         };
-        match turn {
+        match plan.if_admitted(intent, observed, operation, turn) {
             Decision::Nothing => {}
             Decision::Act(steps) => {
                 plan.steps.extend(steps);
@@ -205,8 +215,11 @@ pub fn plan(declared: &Intent, observed: &Observed) -> Plan {
                 // ran because of a mistake that is now corrected.
                 if matches!(operation, Operation::Heal | Operation::Drain) {
                     plan.steps.extend(scale::scale_up(intent, observed));
-                    if let Decision::Act(corrected) = roll::restart_stuck_pods(intent, observed) {
-                        plan.steps.extend(corrected);
+                    let corrected = roll::restart_stuck_pods(intent, observed);
+                    match plan.if_admitted(intent, observed, Operation::Roll, corrected) {
+                        Decision::Act(steps) => plan.steps.extend(steps),
+                        Decision::CannotAct(problem) => plan.problems.push(problem),
+                        _ => {}
                     }
                 }
                 break;
@@ -284,6 +297,23 @@ impl Plan {
         self.requeue = Some(PROBLEM_REQUEUE_SECONDS);
     }
 
+    /// The decision of an operation, unless it deletes a pod whose replacement would be rejected.
+    fn if_admitted(
+        &self,
+        intent: &Intent,
+        observed: &Observed,
+        operation: Operation,
+        turn: Decision,
+    ) -> Decision {
+        let Decision::Act(steps) = &turn else { return turn };
+        match admission::rejected_replacement(intent, observed, &self.steps, steps) {
+            None => turn,
+            // Other nodes may be fenced already.
+            Some(problem) if operation == Operation::Fence => Decision::Block(problem),
+            Some(problem) => Decision::CannotAct(problem),
+        }
+    }
+
     /// Applies the effects of the steps to `sets`.
     fn update_sets(&mut self) {
         for step in &self.steps {
@@ -310,19 +340,23 @@ impl Plan {
     }
 }
 
-/// The existing `StatefulSets`. Fields that need no restart follow the spec; the pod template
-/// stays. A pool without pods follows the spec, so that pods start with it after hibernation, unless
-/// a pod has failed with it.
+/// The existing `StatefulSets`.
 fn current_sets(intent: &Intent, observed: &Observed) -> BTreeMap<String, SetPlan> {
     let present = observed.sets.iter().map(|(pool, set)| {
-        let declared = intent.pool(pool).is_some_and(|pool| {
-            let is_untried = set.replicas == 0 && set.failed_inputs.as_ref() != Some(&pool.inputs);
-            pool.inputs == set.inputs || is_untried
-        });
-        let template = if declared { Template::Declared } else { Template::Current };
-        (pool.clone(), SetPlan { replicas: set.replicas, template })
+        (pool.clone(), SetPlan { replicas: set.replicas, template: current_template(intent, pool, set) })
     });
     present.collect()
+}
+
+/// The template of an existing `StatefulSet`. Fields that need no restart follow the spec; the pod
+/// template stays. A pool without pods follows the spec, so that pods start with it after hibernation,
+/// unless a pod has failed with it.
+fn current_template(intent: &Intent, pool: &str, set: &Set) -> Template {
+    let declared = intent.pool(pool).is_some_and(|pool| {
+        let is_untried = set.replicas == 0 && set.failed_inputs.as_ref() != Some(&pool.inputs);
+        pool.inputs == set.inputs || is_untried
+    });
+    if declared { Template::Declared } else { Template::Current }
 }
 
 /// Stops all pods. The claims are kept for the restart.

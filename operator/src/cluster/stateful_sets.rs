@@ -9,7 +9,7 @@ use kube::ResourceExt;
 use placement::ClusterId;
 
 use super::annotations::{
-    FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, GOOD_TEMPLATE, TRIED_MACHINES,
+    FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, GOOD_TEMPLATE, RETRIED_AT, TRIED_MACHINES,
 };
 use super::objects::pod::{CONTAINER, REQUIRED, SECURITY_VARIABLE};
 use super::objects::stateful_set::{StatefulSetParams, stateful_set};
@@ -39,6 +39,8 @@ pub enum TemplateNote {
     TriedMachines(BTreeSet<String>),
     /// The processes of these nodes do not run any more.
     Fenced(BTreeSet<String>),
+    /// The creation of pods is retried at this time.
+    Retried(i64),
 }
 
 /// Builds the desired `StatefulSet`. None if the rollback target no longer exists; then the
@@ -61,8 +63,15 @@ pub fn build(
     let params = StatefulSetParams { cluster_id, replicas: plan.replicas, claim_template, template };
     let mut set = stateful_set(cluster, pool, &params);
     let mut annotations: BTreeMap<String, String> = BTreeMap::new();
-    for name in [GOOD_INPUTS, GOOD_TEMPLATE, GOOD_CLUSTER_VERSION, FAILED_INPUTS, FAILED_PULL, TRIED_MACHINES]
-    {
+    for name in [
+        GOOD_INPUTS,
+        GOOD_TEMPLATE,
+        GOOD_CLUSTER_VERSION,
+        FAILED_INPUTS,
+        FAILED_PULL,
+        TRIED_MACHINES,
+        RETRIED_AT,
+    ] {
         annotations.extend(
             present
                 .and_then(|set| set.annotations().get(name).cloned())
@@ -97,6 +106,9 @@ pub fn build(
         }
         TemplateNote::TriedMachines(machines) => {
             annotations.insert(TRIED_MACHINES.to_owned(), join(machines));
+        }
+        TemplateNote::Retried(at) => {
+            annotations.insert(RETRIED_AT.to_owned(), at.to_string());
         }
     }
     set.metadata.annotations.get_or_insert_default().extend(annotations);

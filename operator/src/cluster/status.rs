@@ -3,8 +3,8 @@
 
 use crds::KVClusterStatus;
 use crds::cluster::status::{
-    MAX_LISTED_MOVES, MAX_LISTED_PARTITIONS, NodeState, NodeStatus, Operation as Shown, OperationKind,
-    Partitions, PoolStatus, ProposedPlan, RolledBack,
+    MAX_LISTED_MOVES, MAX_LISTED_PARTITIONS, MissingPod, NodeState, NodeStatus, Operation as Shown,
+    OperationKind, Partitions, PoolStatus, ProposedPlan, RolledBack,
 };
 use crds::cluster::{Engine, RebalanceMode};
 use crds::conditions::{ConditionStatus, ConditionType, Reason, merge_conditions};
@@ -140,6 +140,11 @@ fn pools(intent: &Intent, found: &ClusterState) -> Vec<PoolStatus> {
                 declared: count(intent.replicas(&name) as usize),
                 replicas: count(pods.len()),
                 ready: count(pods.iter().filter(|pod| pod.ready).count()),
+                missing_pod: found.observed.missing_pod(&name).map(|missing| MissingPod {
+                    ordinal: count(missing.seat.ordinal as usize),
+                    inputs_hash: missing.inputs,
+                    since: Time(Timestamp::from_second(missing.since).unwrap_or_default()),
+                }),
                 updated: count(pods.iter().filter(|pod| Some(&pod.inputs) == inputs).count()),
                 name,
             }
@@ -338,13 +343,17 @@ fn rolled_back(before: &KVClusterStatus, facts: Facts<'_>) -> Option<RolledBack>
     });
     let (pool, failed) = rolled_back.or(recorded)?;
     let pod = observed.pods.iter().find(|pod| pod.seat.pool == *pool && pod.inputs == *failed && !pod.ready);
+    let rejected =
+        observed.missing_pod(pool).filter(|missing| missing.inputs == *failed).and_then(|missing| {
+            Some((facts.intent.pod_name(&missing.seat), observed.why_missing(&missing)?.to_owned()))
+        });
+    let (pod, problem) = rejected.or_else(|| pod.map(|pod| (pod.name.clone(), pod.problem.clone()))).unzip();
     let old = before.rolled_back.as_ref().filter(|old| old.inputs_hash == *failed);
     Some(RolledBack {
         generation: old.map_or(facts.cluster.generation, |old| old.generation),
         inputs_hash: failed.clone(),
-        pod: pod.map(|pod| pod.name.clone()).or_else(|| old.map(|old| old.pod.clone())).unwrap_or_default(),
-        message: pod
-            .map(|pod| pod.problem.clone())
+        pod: pod.or_else(|| old.map(|old| old.pod.clone())).unwrap_or_default(),
+        message: problem
             .filter(|problem| !problem.is_empty())
             .or_else(|| old.map(|old| old.message.clone()))
             .unwrap_or_else(|| "it did not become ready in time".to_owned()),

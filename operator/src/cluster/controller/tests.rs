@@ -15,7 +15,7 @@ use proto::v1;
 use serde_json::json;
 
 use super::*;
-use crate::cluster::annotations::{GOOD_INPUTS, GOOD_TEMPLATE, TRIED_MACHINES};
+use crate::cluster::annotations::{GOOD_INPUTS, GOOD_TEMPLATE, RETRIED_AT, TRIED_MACHINES};
 use crate::cluster::observed::{Claim, Observed};
 use crate::dataplane::{ClusterView, DataPlane};
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
@@ -456,6 +456,47 @@ async fn a_pod_is_restarted_only_when_the_data_plane_allows_it() {
         ["DELETE /api/v1/namespaces/shop/pods/kv-a-1"],
         "one pod, and not the metadata leader"
     );
+}
+
+#[tokio::test]
+async fn a_pod_is_restarted_only_if_its_replacement_is_admitted() {
+    let quota =
+        |limit| format!("exceeded quota: team, requested: pods=1, used: pods=3, limited: pods={limit}");
+    for (why, deletes) in [("violates PodSecurity".to_owned(), 0), (quota(2), 0), (quota(3), 1)] {
+        let (server, admin, pods, mut resource, now) = settled(3).await;
+        change_image(&mut resource);
+        remove_leaders(&admin);
+        admin.script.lock().can_restart =
+            v1::CanRestartResponse { can_restart: true, ..v1::CanRestartResponse::default() };
+        server.reject("DRY-RUN", &why);
+        reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
+        assert_eq!(of_verb(&server.take_requests(), "DELETE").len(), deletes, "{why}");
+        let is_reported = server.object(PATH).unwrap()["status"]["conditions"].to_string().contains(&why);
+        let is_switched = server.object(SET).unwrap()["spec"].to_string().contains("trilith-node:2");
+        assert_eq!((is_reported, is_switched), (deletes == 0, deletes == 1), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_missing_pod_is_retried_and_reported_with_the_event_about_it() {
+    let (denied, unknown) = ("the webhook denied the request", "a dry run admits it");
+    for (pod, age, expected) in [("kv-a-2", 1, denied), ("kv-a-2", 60, unknown), ("kv-a-1", 1, unknown)] {
+        let (server, _admin, mut pods, mut resource, now) = settled(3).await;
+        pods.pop();
+        let message = format!("create Pod {pod} in StatefulSet kv-a failed error: {denied}");
+        let at = (now - Duration::from_secs(age)).to_string();
+        let event = json!({ "metadata": {}, "involvedObject": {}, "message": message, "lastTimestamp": at });
+        server.seed("/api/v1/namespaces/shop/events/failed", &event);
+        for seconds in [0, 9, 10, 11] {
+            let context = context(&server, pods.clone(), claims(&server));
+            reconcile_at(&resource, &context, now + Duration::from_secs(seconds)).await.unwrap();
+            resource.status = serde_json::from_value(server.object(PATH).unwrap()["status"].clone()).unwrap();
+            let is_retried = server.object(SET).unwrap()["metadata"]["annotations"][RETRIED_AT].is_string();
+            assert_eq!(is_retried, seconds >= 10, "after {seconds} s");
+        }
+        let status = server.object(PATH).unwrap()["status"].to_string();
+        assert!(status.contains(&format!("kv-a-2 cannot be created: {expected}")), "{pod} {age}: {status}");
+    }
 }
 
 #[tokio::test]

@@ -101,13 +101,22 @@ fn bootstrap(intent: &Intent, observed: &Observed) -> Decision {
             }),
         };
     }
+    // If a quota admits only two pods, neither of their nodes could restart to make room for the third.
+    if let Some(seat) = intent.seats().find(|seat| observed.pod(seat).is_none()) {
+        let restarts = super::roll::restart_unused_pods(intent, observed);
+        return match restarts.is_empty() {
+            true => Decision::Wait(format!("{} does not exist yet", intent.pod_name(&seat))),
+            false => Decision::Act(restarts),
+        };
+    }
     match observed.pod(&first) {
         Some(pod) if pod.identity == Identity::NoCluster => {
             Decision::Act(vec![Step::Init { pod: pod.name.clone() }])
         }
-        Some(pod) if pod.problem.is_empty() => Decision::Wait(format!("{} does not respond yet", pod.name)),
-        Some(pod) => Decision::Wait(format!("{} does not start: {}", pod.name, pod.problem)),
-        None => Decision::Wait(format!("{} does not exist yet", intent.pod_name(&first))),
+        Some(pod) if !pod.problem.is_empty() => {
+            Decision::Wait(format!("{} does not start: {}", pod.name, pod.problem))
+        }
+        _ => Decision::Wait(format!("{} does not respond yet", intent.pod_name(&first))),
     }
 }
 

@@ -191,6 +191,8 @@ fn replace(
                 u32::from(why == DrainReason::IdentityLost && has_replacement(intent, observed, node));
             if others + newcomer < view.max_replicas() {
                 return match why {
+                    // The pod of a temporary node would be rejected too, or would take its room in a quota.
+                    DrainReason::Unreachable if is_pod_rejected(intent, observed, node) => Decision::Nothing,
                     DrainReason::Unreachable => temporary::replace(intent, observed, view, node),
                     _ => Decision::CannotAct(temporary::cannot_rebuild(view, node)),
                 };
@@ -204,6 +206,13 @@ fn replace(
         NodeState::Drained => Decision::Act(vec![Step::Remove { node: node.id, name: node.name.clone() }]),
         NodeState::Removed => Decision::Nothing,
     }
+}
+
+fn is_pod_rejected(intent: &Intent, observed: &Observed, node: &NodeView) -> bool {
+    let seat =
+        super::drain::seat_of(intent, observed, &node.name).filter(|seat| observed.pod(seat).is_none());
+    let missing = seat.and_then(|seat| observed.overdue_pod(&seat.pool));
+    missing.is_some_and(|missing| observed.why_missing(&missing).is_some())
 }
 
 fn has_replacement(intent: &Intent, observed: &Observed, node: &NodeView) -> bool {

@@ -11,19 +11,20 @@
 //! nodes: Kubernetes shows that they do not work, and no node can respond if all of them crash.
 
 use crds::cluster::RebalanceMode;
-use crds::conditions::Reason;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{FailedChange, Identity, Observed, Pod, RestartRequests, Set};
+use crate::cluster::observed::{Identity, Observed, Pod, RestartRequests, Set};
 use crate::dataplane::{ClusterView, NodeView};
 
-use super::{Decision, Gate, Problem, Step};
+use super::rolled_back::{rolled_back_problem, was_rolled_back};
+use super::{Decision, Gate, Step, admission};
 
 /// A changed template must keep a container running for at least this long, in seconds, before the
 /// next stuck pod gets it.
 const MIN_TRIAL_SECONDS: i64 = 10;
 /// While another node is down, a change with which a pod fails is rolled back after this many
-/// seconds, if the timeout is longer: the partitions may need the node.
+/// seconds, if the timeout is longer: the partitions may need the node. So is a change with which a pod
+/// is rejected, because more time does not help.
 const URGENT_ROLLBACK_SECONDS: i64 = 60;
 
 /// Restarts the next pod.
@@ -71,7 +72,13 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
     if !view.moves.is_empty() {
         return Decision::Wait(format!("{} moves are in progress", view.moves.len()));
     }
-    let Some(pod) = due.into_iter().min_by_key(|pod| restart_order(intent, observed, view, pod)) else {
+    // The update of another pool may make room in a quota.
+    let is_rejected = |pod: &Pod| {
+        let mut rejected = observed.rejections.keys().map(|new| &new.seat);
+        rejected.any(|seat| seat.pool == pod.seat.pool && observed.pod(seat).is_some())
+    };
+    let order = |pod| (is_rejected(pod), restart_order(intent, observed, view, pod));
+    let Some(pod) = due.into_iter().min_by_key(|pod| order(pod)) else {
         return Decision::Nothing;
     };
     if let Some(why) = unhealthy_peer(intent, observed, view, pod) {
@@ -168,6 +175,22 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &Observed) -> Decisi
     if steps.is_empty() { Decision::Nothing } else { Decision::Act(steps) }
 }
 
+/// Restarts the outdated pods of a cluster that does not exist yet. They may take the room of a missing one
+/// in a quota.
+pub(super) fn restart_unused_pods(intent: &Intent, observed: &Observed) -> Vec<Step> {
+    let unused = |pod: &&Pod| pod.identity == Identity::NoCluster && !pod.deleting && !intent.update.paused;
+    let mut steps = Vec::new();
+    for pod in outdated(intent, observed).filter(unused) {
+        steps.extend(switch(intent, observed, pod).filter(|step| !steps.contains(step)));
+        steps.push(Step::RestartPod {
+            pod: pod.name.clone(),
+            uid: pod.uid.clone(),
+            gate: Gate::NotInCluster,
+        });
+    }
+    steps
+}
+
 fn restart_stuck(pod: &Pod) -> Step {
     Step::RestartPod { pod: pod.name.clone(), uid: pod.uid.clone(), gate: stuck_gate(pod) }
 }
@@ -183,7 +206,8 @@ fn unproven_change(intent: &Intent, observed: &Observed, stuck: &Pod) -> Option<
     // A pod without a machine says nothing about its template.
     let can_run =
         |pod: &&Pod| pod.seat.pool == *pool && pod.machine.is_some() && !observed.is_on_lost_machine(pod);
-    if observed.pods.iter().filter(|pod| pod.seat.pool == *pool).count() < observed.replicas(pool) as usize {
+    // An overdue pod may need the room of this one in a quota.
+    if observed.missing_pod(pool).is_some() && observed.overdue_pod(pool).is_none() {
         return Some(format!("a pod of pool {pool} does not exist yet"));
     }
     if let Some(pod) = observed.pods.iter().filter(can_run).find(|pod| pod.deleting) {
@@ -203,20 +227,6 @@ fn unproven_change(intent: &Intent, observed: &Observed, stuck: &Pod) -> Option<
 /// Whether a pod waits for its image and the pull settings have changed since.
 pub(super) fn can_retry_pull(intent: &Intent, pod: &Pod) -> bool {
     pod.waits_for_image() && pod.pull != intent.pull
-}
-
-/// Whether the current spec of a pool was tried and rolled back. It is tried again if only the image
-/// was missing, and the pull settings have changed since.
-fn was_rolled_back(intent: &Intent, observed: &Observed, pool: &str) -> bool {
-    let Some((pool, set)) = intent.pool(pool).zip(observed.sets.get(pool)) else { return false };
-    let failed = failed_change(observed, &pool.inputs);
-    let can_retry = failed.is_some_and(FailedChange::lacked_image)
-        && set.failed_pull.as_ref().is_some_and(|pull| *pull != intent.pull);
-    set.failed_inputs.as_ref() == Some(&pool.inputs) && !can_retry
-}
-
-fn failed_change<'a>(observed: &'a Observed, inputs: &str) -> Option<&'a FailedChange> {
-    observed.recorded.failed_change.as_ref().filter(|failed| failed.inputs == inputs)
 }
 
 /// The pods that still have the template of a change that was rolled back.
@@ -280,17 +290,19 @@ fn updated<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item
     })
 }
 
-/// Restores the last good template if a changed pod has failed. This does not wait for other
-/// operations, because any pod that is recreated in the meantime would be broken too.
+/// Restores the last good template if a changed pod has failed or is rejected. This does not wait for
+/// other operations, because any pod that is recreated in the meantime would be broken too.
 pub(super) fn roll_back(intent: &Intent, observed: &Observed) -> Vec<Step> {
     let pools = observed.sets.iter().filter(|(_, set)| reads_data(observed, set));
     pools
         .filter_map(|(pool, set)| {
             let mut pods = updated(intent, observed).filter(|pod| pod.seat.pool == *pool);
-            let pod = pods.find(|pod| has_failed(intent, observed, pod))?;
-            let back_to =
-                set.good_inputs.clone().filter(|good| *good != pod.inputs && set.inputs == pod.inputs)?;
-            Some(Step::RollBackTemplate { pool: pool.clone(), failed: pod.inputs.clone(), back_to })
+            let timeout = intent.update.timeout.min(URGENT_ROLLBACK_SECONDS);
+            let has_failed = pods.any(|pod| pod.inputs == set.inputs && has_failed(intent, observed, pod))
+                || admission::failed_pod(intent, observed, pool)
+                    .is_some_and(|pod| observed.now - pod.since >= timeout);
+            let back_to = set.good_inputs.clone().filter(|good| has_failed && *good != set.inputs)?;
+            Some(Step::RollBackTemplate { pool: pool.clone(), failed: set.inputs.clone(), back_to })
         })
         .collect()
 }
@@ -323,20 +335,6 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     view.is_some() && pod.is_overdue(now, timeout) && now - last_return >= timeout
 }
 
-/// The problem of a change that was rolled back. It is not retried until the spec changes again.
-fn rolled_back_problem(intent: &Intent, observed: &Observed) -> Option<Problem> {
-    let pool = intent.pools.iter().find(|pool| was_rolled_back(intent, observed, &pool.name))?;
-    let cause = failed_change(observed, &pool.inputs)
-        .map_or_else(String::new, |failed| format!(", because {} failed: {}", failed.pod, failed.problem));
-    Some(Problem {
-        reason: Reason::RolledBack,
-        message: format!(
-            "the change of pool {} was rolled back{cause}; correct the spec to continue",
-            pool.name
-        ),
-    })
-}
-
 /// Waits for the last restarted pod to become ready, until its timeout.
 fn wait_for_last_pod(intent: &Intent, observed: &Observed) -> Option<String> {
     let pending = observed.pods.iter().find(|pod| {
@@ -359,12 +357,8 @@ fn wait_for_changed_pods(intent: &Intent, observed: &Observed, view: &ClusterVie
     if let Some(pod) = terminating {
         return Some(format!("{} is terminating", pod.name));
     }
-    let missing = observed.sets.iter().find_map(|(pool, set)| {
-        let there = observed.pods.iter().filter(|pod| pod.seat.pool == *pool).count();
-        (there < set.replicas as usize).then(|| format!("a pod of pool {pool} does not exist yet"))
-    });
-    if missing.is_some() {
-        return missing;
+    if let Some(pool) = observed.sets.keys().find(|pool| admission::awaits_pod(intent, observed, pool)) {
+        return Some(format!("a pod of pool {pool} does not exist yet"));
     }
     let is_current = |pod: &&Pod| !is_restart_requested(intent, observed, pod);
     let pod = updated(intent, observed).filter(is_current).filter(awaited).find(|pod| !pod.ready)?;

@@ -5,12 +5,12 @@
 use crds::conditions::Reason;
 use placement::NodeState;
 
-use crate::cluster::intent::Intent;
+use crate::cluster::intent::{Intent, PoolIntent};
 use crate::cluster::observed::{Observed, Seat};
 use crate::dataplane::{ClusterView, NodeView};
 
 use super::create::missing_claims;
-use super::{Decision, DrainReason, Problem, Step};
+use super::{Decision, DrainReason, Problem, Step, admission};
 
 /// Adds nodes, or starts to drain them.
 pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
@@ -18,6 +18,9 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
     let grow = scale_up(intent, observed);
     if !grow.is_empty() {
         return Decision::Act(grow);
+    }
+    if let Some(step) = intent.pools.iter().find_map(|pool| withdraw_pod(intent, observed, view, pool)) {
+        return Decision::Act(vec![step]);
     }
     let overdue = match pending_node(intent, observed, view) {
         PendingNode::Expected(why) => return Decision::Wait(why),
@@ -30,16 +33,35 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
     }
 }
 
-/// Adds the declared nodes that do not exist.
+/// Adds the declared nodes that do not exist, unless their pods would be rejected.
 pub(super) fn scale_up(intent: &Intent, observed: &Observed) -> Vec<Step> {
     let mut steps = missing_claims(intent, observed, intent.seats(), None);
     for pool in &intent.pools {
         let from = observed.sets.get(&pool.name).map(|set| set.replicas);
-        if from.is_none_or(|from| from < pool.replicas) {
+        if from.is_none_or(|from| from < pool.replicas)
+            && observed.overdue_pod(&pool.name).is_none()
+            && let Ok(switch) = admission::admit_next_pod(intent, observed, pool)
+        {
+            steps.extend(switch);
             steps.push(Step::ScaleStatefulSet { pool: pool.name.clone(), from, to: pool.replicas });
         }
     }
     steps
+}
+
+/// Takes back the last pod of a pool if it is rejected and has no node. Otherwise it would take the room in
+/// a quota as soon as the pod of a node restarts.
+fn withdraw_pod(intent: &Intent, observed: &Observed, view: &ClusterView, pool: &PoolIntent) -> Option<Step> {
+    let missing = observed.overdue_pod(&pool.name)?;
+    observed.rejection(&missing.seat, &missing.inputs)?;
+    let from = observed.replicas(&pool.name);
+    let last = Seat { pool: pool.name.clone(), ordinal: from.checked_sub(1)? };
+    let is_unused = observed.pod(&last).is_none()
+        && view.node_named(&intent.pod_name(&last)).is_none()
+        && observed.claim(&last).is_none_or(|claim| {
+            !claim.temporary && claim.node.is_none_or(|node| view.tombstones.contains(&node))
+        });
+    is_unused.then_some(Step::ScaleStatefulSet { pool: last.pool, from: Some(from), to: last.ordinal })
 }
 
 /// The state of declared nodes that have not joined.
@@ -61,6 +83,10 @@ fn pending_node(intent: &Intent, observed: &Observed, view: &ClusterView) -> Pen
             continue;
         }
         let Some(pod) = observed.pod(&seat) else {
+            // The plan reports rejected pods. An update may make room for them.
+            if seat.ordinal >= observed.replicas(&seat.pool) || observed.overdue_pod(&seat.pool).is_some() {
+                continue;
+            }
             return PendingNode::Expected(format!("{name} does not exist yet"));
         };
         // `roll` replaces pods with an outdated template.

@@ -163,7 +163,11 @@ fn next_to_move<'a, 'b>(
     if !intent.update.allow_single_replica && view.tables.iter().any(|table| table.replicas == 1) {
         return Err("a table has one replica, so set updates.allowUnavailable to SingleReplica".to_owned());
     }
-    Ok(movable)
+    let seat = &movable.pod.seat;
+    match observed.sets.get(&seat.pool).and_then(|set| observed.rejection(seat, &set.inputs)) {
+        Some(why) => Err(format!("its replacement would be rejected: {why}")),
+        None => Ok(movable),
+    }
 }
 
 /// The ready machines without a pod of the cluster that could run one of this pool.

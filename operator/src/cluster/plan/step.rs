@@ -121,6 +121,9 @@ pub enum Step {
     },
     /// Removes the rollback target, because pods crash with it.
     ForgetGoodTemplate { pool: String },
+    /// Changes an annotation of a pool's `StatefulSet`, so that it tries to create its missing pods at
+    /// once. After rejections it would wait for up to 17 minutes.
+    RetryPods { pool: String },
     /// Deletes the `StatefulSet` of a pool without nodes.
     DeleteStatefulSet { pool: String },
     /// Creates the cluster on this pod.
@@ -276,6 +279,7 @@ impl Step {
             self,
             Self::GrowClaim { .. }
                 | Self::RollBackTemplate { .. }
+                | Self::RetryPods { .. }
                 | Self::DeclareSettings { .. }
                 | Self::Restore { .. }
                 | Self::Join { .. }
@@ -303,6 +307,7 @@ impl Step {
             Self::RollBackTemplate { .. } => "roll-back-template",
             Self::RecordGoodTemplate { .. } => "record-good-template",
             Self::ForgetGoodTemplate { .. } => "forget-good-template",
+            Self::RetryPods { .. } => "retry-pods",
             Self::DeleteStatefulSet { .. } => "delete-stateful-set",
             Self::Init { .. } => "init",
             Self::Join { .. } => "join",
@@ -377,6 +382,7 @@ impl fmt::Display for Step {
             Self::ForgetGoodTemplate { pool } => {
                 write!(f, "keep no rollback target for pool {pool}: pods crash with it")
             }
+            Self::RetryPods { pool } => write!(f, "retry the creation of the missing pods of pool {pool}"),
             Self::DeleteStatefulSet { pool } => write!(f, "delete the empty pool {pool}"),
             Self::Init { pod } => write!(f, "create the cluster on {pod}"),
             Self::Join { pod } => write!(f, "join {pod} to the cluster"),

@@ -1,6 +1,7 @@
 //! Plans as readable text. Each test compares all steps until the cluster is stable. The simulated
 //! world fails the test if a step violates an invariant.
 
+mod admission;
 mod danger;
 mod life;
 mod machines;

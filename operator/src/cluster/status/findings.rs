@@ -12,8 +12,8 @@ use super::{Facts, is_scale_down};
 use crate::cluster::apply::{BlockedBy, Outcome};
 use crate::cluster::observed::Pod;
 use crate::cluster::plan::{
-    Operation, Plan, Problem as PlanProblem, Restore, Step, current_mode, restore_state, security_obstacle,
-    shared_machine,
+    Operation, Plan, Problem as PlanProblem, Restore, Step, current_mode, rejected_pod, restore_state,
+    security_obstacle, shared_machine,
 };
 use crate::cluster::validate::Invalid;
 use crate::dataplane::{ClusterView, NodeView, percent};
@@ -172,8 +172,11 @@ fn degraded(facts: Facts<'_>) -> Finding {
 fn cause(facts: Facts<'_>) -> Option<(Reason, String)> {
     let planned =
         |reasons: &[Reason]| planned(facts, reasons).map(|problem| (problem.reason, problem.message.clone()));
-    planned(&[Reason::VolumesMissing, Reason::SeveralFailures])
+    let rejected = rejected_pod(facts.intent, &facts.found.observed);
+    planned(&[Reason::VolumesMissing])
+        .or_else(|| planned(&[Reason::SeveralFailures]).filter(|_| rejected.is_none()))
         .or_else(|| lost_machines(facts).map(|message| (Reason::NodesNotReady, message)))
+        .or_else(|| Some((Reason::ObjectRejected, rejected?)))
         .or_else(|| planned(&[Reason::Fenced, Reason::RolledBack]))
         .or_else(|| failing(facts).map(|pod| (Reason::PodFailing, format!("{}: {}", pod.name, pod.problem))))
         .or_else(|| {
@@ -283,6 +286,11 @@ fn progressing(facts: Facts<'_>) -> Finding {
     }
     if let Some((holds, reason, message)) = blocked_step(facts.outcome) {
         return say(holds, reason, message);
+    }
+    // An operation that waits is usually waiting for the rejected pod.
+    let acts = facts.plan.operation.is_some() && facts.plan.waiting_for.is_none();
+    if let Some(problem) = planned(facts, &[Reason::ObjectRejected]).filter(|_| !acts) {
+        return say(ConditionStatus::False, problem.reason, problem.message.clone());
     }
     // Every pod that is not ready is awaited like one in an update, also that of a lost machine.
     let awaits_pod = facts.plan.operation == Some(Operation::Roll) && facts.plan.waiting_for.is_some();

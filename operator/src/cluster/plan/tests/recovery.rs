@@ -25,9 +25,10 @@ const QUIET_WAITS: usize = 3;
 const MAX_ROUNDS: usize = 300;
 
 /// The reasons whose messages name a machine, a pod or a field of the spec that needs a person.
-const CAUSES: [Reason; 7] = [
+const CAUSES: [Reason; 8] = [
     Reason::Blocked,
     Reason::NodesNotReady,
+    Reason::ObjectRejected,
     Reason::PodFailing,
     Reason::RolledBack,
     Reason::SeveralFailures,
@@ -48,9 +49,17 @@ enum Fault {
     LostVolume(&'static str),
     /// A pod is evicted while only the machines of other pods have room.
     SharedMachine,
+    /// The spec is changed to pods that a policy rejects.
+    ForbiddenUpdate,
+    /// The same, but a dry run does not show the rejection.
+    UpdateForbiddenLater,
+    /// A policy rejects pods with the current template, and one of them is evicted.
+    NewPolicy,
+    /// A quota leaves no room for a further pod.
+    FullQuota,
 }
 
-const FAULTS: [Fault; 12] = [
+const FAULTS: [Fault; 16] = [
     Fault::OutOfMemory,
     Fault::MissingImage,
     Fault::Update,
@@ -63,6 +72,10 @@ const FAULTS: [Fault; 12] = [
     Fault::LostVolume("kv-a-1"),
     Fault::LostVolume("kv-a-2"),
     Fault::SharedMachine,
+    Fault::ForbiddenUpdate,
+    Fault::UpdateForbiddenLater,
+    Fault::NewPolicy,
+    Fault::FullQuota,
 ];
 
 /// A state of the search. The transcript of the world says how it came about.
@@ -104,6 +117,19 @@ impl State<'_> {
                 world.observed.pods.retain(|pod| pod.name != "kv-a-2");
                 world.full = world.observed.machines.keys().filter(|name| *name != "m1").cloned().collect();
             }
+            Fault::ForbiddenUpdate => {
+                pool.inputs.push_str("-forbidden");
+                world.forbidden.push(pool.inputs.clone());
+            }
+            Fault::UpdateForbiddenLater => {
+                pool.inputs.push_str("-forbidden");
+                world.forbidden_later.push(pool.inputs.clone());
+            }
+            Fault::NewPolicy => {
+                world.forbidden.push(world.observed.sets["a"].inputs.clone());
+                world.observed.pods.retain(|pod| pod.name != "kv-a-0");
+            }
+            Fault::FullQuota => world.quota = Some(world.used_memory()),
         }
         world.settle();
         world.full.clear();
@@ -126,19 +152,23 @@ impl State<'_> {
         self.quiet_waits = 0;
         let rests = (0..MAX_ROUNDS).any(|_| !self.advance());
         assert!(rests, "the operator never comes to rest");
-        let found = ClusterState { observed: self.world.observed.clone(), ..ClusterState::default() };
+        let (plan, observed) = self.world.plan_with_dry_runs();
+        let found = ClusterState { observed, ..ClusterState::default() };
         let report = findings(Facts {
             cluster: self.cluster,
             intent: &self.world.intent,
             found: &found,
-            plan: &self.world.plan(),
+            plan: &plan,
             outcome: &Outcome::default(),
             api_error: None,
         });
         let condition = |type_| report.findings.iter().find(|finding| finding.type_ == type_);
         let degraded = condition(ConditionType::Degraded).filter(|it| it.status == ConditionStatus::True);
-        let status = degraded.or(condition(ConditionType::Ready)).expect("a condition").clone();
+        let rejected = condition(ConditionType::Progressing).filter(|it| it.reason == Reason::ObjectRejected);
+        let status = degraded.or(rejected).or(condition(ConditionType::Ready)).expect("a condition").clone();
         self.world.note(&format!("{}: {}", status.reason, status.message));
+        let is_complete = self.world.observed.missing_pod("a").is_none();
+        assert!(is_complete || rejected.is_some(), "the status does not say why a pod is missing");
         status
     }
 
@@ -150,6 +180,7 @@ impl State<'_> {
         }
         assert!(CAUSES.contains(&status.reason), "the status names no cause");
 
+        self.world.quota = None;
         self.inject(Fault::MachinesReturn);
         self.inject(Fault::Update);
         let mut status = self.rest();

@@ -12,9 +12,9 @@ use uuid::Uuid;
 
 use crate::cluster::intent::{Intent, PoolIntent, RebalanceIntent, RepairIntent, UpdateIntent};
 use crate::cluster::observed::{
-    Claim, FailedChange, Identity, Machine, Observed, Pod, Recorded, Running, Seat, Set, Volume,
+    Claim, FailedChange, Identity, Machine, NewPod, Observed, Pod, Recorded, Running, Seat, Set, Volume,
 };
-use crate::cluster::plan::{Gate, Plan, Restore, Step, plan, restore_state};
+use crate::cluster::plan::{Gate, Plan, Restore, Step, new_pods, plan, restore_state};
 use crate::cluster::validate::Fence;
 use crate::cluster::windows::Windows;
 use crate::dataplane::{ClusterView, DataPlane, NodeView, ProposedMove, SettingView, TableView};
@@ -22,6 +22,8 @@ use crate::dataplane::{ClusterView, DataPlane, NodeView, ProposedMove, SettingVi
 pub const GIB: u64 = 1 << 30;
 /// How long a container with too little memory runs, in seconds.
 const CRASHED_AFTER: i64 = 60;
+/// After this many seconds with a missing pod, planning has no timeout left for it.
+const MISSING_POD_TIMEOUT: i64 = 100;
 
 /// The usual desired state.
 pub fn intent(replicas: u32) -> Intent {
@@ -68,6 +70,15 @@ pub fn seat(pool: &str, ordinal: u32) -> Seat {
     Seat { pool: pool.to_owned(), ordinal }
 }
 
+/// The memory of a pod. The end of its inputs names the size.
+fn memory(inputs: &str) -> u32 {
+    match inputs.rsplit('-').next() {
+        Some("small") => 2,
+        Some("large") => 6,
+        _ => 4,
+    }
+}
+
 /// The id of the node with this number.
 pub fn id(number: u128) -> NodeId {
     NodeId(Uuid::from_u128(number))
@@ -82,6 +93,15 @@ pub struct World {
     pub broken: Vec<String>,
     /// Inputs whose pods crash again and again, because they have too little memory.
     pub crashing: Vec<String>,
+    /// Inputs whose pods a policy rejects.
+    pub forbidden: Vec<String>,
+    /// The same for a policy that does not apply to dry runs.
+    pub forbidden_later: Vec<String>,
+    /// The memory that a quota allows for all pods: see [`memory`].
+    pub quota: Option<u32>,
+    /// The `StatefulSets` whose pods were rejected. They try again only after a change of them, or of the
+    /// number of their pods.
+    backing_off: BTreeMap<String, (Set, usize)>,
     /// Whether drains complete by themselves.
     pub drains_end: bool,
     /// Whether a volume can only be used on the machine where a pod first used it.
@@ -114,6 +134,10 @@ impl World {
             observed: Observed { now: 1_000_000, machines: machines.collect(), ..Observed::default() },
             broken: Vec::new(),
             crashing: Vec::new(),
+            forbidden: Vec::new(),
+            forbidden_later: Vec::new(),
+            quota: None,
+            backing_off: BTreeMap::new(),
             drains_end: true,
             local_volumes: false,
             full: BTreeSet::new(),
@@ -171,7 +195,36 @@ impl World {
     }
 
     pub fn plan(&self) -> Plan {
-        plan(&self.intent, &self.observed)
+        self.plan_with_dry_runs().0
+    }
+
+    /// The plan, and the observed state with the results of its dry runs.
+    pub fn plan_with_dry_runs(&self) -> (Plan, Observed) {
+        let mut observed = self.observed.clone();
+        loop {
+            let plan = plan(&self.intent, &observed);
+            let known = observed.rejections.len();
+            let pods = new_pods(&self.intent, &observed, &plan).into_iter();
+            observed.rejections.extend(pods.filter_map(|pod| self.dry_run(&pod).map(|why| (pod, why))));
+            if observed.rejections.len() == known {
+                return (plan, observed);
+            }
+        }
+    }
+
+    /// The memory of all pods.
+    pub fn used_memory(&self) -> u32 {
+        self.observed.pods.iter().map(|pod| memory(&pod.inputs)).sum()
+    }
+
+    /// Why the API server would reject a pod.
+    fn dry_run(&self, new: &NewPod) -> Option<String> {
+        if self.forbidden.contains(&new.inputs) {
+            return Some(format!("a policy forbids {}", new.inputs));
+        }
+        let others = self.used_memory() - self.observed.pod(&new.seat).map_or(0, |pod| memory(&pod.inputs));
+        let is_exceeded = others + memory(&new.inputs) > self.quota?;
+        is_exceeded.then(|| format!("exceeded quota, requested: {}", memory(&new.inputs)))
     }
 
     pub fn view(&self) -> &ClusterView {
@@ -237,7 +290,8 @@ impl World {
     pub fn advance(&mut self) -> bool {
         let plan = self.plan();
         self.execute_plan(&plan, |_| false);
-        self.settle() || !plan.is_empty()
+        // Retries do not end while a pod is rejected.
+        self.settle() || plan.steps.iter().any(|step| !matches!(step, Step::RetryPods { .. }))
     }
 
     /// The data plane stops responding until a majority of its nodes is running.
@@ -342,6 +396,12 @@ impl World {
                 if *gate != Gate::Forced =>
             {
                 let pod = self.observed.pods.iter().find(|other| other.name == *pod).expect("such a pod");
+                let inputs = self.observed.sets[&pod.seat.pool].inputs.clone();
+                let rejection = self.dry_run(&NewPod { seat: pod.seat.clone(), inputs });
+                assert!(
+                    !pod.ready || rejection.is_none(),
+                    "{step}, but the pod cannot return: {rejection:?}"
+                );
                 let runs = pod.ready || !pod.never_ran;
                 assert!(!runs || *gate != Gate::NeverRan, "{step}, but it runs and is not checked");
                 let crashes = pod.is_crashing(self.observed.now);
@@ -402,16 +462,21 @@ impl World {
                 }
             }
             Step::RollBackTemplate { pool, failed, back_to } => {
+                let rejected = self.observed.missing_pod(pool).map(|missing| FailedChange {
+                    inputs: failed.clone(),
+                    pod: self.intent.pod_name(&missing.seat),
+                    problem: "it was rejected".to_owned(),
+                });
                 let set = self.observed.sets.get_mut(pool).expect("a set");
                 set.inputs.clone_from(back_to);
                 set.failed_inputs = Some(failed.clone());
                 set.failed_pull = Some(set.pull.clone());
                 let pod = self.observed.pods.iter().find(|pod| pod.inputs == *failed && !pod.ready);
-                self.observed.recorded.failed_change = pod.map(|pod| FailedChange {
+                self.observed.recorded.failed_change = rejected.or(pod.map(|pod| FailedChange {
                     inputs: failed.clone(),
                     pod: pod.name.clone(),
                     problem: pod.problem.clone(),
-                });
+                }));
             }
             Step::RecordGoodTemplate { pool, inputs, cluster_version } => {
                 let set = self.observed.sets.get_mut(pool).expect("a set");
@@ -419,6 +484,9 @@ impl World {
             }
             Step::ForgetGoodTemplate { pool } => {
                 self.observed.sets.get_mut(pool).expect("a set").good_inputs = None;
+            }
+            Step::RetryPods { pool } => {
+                self.observed.sets.get_mut(pool).expect("a set").retried_at = Some(self.observed.now);
             }
             Step::DeleteStatefulSet { pool } => {
                 self.observed.sets.remove(pool);
@@ -575,9 +643,14 @@ impl World {
             .pods
             .retain(|pod| sets.get(&pod.seat.pool).is_some_and(|set| pod.seat.ordinal < set.replicas));
         self.evict();
+        // A deleted pod wakes its `StatefulSet` too.
+        self.backing_off.retain(|pool, (set, pods)| {
+            let now = self.observed.pods.iter().filter(|pod| pod.seat.pool == *pool).count();
+            sets.get(pool) == Some(set) && *pods == now
+        });
         for (pool, set) in &sets {
-            for ordinal in 0..set.replicas {
-                self.start(&seat(pool, ordinal), set, now);
+            if !self.backing_off.contains_key(pool) {
+                self.start_pool(pool, set, now);
             }
         }
         let Observed { pods, machines, data, .. } = &mut self.observed;
@@ -643,10 +716,13 @@ impl World {
                 node.has_meta_replica |= voters < 3 && node.state == NodeState::Serving && node.alive;
             }
         }
+        let missing_pods: Vec<_> = sets.keys().filter_map(|pool| self.observed.missing_pod(pool)).collect();
+        let awaits_pod = missing_pods.iter().any(|pod| now - pod.since < MISSING_POD_TIMEOUT);
         self.record_status();
+        self.observed.recorded.missing_pods = missing_pods;
         // Planning waits until a new pod has run for longer than a crashed one.
         let is_new = |pod: &Pod| !pod.ready && !pod.has_run_for(CRASHED_AFTER, now) && pod.running.is_some();
-        let waits = self.observed.pods.iter().any(is_new);
+        let waits = awaits_pod || self.observed.pods.iter().any(is_new);
         let mut after = self.observed.clone();
         after.now = before.now;
         waits || after != before
@@ -737,6 +813,30 @@ impl World {
             (in_zone, there, *name)
         });
         best.map(|(name, _)| name.clone())
+    }
+
+    /// Creates the missing pods that are admitted. Under a quota, those without a node come first, which is
+    /// the worst order.
+    fn start_pool(&mut self, pool: &str, set: &Set, now: i64) {
+        let mut seats: Vec<Seat> = Seat::of_pool(pool, set.replicas).collect();
+        if self.quota.is_some() {
+            seats.sort_by_key(|seat| self.nodes_by_claim.contains_key(&self.intent.claim_name(seat)));
+        }
+        let mut error = None;
+        for seat in seats {
+            let is_forbidden = self.forbidden_later.contains(&set.inputs);
+            let rejection = self.dry_run(&NewPod { seat: seat.clone(), inputs: set.inputs.clone() });
+            match rejection.or(is_forbidden.then(|| "a webhook denied the request".to_owned())) {
+                Some(why) if self.observed.pod(&seat).is_none() => error = Some(why),
+                _ => self.start(&seat, set, now),
+            }
+        }
+        if error.is_some() {
+            let pods = self.observed.pods.iter().filter(|pod| pod.seat.pool == pool).count();
+            let set = self.observed.sets.get_mut(pool).expect("a set");
+            set.create_error = error;
+            self.backing_off.insert(pool.to_owned(), (set.clone(), pods));
+        }
     }
 
     fn start(&mut self, seat: &Seat, set: &Set, now: i64) {

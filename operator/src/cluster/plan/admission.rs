@@ -1,0 +1,185 @@
+//! Handles pods that the API server rejects because of a quota, a limit range or a policy.
+//!
+//! ```text
+//!   a replacement would be rejected ─▶ the pod stays, and so does the template
+//!   a further pod would be rejected ─▶ the pool does not grow
+//!   a pod is missing ────────────────▶ the declared template, the last good one, or a retry
+//! ```
+//!
+//! A plan assumes that pods are admitted. [`new_pods`] lists those that it depends on. If a dry run
+//! rejects one of them, the plan is made again with this result.
+
+use crds::conditions::Reason;
+
+use crate::cluster::intent::{Intent, PoolIntent};
+use crate::cluster::observed::{MissingPod, NewPod, Observed, POD_CREATION_SECONDS, Seat};
+
+use super::rolled_back::was_rolled_back;
+use super::{Gate, Plan, Problem, Step, Template};
+
+/// The seconds between two retries of a missing pod that a dry run admits.
+const RETRY_SECONDS: i64 = 30;
+
+/// The pods whose admission a plan depends on.
+pub fn new_pods(intent: &Intent, observed: &Observed, plan: &Plan) -> Vec<NewPod> {
+    let mut pods = Vec::new();
+    for pool in &intent.pools {
+        let Some(missing) = observed.overdue_pod(&pool.name) else { continue };
+        let good = observed.sets.get(&pool.name).and_then(|set| set.good_inputs.clone());
+        let templates = [missing.inputs, pool.inputs.clone()].into_iter().chain(good);
+        pods.extend(templates.map(|inputs| NewPod { seat: missing.seat.clone(), inputs }));
+    }
+    let seats = plan.steps.iter().filter_map(|step| match step {
+        Step::ScaleStatefulSet { pool, from: Some(from), to } if from < to => {
+            observed.data.known().map(|_| Seat { pool: pool.clone(), ordinal: *from })
+        }
+        step => replaced_seat(observed, step),
+    });
+    pods.extend(seats.filter_map(|seat| pod_after(intent, observed, &plan.steps, seat)));
+    pods
+}
+
+/// Names a declared pod that does not exist, with the message of the API server. None: no such pod is
+/// rejected.
+pub fn rejected_pod(intent: &Intent, observed: &Observed) -> Option<String> {
+    intent.pools.iter().find_map(|pool| {
+        let (seat, why) = match observed.overdue_pod(&pool.name) {
+            Some(missing) => {
+                // If the spec was changed in vain, its own rejection shows what is left to correct.
+                let declared = observed.rejection(&missing.seat, &pool.inputs);
+                let why = observed.why_missing(&missing)?;
+                (missing.seat, declared.filter(|_| may_switch(intent, observed, pool)).unwrap_or(why))
+            }
+            None => (next_seat(observed, pool), admit_next_pod(intent, observed, pool).err()?),
+        };
+        intent.wants(&seat).then(|| format!("{} cannot be created: {why}", intent.pod_name(&seat)))
+    })
+}
+
+/// The problem if one of the steps deletes a pod whose replacement would be rejected. They follow the
+/// steps that are already planned.
+pub(super) fn rejected_replacement(
+    intent: &Intent,
+    observed: &Observed,
+    planned: &[Step],
+    steps: &[Step],
+) -> Option<Problem> {
+    steps.iter().find_map(|step| {
+        let seat = replaced_seat(observed, step)?;
+        let pod = pod_after(intent, observed, &[planned, steps].concat(), seat)?;
+        let (why, name) = (observed.rejections.get(&pod)?, intent.pod_name(&pod.seat));
+        let message = format!("{name} is not restarted, because its replacement would be rejected: {why}");
+        Some(Problem { reason: Reason::ObjectRejected, message })
+    })
+}
+
+/// Whether a pool can get a further pod: with its template, or after this step with the declared one.
+/// Otherwise the message of the API server.
+pub(super) fn admit_next_pod<'a>(
+    intent: &Intent,
+    observed: &'a Observed,
+    pool: &PoolIntent,
+) -> Result<Option<Step>, &'a str> {
+    let Some(pod) = pod_after(intent, observed, &[], next_seat(observed, pool)) else { return Ok(None) };
+    let Some(why) = observed.rejections.get(&pod) else { return Ok(None) };
+    if !may_switch(intent, observed, pool) {
+        return Err(why);
+    }
+    observed.rejection(&pod.seat, &pool.inputs).map_or_else(|| Ok(Some(switch(pool))), Err)
+}
+
+/// Gives missing pods the declared template, or else lets their `StatefulSet` retry. This does not wait for
+/// other operations, because they may wait for these pods.
+pub(super) fn recover_missing_pods(intent: &Intent, observed: &Observed) -> Vec<Step> {
+    let steps = intent.pools.iter().filter_map(|pool| {
+        let missing = observed.overdue_pod(&pool.name)?;
+        if is_corrected(intent, observed, pool, &missing) {
+            return Some(switch(pool));
+        }
+        let retried_at = observed.sets.get(&pool.name)?.retried_at;
+        let is_due = retried_at.is_none_or(|at| observed.now - at >= RETRY_SECONDS);
+        let is_admitted = observed.rejection(&missing.seat, &missing.inputs).is_none();
+        (is_due && is_admitted).then(|| Step::RetryPods { pool: pool.name.clone() })
+    });
+    steps.collect()
+}
+
+/// The missing pod of a pool, if it shows that the template has failed: a node cannot start with it, but
+/// could with the last good one.
+pub(super) fn failed_pod(intent: &Intent, observed: &Observed, pool: &str) -> Option<MissingPod> {
+    let (missing, set) = (observed.overdue_pod(pool)?, observed.sets.get(pool)?);
+    // An Event may be about a cause that is gone, until the `StatefulSet` has tried again.
+    let retries = missing.since..=observed.now - POD_CREATION_SECONDS;
+    let is_rejected = observed.rejection(&missing.seat, &missing.inputs).is_some()
+        || (set.create_error.is_some() && set.retried_at.is_some_and(|at| retries.contains(&at)));
+    let has_failed = is_rejected
+        && lacks_pod_of_node(intent, observed, pool)
+        && observed.rejection(&missing.seat, set.good_inputs.as_ref()?).is_none()
+        && !is_corrected(intent, observed, intent.pool(pool)?, &missing);
+    has_failed.then_some(missing)
+}
+
+/// Whether a pod of the pool is missing that the cluster is expected to get soon, or that it needs for a node.
+pub(super) fn awaits_pod(intent: &Intent, observed: &Observed, pool: &str) -> bool {
+    observed.missing_pod(pool).is_some()
+        && (observed.overdue_pod(pool).is_none() || lacks_pod_of_node(intent, observed, pool))
+}
+
+/// Whether a node of the pool has no pod. While the cluster does not respond, any pod may be that of a node.
+fn lacks_pod_of_node(intent: &Intent, observed: &Observed, pool: &str) -> bool {
+    let view = observed.data.known();
+    observed
+        .empty_seats(pool)
+        .any(|seat| view.is_none_or(|view| view.node_named(&intent.pod_name(&seat)).is_some()))
+}
+
+/// Whether the declared template should replace that of a missing pod. If it is rejected, it only replaces
+/// a template that is rejected too and was never good.
+fn is_corrected(intent: &Intent, observed: &Observed, pool: &PoolIntent, missing: &MissingPod) -> bool {
+    let is_rejected = |inputs: &str| observed.rejection(&missing.seat, inputs).is_some();
+    let good = observed.sets.get(&pool.name).and_then(|set| set.good_inputs.as_ref());
+    let is_useless = is_rejected(&missing.inputs) && good != Some(&missing.inputs);
+    may_switch(intent, observed, pool) && (!is_rejected(&pool.inputs) || is_useless)
+}
+
+/// Whether the spec has a change for the pool that may be tried.
+fn may_switch(intent: &Intent, observed: &Observed, pool: &PoolIntent) -> bool {
+    observed.sets.get(&pool.name).is_some_and(|set| set.inputs != pool.inputs)
+        && !intent.update.paused
+        && !was_rolled_back(intent, observed, &pool.name)
+}
+
+fn switch(pool: &PoolIntent) -> Step {
+    Step::SwitchTemplate { pool: pool.name.clone(), to: pool.inputs.clone() }
+}
+
+fn next_seat(observed: &Observed, pool: &PoolIntent) -> Seat {
+    Seat { pool: pool.name.clone(), ordinal: observed.replicas(&pool.name) }
+}
+
+/// The seat of the pod that a step deletes in order to get a new one. None also if the pod need not return:
+/// the step is forced, or the cluster does not exist yet.
+fn replaced_seat(observed: &Observed, step: &Step) -> Option<Seat> {
+    let (Step::RestartPod { pod, gate, .. }
+    | Step::MovePod { pod, gate, .. }
+    | Step::FencePod { pod, gate, .. }) = step
+    else {
+        return None;
+    };
+    let pod = observed.pods.iter().find(|other| other.name == *pod)?;
+    (*gate != Gate::Forced && observed.was_created()).then(|| pod.seat.clone())
+}
+
+/// The pod that is created at a seat after these steps. None: its pool has no `StatefulSet` yet.
+fn pod_after(intent: &Intent, observed: &Observed, steps: &[Step], seat: Seat) -> Option<NewPod> {
+    let changed = steps.iter().rev().find_map(|step| match step {
+        Step::SwitchTemplate { pool, to } | Step::RollBackTemplate { pool, back_to: to, .. } => {
+            (*pool == seat.pool).then_some(to)
+        }
+        _ => None,
+    });
+    let set = observed.sets.get(&seat.pool)?;
+    let follows_spec = super::current_template(intent, &seat.pool, set) == Template::Declared;
+    let declared = intent.pool(&seat.pool).filter(|_| follows_spec).map(|pool| &pool.inputs);
+    Some(NewPod { inputs: changed.or(declared).unwrap_or(&set.inputs).clone(), seat })
+}
