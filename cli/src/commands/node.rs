@@ -12,6 +12,7 @@ use proto::v1::{
 };
 use serde_json::json;
 use trilith_client::Admin;
+use units::counted;
 use units::{show_bytes, show_duration};
 use views::id;
 
@@ -173,7 +174,7 @@ async fn await_drained(admin: &Admin, first: NodeResponse) -> anyhow::Result<Nod
         }
         let left = (answer.replicas_left, answer.leaders_left);
         if reported != Some(left) {
-            note(format_args!("{}: {} replicas and {} leaders left", entry.name, left.0, left.1));
+            note(format_args!("{}: {}", entry.name, left_on_node(&answer)));
             (reported, since) = (Some(left), Instant::now());
         } else if !is_explained && since.elapsed() > STALL_TIMEOUT {
             since = Instant::now();
@@ -235,16 +236,23 @@ fn table_without_room(map: &MapResponse, node: &NodeEntry, others: usize) -> Opt
     };
     let tables = map.tables.iter().filter(|table| table.replicas as usize > others);
     let TableEntry { name, replicas, .. } = tables.filter(is_held).max_by_key(|table| table.replicas)?;
-    let nodes = if others == 1 { "node" } else { "nodes" };
-    Some(format!("table {name} has {replicas} replicas, but only {others} other {nodes} can hold them"))
+    let (replicas, others) = (counted(*replicas, "replica"), counted(others, "other node"));
+    Some(format!("table {name} has {replicas}, but only {others} can hold them"))
+}
+
+fn left_on_node(answer: &NodeResponse) -> String {
+    format!(
+        "{} and {} left",
+        counted(answer.replicas_left, "replica"),
+        counted(answer.leaders_left, "leader")
+    )
 }
 
 fn show_node(answer: &NodeResponse, out: &mut Output) -> std::io::Result<()> {
     let entry = answer.node.clone().unwrap_or_default();
     let (name, state) = (&entry.name, state_name(&entry));
-    let (replicas, leaders) = (answer.replicas_left, answer.leaders_left);
     out.show(
-        || format!("{name} is {state}: {replicas} replicas and {leaders} leaders left"),
+        || format!("{name} is {state}: {}", left_on_node(answer)),
         || views::DrainProgress::from(answer.clone()),
     )
 }

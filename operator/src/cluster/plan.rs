@@ -44,6 +44,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crds::conditions::Reason;
+use units::counted;
 
 pub use admission::{new_pods, rejected_pod};
 pub use rebalance::plan_id;
@@ -370,7 +371,10 @@ fn hibernate(plan: &mut Plan, observed: &Observed) {
     plan.steps.extend(steps);
     let left = observed.pods.len();
     if left > 0 || !plan.steps.is_empty() {
-        plan.set_operation(Operation::Hibernate, Some(format!("{left} pods are terminating")));
+        plan.set_operation(
+            Operation::Hibernate,
+            Some(format!("{} must still terminate", counted(left, "pod"))),
+        );
     }
     plan.update_sets();
 }

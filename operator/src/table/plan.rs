@@ -9,6 +9,7 @@ use std::fmt;
 use crds::conditions::Reason;
 use crds::table::TableRestore;
 use proto::v1::TableOptions;
+use units::counted;
 
 use super::indexes::{Difference, difference};
 use super::observe::{Claimant, Cluster, Observed};
@@ -210,15 +211,15 @@ impl Step {
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(partitions) = self.partitions {
-            write!(f, ", at least {partitions} partitions")?;
+            write!(f, ", at least {}", counted(partitions, "partition"))?;
         }
         match self.max_partitions {
             Some(0) => write!(f, ", no maximum number of partitions")?,
-            Some(max) => write!(f, ", at most {max} partitions")?,
+            Some(max) => write!(f, ", at most {}", counted(max, "partition"))?,
             None => {}
         }
         if let Some(replicas) = self.replicas {
-            write!(f, ", {replicas} replicas")?;
+            write!(f, ", {}", counted(replicas, "replica"))?;
         }
         self.options.names().try_for_each(|option| write!(f, ", new {option}"))?;
         let Some(Difference { drop, add }) = &self.indexes else { return Ok(()) };
@@ -232,8 +233,10 @@ impl fmt::Display for Step {
         match self {
             Self::Create(table) => write!(
                 f,
-                "create table {} with {} partitions of {} replicas",
-                table.name, table.partitions, table.replicas
+                "create table {} with {} of {}",
+                table.name,
+                counted(table.partitions, "partition"),
+                counted(table.replicas, "replica")
             ),
             Self::Restore { name, from } => {
                 let table = from.table.as_ref().unwrap_or(name);
@@ -283,6 +286,12 @@ mod tests {
             restore: None,
             drop_on_delete: false,
         }
+    }
+
+    #[test]
+    fn one_partition_is_singular() {
+        let step = Step::Create(ValidTable { partitions: 1, replicas: 1, ..declared() });
+        assert_eq!(step.to_string(), "create table orders with 1 partition of 1 replica");
     }
 
     fn present(owner: &str) -> TableView {

@@ -11,6 +11,7 @@ use k8s_openapi::jiff::Timestamp;
 use placement::NodeId;
 use proto::restore::table_summary;
 use proto::v1::{HistorySettings, IndexStatus, PartitionStatus, index_status::State};
+use units::counted;
 
 use super::apply::Outcome;
 use super::observe::{Cluster, Observed};
@@ -131,9 +132,9 @@ fn findings(
     let broken = unhealthy.first().filter(|_| restoring.is_none()).map(|first| {
         let id = first.entry.as_ref().map_or(0, |entry| entry.partition);
         let message = format!(
-            "{} of {} partitions are unhealthy; partition {id}: {}",
+            "unhealthy: {} of {}; partition {id}: {}",
             unhealthy.len(),
-            observed.partitions.len(),
+            counted(observed.partitions.len(), "partition"),
             first.problem
         );
         (Reason::UnderReplicated, message)

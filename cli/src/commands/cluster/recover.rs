@@ -10,6 +10,7 @@ use proto::v1::{
 };
 use serde_json::{Value, json};
 use trilith_client::Admin;
+use units::counted;
 use uuid::Uuid;
 use views::id;
 
@@ -158,7 +159,7 @@ async fn await_recovered(admin: &Admin, request: RecoverRequest) -> anyhow::Resu
             return Ok(());
         }
         if reported != Some(partitions.len()) {
-            note(format_args!("{} partitions left", partitions.len()));
+            note(format_args!("{} left", counted(partitions.len(), "partition")));
             reported = Some(partitions.len());
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1 as core;
 use kube::Api;
 use kube::api::ListParams;
 use placement::{NodeId, NodeState};
+use units::counted;
 
 use super::{BlockedBy, Executor, StepResult, api_server, conflict, data_plane, unsafe_step};
 use crate::cluster::objects::{labels, names};
@@ -49,7 +50,10 @@ impl Executor<'_> {
                     let remaining =
                         connection.remaining_leaders(node, single_replica).await.map_err(data_plane)?;
                     if remaining > 0 {
-                        return Err(unsafe_step(format!("The node still leads {remaining} groups.")));
+                        return Err(unsafe_step(format!(
+                            "The node still leads {}.",
+                            counted(remaining, "group")
+                        )));
                     }
                 }
                 // Another pod may be terminating although the cache and the data plane still show

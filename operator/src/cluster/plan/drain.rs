@@ -9,6 +9,7 @@
 use crds::cluster::Retention;
 use crds::conditions::Reason;
 use placement::NodeState;
+use units::counted;
 
 use crate::cluster::intent::Intent;
 use crate::cluster::observed::{Identity, Observed, Seat};
@@ -35,7 +36,7 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
             (false, NodeState::Drained) => {
                 steps.push(Step::Remove { node: node.id, name: node.name.clone() });
             }
-            (false, _) => remaining.push(format!("{} replicas on {}", node.replicas, node.name)),
+            (false, _) => remaining.push(format!("{} on {}", counted(node.replicas, "replica"), node.name)),
             (true, _) => {}
         }
     }
@@ -53,7 +54,7 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
     if remaining.is_empty() {
         Decision::Nothing
     } else {
-        Decision::Wait(format!("{} have to be moved", remaining.join(", ")))
+        Decision::Wait(format!("{} must be moved", remaining.join(", ")))
     }
 }
 

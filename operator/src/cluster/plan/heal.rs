@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use crds::conditions::Reason;
 use placement::NodeState;
+use units::counted;
 
 use crate::cluster::intent::Intent;
 use crate::cluster::observed::{Claim, Identity, Observed, Seat};
@@ -200,8 +201,9 @@ fn replace(
             Decision::Act(vec![Step::Drain { node: node.id, name: node.name.clone(), why }])
         }
         NodeState::Draining => Decision::Wait(format!(
-            "{} replicas of {} are being rebuilt on other nodes",
-            node.replicas, node.name
+            "other nodes are rebuilding {} of {}",
+            counted(node.replicas, "replica"),
+            node.name
         )),
         NodeState::Drained => Decision::Act(vec![Step::Remove { node: node.id, name: node.name.clone() }]),
         NodeState::Removed => Decision::Nothing,

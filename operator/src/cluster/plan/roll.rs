@@ -70,7 +70,7 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
         return Decision::Act(steps);
     }
     if !view.moves.is_empty() {
-        return Decision::Wait(format!("{} moves are in progress", view.moves.len()));
+        return Decision::Wait(format!("{} must finish first", units::counted(view.moves.len(), "move")));
     }
     // The update of another pool may make room in a quota.
     let is_rejected = |pod: &Pod| {

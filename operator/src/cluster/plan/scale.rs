@@ -131,9 +131,9 @@ fn scale_down(intent: &Intent, observed: &Observed, view: &ClusterView) -> Decis
         return Decision::CannotAct(Problem {
             reason: Reason::Blocked,
             message: format!(
-                "no nodes are drained: {} nodes would remain, but a table has {needed} replicas{table}; \
+                "no nodes are drained: {} would remain, but a table has {needed} replicas{table}; \
                  reduce the table's replicas first, or keep more nodes",
-                stay.len()
+                units::counted(stay.len(), "node")
             ),
         });
     }

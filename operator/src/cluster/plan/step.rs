@@ -7,6 +7,7 @@ use std::fmt;
 use crds::ByteQuantity;
 use placement::{Move, NodeId};
 use proto::v1::RestoreClusterRequest;
+use units::counted;
 
 use crate::cluster::observed::Seat;
 use crate::dataplane::restore_target;
@@ -365,9 +366,11 @@ impl fmt::Display for Step {
             Self::DeletePendingClaim { claim, .. } => {
                 write!(f, "delete claim {claim}, which has no volume and another storage class than declared")
             }
-            Self::ScaleStatefulSet { pool, from: None, to } => write!(f, "start pool {pool} with {to} pods"),
+            Self::ScaleStatefulSet { pool, from: None, to } => {
+                write!(f, "start pool {pool} with {}", counted(*to, "pod"))
+            }
             Self::ScaleStatefulSet { pool, from: Some(from), to } => {
-                write!(f, "scale pool {pool} from {from} to {to} pods")
+                write!(f, "scale pool {pool} from {from} to {}", counted(*to, "pod"))
             }
             Self::AddTemporaryPod { pool, to, .. } => {
                 write!(f, "scale pool {pool} to {to} pods for a temporary node")
@@ -413,7 +416,7 @@ impl fmt::Display for Step {
                 write!(f, "force-delete pod {pod} on a lost machine; it runs no node")
             }
             Self::StartMoves { lines, .. } => {
-                write!(f, "start {} moves: {}", lines.len(), lines.join("; "))
+                write!(f, "start {}: {}", counted(lines.len(), "move"), lines.join("; "))
             }
             Self::CancelMove { id } => write!(f, "cancel move {id}"),
             Self::DeclareSettings { settings, .. } => {

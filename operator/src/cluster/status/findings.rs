@@ -509,7 +509,11 @@ fn ready(facts: Facts<'_>, others: &[Finding]) -> Finding {
         let message = format!("{ready} of {} nodes are ready; {name} is not", intent.nodes());
         return say(ConditionStatus::False, Reason::NodesNotReady, message);
     }
-    say(ConditionStatus::True, Reason::AsDeclared, format!("all {} nodes are ready", intent.nodes()))
+    let message = match intent.nodes() {
+        1 => "the node is ready".to_owned(),
+        nodes => format!("all {nodes} nodes are ready"),
+    };
+    say(ConditionStatus::True, Reason::AsDeclared, message)
 }
 
 /// The condition `Degraded`, if the cluster is not ready because of it. A volume that cannot grow

@@ -563,7 +563,7 @@ fn missing_replicas_are_added_so_that_a_pod_can_restart() {
         "partition 1 of orders: a new replica on kv-a-1",
     );
     let plan = world.plan().to_string();
-    let (restart, moves) = (plan.find("restart kv-a"), plan.find("start 1 moves"));
+    let (restart, moves) = (plan.find("restart kv-a"), plan.find("start 1 move:"));
     assert!(restart.is_some() && moves > restart, "the moves start even if the restart is blocked: {plan}");
 }
 
@@ -653,7 +653,7 @@ fn an_update_continues_if_leaders_do_not_return() {
     (pod.inputs, pod.created) = ("two".to_owned(), now - 100);
     world.node_mut("kv-a-1").leaders = 0;
     world.propose(transfer(id(2)), "partition 1 of orders: leader from kv-a-0 to kv-a-1");
-    assert!(world.plan().to_string().contains("start 1 moves"), "{}", world.plan());
+    assert!(world.plan().to_string().contains("start 1 move:"), "{}", world.plan());
     world.pod_mut("kv-a-1").created = now - 700;
     assert!(world.plan().to_string().contains("restart kv-a-2"), "{}", world.plan());
 }

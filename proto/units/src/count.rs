@@ -1,0 +1,19 @@
+//! Numbers of things in messages.
+
+use std::fmt::Display;
+
+/// A number with its noun, such as "1 partition" or "8 partitions". The plural must be regular.
+pub fn counted<N: Display + PartialEq + From<u8>>(number: N, noun: &str) -> String {
+    let ending = if number == N::from(1) { "" } else { "s" };
+    format!("{number} {noun}{ending}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_one_is_singular() {
+        assert_eq!([0, 1, 21].map(|number| counted(number, "node")), ["0 nodes", "1 node", "21 nodes"]);
+    }
+}
