@@ -956,6 +956,10 @@ async fn a_cluster_starts_empty_only_if_its_store_responds_and_has_no_predecesso
     admin.script.lock().backup_error = Some(tonic::Status::failed_precondition("the store does not respond"));
     assert_eq!(apply("s3://company/typo").await, ("RestoreFailed".to_owned(), false));
     assert!(server.events().contains(&"Warning RestoreFailed".to_owned()));
+    let status: KVClusterStatus =
+        serde_json::from_value(server.object(PATH).unwrap()["status"].clone()).unwrap();
+    let degraded = status.conditions.iter().find(|condition| condition.type_ == "Degraded").unwrap();
+    assert_eq!((degraded.status.as_str(), degraded.reason.as_str()), ("True", "RestoreFailed"));
     admin.script.lock().backup_error = None;
     assert_eq!(apply("s3://company/typo").await, ("AsDeclared".to_owned(), true));
 

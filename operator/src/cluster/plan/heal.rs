@@ -195,7 +195,7 @@ fn replace(
                     // The pod of a temporary node would be rejected too, or would take its room in a quota.
                     DrainReason::Unreachable if is_pod_rejected(intent, observed, node) => Decision::Nothing,
                     DrainReason::Unreachable => temporary::replace(intent, observed, view, node),
-                    _ => Decision::CannotAct(temporary::cannot_rebuild(view, node)),
+                    _ => Decision::CannotAct(temporary::cannot_rebuild(view, node, false)),
                 };
             }
             Decision::Act(vec![Step::Drain { node: node.id, name: node.name.clone(), why }])

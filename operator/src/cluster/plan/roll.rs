@@ -49,7 +49,7 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
     let stuck = |pod: &&Pod| is_absent(intent, observed, view, pod) && observed.is_on_lost_machine(pod);
     let mut due: Vec<&Pod> = due_pods(intent, observed).filter(|pod| !stuck(pod)).collect();
     if due.is_empty() {
-        return wait_for_last_pod(intent, observed)
+        return wait_for_last_pod(intent, observed, view)
             .map_or_else(|| apply_declared_templates(intent, observed), Decision::Wait);
     }
     if let Some(problem) = rolled_back_problem(intent, observed) {
@@ -336,18 +336,20 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
 }
 
 /// Waits for the last restarted pod to become ready, until its timeout.
-fn wait_for_last_pod(intent: &Intent, observed: &Observed) -> Option<String> {
-    let pending = observed.pods.iter().find(|pod| {
+fn wait_for_last_pod(intent: &Intent, observed: &Observed, view: &ClusterView) -> Option<String> {
+    let mut awaited = observed.pods.iter().filter(|pod| !is_absent(intent, observed, view, pod));
+    let pending = awaited.find(|pod| {
         intent.wants(&pod.seat) && !pod.ready && !pod.is_overdue(observed.now, intent.update.timeout)
     })?;
     Some(format!("{} is not ready yet", pending.name))
 }
 
-/// Whether a pod is not waited for: it runs no node of the cluster, and its timeout has passed.
+/// Whether a pod is not waited for: it runs no node of the cluster, and its timeout has passed or its
+/// machine is lost.
 fn is_absent(intent: &Intent, observed: &Observed, view: &ClusterView, pod: &Pod) -> bool {
     view.node_named(&pod.name).is_none()
         && !matches!(pod.identity, Identity::Node(_))
-        && pod.is_overdue(observed.now, intent.update.timeout)
+        && (pod.is_overdue(observed.now, intent.update.timeout) || observed.is_on_lost_machine(pod))
 }
 
 /// Why the update has to wait for changed pods. None: all are ready.

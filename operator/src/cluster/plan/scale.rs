@@ -70,8 +70,8 @@ enum PendingNode {
     AllJoined,
     /// A node is expected soon.
     Expected(String),
-    /// A node has not joined within the timeout. Other operations do not wait for it, because it
-    /// has no data.
+    /// A node has not joined within the timeout, or its machine is lost. Other operations do not wait
+    /// for it, because it has no data.
     Overdue(Problem),
 }
 
@@ -89,6 +89,14 @@ fn pending_node(intent: &Intent, observed: &Observed, view: &ClusterView) -> Pen
             }
             return PendingNode::Expected(format!("{name} does not exist yet"));
         };
+        if let Some(machine) = pod.machine.as_ref().filter(|_| observed.is_on_lost_machine(pod)) {
+            let message = format!(
+                "{name} cannot join, because its machine {machine} is unreachable: recover that machine, or \
+                 delete the pod"
+            );
+            late.get_or_insert(Problem { reason: Reason::NodesNotReady, message });
+            continue;
+        }
         // `roll` replaces pods with an outdated template.
         let wrong = intent.pool(&seat.pool).is_none_or(|pool| pool.inputs != pod.inputs);
         if wrong || super::roll::can_retry_pull(intent, pod) {

@@ -12,6 +12,7 @@
 
 use crds::conditions::Reason;
 use placement::NodeState;
+use units::counted;
 
 use crate::cluster::intent::Intent;
 use crate::cluster::observed::{Observed, Seat};
@@ -52,12 +53,20 @@ pub(super) fn replace(intent: &Intent, observed: &Observed, view: &ClusterView, 
     if let Some(name) = present.as_ref().filter(|name| view.node_named(name).is_none()) {
         return Decision::Wait(format!("{name} has not joined yet; it takes the place of {}", lost.name));
     }
+    // A node that has just joined counts as unreachable until its first report.
+    let joined = present.as_ref().and_then(|name| view.node_named(name));
+    if let Some(new) = joined.filter(|node| node.id != lost.id && !node.alive && node.replicas == 0) {
+        return Decision::Wait(format!(
+            "{} has not reported yet; it takes the place of {}",
+            new.name, lost.name
+        ));
+    }
     let own = super::drain::seat_of(intent, observed, &lost.name).map(|seat| seat.pool);
     let others = intent.pools.iter().map(|pool| pool.name.clone()).filter(|pool| Some(pool) != own.as_ref());
     let mut pools = own.iter().cloned().chain(others);
     let added =
         if present.is_some() { None } else { pools.find_map(|pool| add(intent, observed, view, pool)) };
-    added.map_or_else(|| Decision::CannotAct(cannot_rebuild(view, lost)), Decision::Act)
+    added.map_or_else(|| Decision::CannotAct(cannot_rebuild(view, lost, present.is_none())), Decision::Act)
 }
 
 /// The steps to add the next pod of a pool. None if there is no place for it.
@@ -86,16 +95,28 @@ fn add(intent: &Intent, observed: &Observed, view: &ClusterView, pool: String) -
 }
 
 /// The problem of a lost node, or one with a failing disk, whose replicas have no other place.
-pub(super) fn cannot_rebuild(view: &ClusterView, lost: &NodeView) -> Problem {
-    let (name, replicas) = (&lost.name, view.max_replicas());
-    let left = view.serving_alive().filter(|node| node.id != lost.id).count();
-    let message = if left < replicas as usize {
+/// `needs_machine`: a temporary node would be added if a machine was free.
+pub(super) fn cannot_rebuild(view: &ClusterView, node: &NodeView, needs_machine: bool) -> Problem {
+    let (name, replicas) = (&node.name, view.max_replicas());
+    let others = view.serving_alive().filter(|other| other.id != node.id).count();
+    let failure = match node.alive {
+        true => format!("the disk of {name} is failing and its replicas cannot be moved"),
+        false => format!("{name} is lost and its replicas cannot be rebuilt"),
+    };
+    let (obstacle, addition) = match needs_machine {
+        true => (", and no other machine is free", "add a machine"),
+        false => ("", "raise the replicas of a pool"),
+    };
+    let message = if others >= replicas as usize {
         format!(
-            "{name} is lost and its replicas cannot be rebuilt: {left} nodes are left, but a table has {replicas} \
-             replicas, and no other machine is free; add a machine, or recover the lost one"
+            "{failure}: the other disks have no room for them{obstacle}; raise storage.size, or {addition}"
         )
     } else {
-        format!("the other disks have no room for the replicas of {name}: enlarge them, or add a machine")
+        let recovery = if node.alive { "" } else { ", or recover the lost one" };
+        let (needed, others) = (counted(replicas, "replica"), counted(others, "other node"));
+        format!(
+            "{failure}: a table has {needed}, but only {others} can hold them{obstacle}; {addition}{recovery}"
+        )
     };
     Problem { reason: Reason::Blocked, message }
 }

@@ -211,3 +211,63 @@ fn a_failing_disk_does_not_delay_the_replacement_of_a_lost_node() {
         assert!(world.view().serving_alive().count() >= 3, "{lost}:\n{steps}");
     }
 }
+
+/// The messages of the problems, once the operator has come to rest.
+fn problems(world: &mut World) -> Vec<String> {
+    pass_time(world);
+    world.plan().problems.into_iter().map(|problem| problem.message).collect()
+}
+
+#[test]
+fn a_temporary_node_that_has_just_joined_is_awaited() {
+    let mut world = World::on_machines(4);
+    world.lose("kv-a-2", 400);
+    world.run_until(100, |step| matches!(step, Step::Join { .. }));
+    world.node_mut("kv-a-3").alive = false;
+    let plan = world.plan();
+    assert_eq!(plan.problems, []);
+    assert_eq!(plan.waiting_for.unwrap(), "kv-a-3 has not reported yet; it takes the place of kv-a-2");
+}
+
+/// Kubernetes evicts the pod only after five minutes.
+#[test]
+fn a_pod_on_a_lost_machine_is_not_expected_to_join() {
+    let mut world = World::settled(4);
+    let machine = world.pod_mut("kv-a-3").machine.clone().unwrap();
+    world.lose_machine(&machine);
+    world.settle();
+    world.wait(310);
+    world.run(100);
+    let plan = world.plan();
+    assert_eq!(plan.operation, None, "{plan}");
+    let cause = format!("kv-a-3 cannot join, because its machine {machine} is unreachable");
+    assert!(plan.problems[0].message.starts_with(&cause), "{plan}");
+}
+
+#[test]
+fn a_failing_disk_that_cannot_be_drained_is_reported_with_the_cause() {
+    let failing = |nodes: u32, machines: usize| {
+        let mut world = World::settled(nodes);
+        let last = format!("m{machines}");
+        world.observed.machines.retain(|name, _| *name <= last);
+        world.view_mut().nodes.values_mut().for_each(|node| (node.disk_used, node.disk_room) = (9, Some(1)));
+        world.node_mut("kv-a-1").disk_failing = true;
+        world
+    };
+    let message =
+        |cause: &str| [format!("the disk of kv-a-1 is failing and its replicas cannot be moved: {cause}")];
+    let too_few = "a table has 3 replicas, but only 2 other nodes can hold them, and no other machine is free; \
+                   add a machine";
+    assert_eq!(problems(&mut failing(3, 3)), message(too_few));
+    let no_room = "the other disks have no room for them, and no other machine is free; raise storage.size, or \
+                   add a machine";
+    assert_eq!(problems(&mut failing(4, 4)), message(no_room));
+
+    // There is at most one temporary node, so another machine would not help.
+    let mut world = failing(3, 5);
+    world.run_until(100, |step| matches!(step, Step::Join { .. }));
+    world.node_mut("kv-a-3").disk_room = Some(1);
+    let no_room =
+        "the other disks have no room for them; raise storage.size, or raise the replicas of a pool";
+    assert_eq!(problems(&mut world), message(no_room));
+}
