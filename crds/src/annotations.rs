@@ -30,6 +30,8 @@ pub const PULL_HASH: &str = "kv.trilith.dev/pull-hash";
 pub const CLUSTER_ID: &str = "kv.trilith.dev/cluster-id";
 /// On a claim: the id of the node that owns the data. It is written once the node has joined.
 pub const NODE_ID: &str = "kv.trilith.dev/node-id";
+/// On a claim that is kept: the id of its node, once that was removed from the cluster.
+pub const REMOVED_NODE: &str = "kv.trilith.dev/removed-node";
 /// On the claim of the node that bootstraps the cluster: `true`.
 pub const FIRST_CLAIM: &str = "kv.trilith.dev/first";
 /// On the claim of a node that takes the place of a lost one for a time: `true`.

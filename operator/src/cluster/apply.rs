@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crds::annotations::{CLUSTER_ID, FENCED, FIRST_CLAIM, NODE_ID, POOL, TEMPORARY_CLAIM};
+use crds::annotations::{CLUSTER_ID, FENCED, FIRST_CLAIM, NODE_ID, POOL, REMOVED_NODE, TEMPORARY_CLAIM};
 use crds::cluster::Retention;
 use crds::{ByteQuantity, KVCluster};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -199,6 +199,9 @@ impl Executor<'_> {
             Step::CreateClaim { seat, size, first, .. } => self.create_claim(seat, *size, *first).await,
             Step::MarkClaim { claim } => self.label_claim(claim, FIRST_CLAIM, "true").await,
             Step::LabelClaim { claim, node } => self.label_claim(claim, NODE_ID, &node.to_string()).await,
+            Step::MarkRemoved { claim, node } => {
+                self.label_claim(claim, REMOVED_NODE, &node.to_string()).await
+            }
             Step::MarkTemporary { claim, temporary } => {
                 self.label_claim(claim, TEMPORARY_CLAIM, &temporary.to_string()).await
             }

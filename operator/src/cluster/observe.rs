@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crds::annotations::{
     CLUSTER_ID, FENCED, FIRST_CLAIM, INPUTS_HASH, KUBECTL_RESTARTED_AT, NODE_ID, POOL, PULL_HASH,
-    RESTARTED_AT, TEMPORARY_CLAIM,
+    REMOVED_NODE, RESTARTED_AT, TEMPORARY_CLAIM,
 };
 use crds::cluster::status::NodeState;
 use crds::conditions::{ConditionType, Reason, find_condition};
@@ -571,6 +571,7 @@ fn claim_of(
         uid: claim.uid().unwrap_or_default(),
         cluster: label(CLUSTER_ID).and_then(|id| id.parse().ok()),
         node: label(NODE_ID).and_then(|id| id.parse().ok()),
+        removed_node: label(REMOVED_NODE).and_then(|id| id.parse().ok()),
         first: label(FIRST_CLAIM).is_some_and(|value| value == "true"),
         volume: match phase {
             Some("Pending") if is_restored(claim) => Volume::Restoring,

@@ -201,6 +201,8 @@ pub struct Claim {
     pub cluster: Option<ClusterId>,
     /// The node that owns the data. The label is set when the node joins.
     pub node: Option<NodeId>,
+    /// The last node on this claim that was removed from the cluster, from the label.
+    pub removed_node: Option<NodeId>,
     /// The state of its volume.
     pub volume: Volume,
     /// The storage class.
@@ -308,6 +310,13 @@ impl Pod {
     /// Whether the container runs, and the node still opens its data.
     pub fn is_starting(&self) -> bool {
         self.running.is_some_and(|running| !running.has_started)
+    }
+}
+
+impl Claim {
+    /// The node that owns the data, unless the claim records its removal.
+    pub fn member(&self) -> Option<NodeId> {
+        self.node.filter(|_| self.node != self.removed_node)
     }
 }
 

@@ -5,6 +5,7 @@
 //! have the same size, because replicas are spread evenly. The claims themselves record this size.
 
 use crds::ByteQuantity;
+use crds::cluster::Retention;
 use crds::conditions::Reason;
 
 use crate::cluster::intent::{Intent, PoolIntent};
@@ -74,6 +75,7 @@ pub(super) fn update_claims(intent: &Intent, observed: &Observed, problems: &mut
                 steps.push(Step::LabelClaim { claim: claim.name.clone(), node });
             }
         }
+        steps.extend(mark_removed(intent, observed, claim));
         let Some(pool) = intent.pool(&claim.seat.pool) else { continue };
         if !intent.wants(&claim.seat) {
             continue;
@@ -101,6 +103,14 @@ pub(super) fn update_claims(intent: &Intent, observed: &Observed, problems: &mut
         }
     }
     steps
+}
+
+/// A `KVCluster` that is applied again has no status. Only this mark tells it that a kept claim needs no pod.
+fn mark_removed(intent: &Intent, observed: &Observed, claim: &Claim) -> Option<Step> {
+    let (node, view) = (claim.member()?, observed.data.known()?);
+    let is_kept = intent.claims_when_scaled == Retention::Retain && !claim.temporary;
+    (is_kept && !intent.wants(&claim.seat) && view.tombstones.contains(&node))
+        .then(|| Step::MarkRemoved { claim: claim.name.clone(), node })
 }
 
 /// Creates the claims of a pool again if the declared storage class was corrected before there were

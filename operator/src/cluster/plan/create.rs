@@ -155,7 +155,7 @@ fn find_lost_volumes(observed: &Observed) -> Option<Problem> {
     let (expected, left) = match members.len() {
         0 => (
             claimed_sizes(observed).values().sum::<u32>() as usize,
-            observed.claims.iter().filter(|claim| claim.node.is_some()).count(),
+            observed.claims.iter().filter(|claim| claim.member().is_some()).count(),
         ),
         all => (all, all - lost.len()),
     };
@@ -184,7 +184,7 @@ fn find_lost_volumes(observed: &Observed) -> Option<Problem> {
 /// operator has no template for its pods.
 fn undeclared_pool_hint(intent: &Intent, observed: &Observed) -> String {
     let unknown = |pool: &str| intent.pool(pool).is_none() && !observed.sets.contains_key(pool);
-    let claim = observed.claims.iter().find(|claim| claim.node.is_some() && unknown(&claim.seat.pool));
+    let claim = observed.claims.iter().find(|claim| claim.member().is_some() && unknown(&claim.seat.pool));
     claim.map_or_else(String::new, |claim| {
         format!(
             "; claim {} may have the data of a node: to use it, declare pool {} again",
@@ -273,7 +273,7 @@ fn claimed_sizes(observed: &Observed) -> BTreeMap<String, u32> {
     let members = &observed.recorded.members;
     // A removed node leaves its label on a claim that is kept.
     let is_needed =
-        |claim: &&Claim| claim.node.is_some_and(|node| members.is_empty() || members.contains_key(&node));
+        |claim: &&Claim| claim.member().is_some_and(|node| members.is_empty() || members.contains_key(&node));
     for claim in observed.claims.iter().filter(is_needed) {
         let size = sizes.entry(claim.seat.pool.clone()).or_insert(0);
         *size = (*size).max(claim.seat.ordinal + 1);

@@ -37,6 +37,12 @@ pub enum Step {
         claim: String,
         node: NodeId,
     },
+    /// Records on a claim that is kept that its node was removed.
+    MarkRemoved {
+        /// The name of the claim.
+        claim: String,
+        node: NodeId,
+    },
     /// Records whether the node on a claim only takes the place of a lost one.
     MarkTemporary {
         /// The name of the claim.
@@ -279,6 +285,7 @@ impl Step {
         matches!(
             self,
             Self::GrowClaim { .. }
+                | Self::MarkRemoved { .. }
                 | Self::RollBackTemplate { .. }
                 | Self::RetryPods { .. }
                 | Self::DeclareSettings { .. }
@@ -297,6 +304,7 @@ impl Step {
             Self::CreateClaim { .. } => "create-claim",
             Self::MarkClaim { .. } => "mark-claim",
             Self::LabelClaim { .. } => "label-claim",
+            Self::MarkRemoved { .. } => "mark-removed",
             Self::MarkTemporary { .. } => "mark-temporary",
             Self::GrowClaim { .. } => "grow-claim",
             Self::DeleteClaim { .. } => "delete-claim",
@@ -341,6 +349,9 @@ impl fmt::Display for Step {
             }
             Self::MarkClaim { claim } => write!(f, "mark claim {claim}, on which the cluster is created"),
             Self::LabelClaim { claim, node } => write!(f, "label claim {claim} with node {node}"),
+            Self::MarkRemoved { claim, node } => {
+                write!(f, "mark claim {claim} as that of the removed node {node}")
+            }
             Self::MarkTemporary { claim, temporary: true } => {
                 write!(f, "mark claim {claim} as that of a temporary node")
             }

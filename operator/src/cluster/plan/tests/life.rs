@@ -71,6 +71,27 @@ fn claims_are_kept_under_the_retain_policy() {
 }
 
 #[test]
+fn kept_claims_of_removed_nodes_get_no_pods_in_a_cluster_that_is_applied_again() {
+    // The fourth claim has a node again in the second case.
+    for nodes in [3, 4] {
+        let mut world = World::settled(6);
+        world.intent.claims_when_scaled = Retention::Retain;
+        for replicas in [3, nodes] {
+            world.intent.pools[0].replicas = replicas;
+            world.run(80);
+        }
+        world.lose_quorum();
+        let claims = std::mem::take(&mut world.observed.claims);
+        let machines = std::mem::take(&mut world.observed.machines);
+        world.observed = crate::cluster::observed::Observed { claims, machines, ..Default::default() };
+        world.intent.pools[0].replicas = 3;
+        let steps = world.run(80);
+        assert!(steps.contains(&format!("start pool a with {nodes} pods")), "{steps}");
+        assert_eq!(world.view().serving_alive().count(), 3, "{steps}");
+    }
+}
+
+#[test]
 fn a_scale_down_is_cancelled_half_way() {
     let mut world = World::settled(5);
     world.drains_end = false;

@@ -432,6 +432,7 @@ impl World {
             }
             Step::MarkClaim { claim } => self.claim_mut(claim).first = true,
             Step::LabelClaim { claim, node } => self.claim_mut(claim).node = Some(*node),
+            Step::MarkRemoved { claim, node } => self.claim_mut(claim).removed_node = Some(*node),
             Step::MarkTemporary { claim, temporary } => self.claim_mut(claim).temporary = *temporary,
             Step::GrowClaim { claim, to, .. } => self.claim_mut(claim).requested = *to,
             Step::DeleteClaim { claim, .. } | Step::DeletePendingClaim { claim, .. } => {
