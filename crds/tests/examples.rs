@@ -73,14 +73,6 @@ fn the_files_for_eks_belong_together() {
     let (cluster, _) = sample("eks/cluster.yaml");
     let class: StorageClass = round_trip(&documents("eks/storage-class.yaml")[0]);
     assert_eq!(class.metadata.name, cluster.spec.pools[0].storage.storage_class_name);
-
-    let certificates = documents("eks/certificate.yaml");
-    let certificate = &certificates.last().unwrap()["spec"];
-    let declared = cluster.spec.security.unwrap().certificates.clients;
-    assert_eq!(certificate["secretName"].as_str(), declared.as_deref());
-    // Clients verify the name by the certificate, and nodes reject REST requests with other names.
-    let host = serde_json::to_value(&cluster.spec.config["allowed_hosts"]).unwrap();
-    assert!(certificate["dnsNames"].as_array().unwrap().contains(&host), "{host}");
 }
 
 #[test]

@@ -15,15 +15,11 @@ spec:
       storageClassName: trilith
       size: 50Gi
       maxSize: 500Gi
-  security:
-    mode: Required
-    certificates:
-      clients: orders-clients
   config:
-    allowed_hosts: kv.example.com
     # The load balancer notices within 20 s that a node is about to stop.
     shutdown_delay: 25s
   listeners:
+    alternativeNames: [kv.example.com]
     service:
       type: LoadBalancer
       loadBalancerClass: service.k8s.aws/nlb

@@ -218,6 +218,16 @@ spec:
                   text: Disabled
                 description: Listeners for clients, and their Service.
                 properties:
+                  alternativeNames:
+                    description: Further DNS names and IP addresses that clients connect to, such as kv.example.com or *.example.com. The operator adds them to the certificate that it issues, which also has the address of the load balancer. DNS names are also added to the setting allowed_hosts, so a change of them restarts the nodes, one at a time.
+                    items:
+                      maxLength: 253
+                      minLength: 1
+                      pattern: ^((\*\.)?[-.a-z0-9]+|[.a-f0-9]*:[.a-f0-9]*:[:.a-f0-9]*)$
+                      type: string
+                    maxItems: 64
+                    type: array
+                    x-kubernetes-list-type: set
                   redis:
                     default: Disabled
                     description: Enabled opens port 6379 for Redis clients. Any node serves any key.

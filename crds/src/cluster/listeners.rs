@@ -25,6 +25,17 @@ pub struct Listeners {
     /// The Service for client connections. It has the name of the cluster.
     #[serde(default)]
     pub service: Service,
+    /// Further DNS names and IP addresses that clients connect to, such as kv.example.com or
+    /// *.example.com. The operator adds them to the certificate that it issues, which also has the
+    /// address of the load balancer. DNS names are also added to the setting allowed_hosts, so a
+    /// change of them restarts the nodes, one at a time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 64),
+        inner(length(min = 1, max = 253), regex(pattern = r"^((\*\.)?[-.a-z0-9]+|[.a-f0-9]*:[.a-f0-9]*:[:.a-f0-9]*)$")),
+        extend("x-kubernetes-list-type" = "set")
+    )]
+    pub alternative_names: Vec<String>,
 }
 
 /// The Service for client connections.

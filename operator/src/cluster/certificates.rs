@@ -16,7 +16,8 @@
 //! So clients have two months to get a CA before it signs.
 //!
 //! Kubernetes updates the files of a Secret in a pod within about two minutes. While the certificate
-//! between nodes is replaced, an annotation of the pod makes it do so at once.
+//! between nodes is replaced, and when that for clients gets other names, an annotation of the pod makes it
+//! do so at once.
 //!
 //! This file reads and writes the Secrets. The decisions are in [`plan`].
 
@@ -28,18 +29,18 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{Api, Resource, ResourceExt};
-use proto::PEER_NAME;
 use serde_json::json;
 
 use super::objects::{labels, names};
 use super::validate::security;
 use crate::context::{CertificateSecrets, Context, Data, ReadSecret};
-use crate::dataplane::{BadCertificate, ClusterView, NamespacedName, PeerTls};
+use crate::dataplane::{BadCertificate, ClusterView, PeerTls};
 use crate::reconciler::Pass;
 use crate::runtime::caches;
 use crate::runtime::objects::{self, ObjectError};
 
 mod authority;
+mod hosts;
 mod plan;
 mod rollover;
 
@@ -55,6 +56,8 @@ pub const KEY: &str = "tls.key";
 /// On a pod: the checksum of the certificates between nodes that it should have. A change makes Kubernetes
 /// update the files of the pod.
 pub const PEERS_CHECKSUM: &str = "kv.trilith.dev/peers-checksum";
+/// On a pod: the same for the certificate for clients, when its names last changed.
+pub const CLIENTS_CHECKSUM: &str = "kv.trilith.dev/clients-checksum";
 /// How often the Secrets of a cluster are read, in seconds. They are not watched, because the operator
 /// may not list Secrets.
 const READ_INTERVAL_SECONDS: i64 = 600;
@@ -113,6 +116,7 @@ pub async fn observe(pass: &Pass<'_>, cluster: &KVCluster) -> Option<Certificate
 pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&ClusterView>) -> Plan {
     let (mut last, mut has_written) = (Plan::default(), false);
     let pods = caches::of_cluster(&pass.context.caches.pods, &pass.cluster);
+    let services = caches::of_cluster(&pass.context.caches.services, &pass.cluster);
     // A certificate is issued, stored for the nodes, and announced to their pods.
     for round in 0..3 {
         let Some(secrets) = observe(pass, cluster).await else { break };
@@ -122,6 +126,7 @@ pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&C
             secrets: &secrets,
             view: view.take(),
             pods: &pods,
+            services: &services,
             is_paused,
             now,
         });
@@ -172,17 +177,21 @@ async fn apply(
     secrets: &CertificateSecrets,
     step: &Step,
 ) -> Result<(), String> {
-    let (client, NamespacedName { namespace, name }) = (&pass.context.client, &pass.cluster);
+    let (name, now) = (&pass.cluster.name, pass.now.as_second());
+    let not_issued = |error| format!("a certificate cannot be created: {error}");
     let (secret, present, data) = match step {
-        Step::Issue(purpose) => {
-            let (present, hosts, now) =
-                (purpose.source_in(secrets), purpose.hosts(namespace, name), pass.now.as_second());
+        Step::Issue { purpose, hosts } => {
+            let (present, hosts) = (purpose.source_in(secrets), hosts.clone());
             let issued = match data_of(present).and_then(Authority::read) {
                 Some(authority) => authority.renew(hosts, now),
                 None => Authority::create(hosts, now),
             };
-            let issued = issued.map_err(|error| format!("a certificate cannot be created: {error}"))?;
-            (purpose.authority(name), present, Some(issued.into_data()))
+            (purpose.authority(name), present, Some(issued.map_err(not_issued)?.into_data()))
+        }
+        Step::Rename { hosts, .. } => {
+            let Some(authority) = data_of(&secrets.clients).and_then(Authority::read) else { return Ok(()) };
+            let issued = authority.rename(hosts.clone(), now).map_err(not_issued)?;
+            (Purpose::Clients.authority(name), &secrets.clients, Some(issued.into_data()))
         }
         Step::SetOwner(purpose) => {
             let present = purpose.source_in(secrets);
@@ -190,17 +199,24 @@ async fn apply(
         }
         Step::RollOut(data) => (names::certificate(name, Purpose::Peers), &secrets.peers, Some(data.clone())),
         Step::UpdateFiles { pods, checksum } => {
-            let api: Api<Pod> = Api::namespaced(client.clone(), namespace);
-            let patch = json!({ "metadata": { "annotations": { PEERS_CHECKSUM: checksum } } });
-            // After an error, the files are updated later.
-            join_all(pods.iter().map(|pod| objects::merge_patch(&api, pod, &patch))).await;
+            update_files(pass, pods, PEERS_CHECKSUM, checksum).await;
             return Ok(());
         }
     };
     let secret = Secret { data, ..empty_secret(cluster, secret) };
-    objects::apply_secret(client, present.as_ref()?.as_ref(), &secret)
-        .await
-        .map_err(|error| error.to_string())
+    let applied = objects::apply_secret(&pass.context.client, present.as_ref()?.as_ref(), &secret).await;
+    applied.map_err(|error| error.to_string())?;
+    if let (Step::Rename { pods, .. }, Some(data)) = (step, &secret.data) {
+        update_files(pass, pods, CLIENTS_CHECKSUM, &plan::checksum(data).to_string()).await;
+    }
+    Ok(())
+}
+
+/// Makes Kubernetes update the files of these pods now. After an error, they are updated later.
+async fn update_files(pass: &Pass<'_>, pods: &[String], annotation: &str, checksum: &str) {
+    let api: Api<Pod> = Api::namespaced(pass.context.client.clone(), &pass.cluster.namespace);
+    let patch = json!({ "metadata": { "annotations": { annotation: checksum } } });
+    join_all(pods.iter().map(|pod| objects::merge_patch(&api, pod, &patch))).await;
 }
 
 fn data_of(secret: &ReadSecret) -> Option<&Data> {
@@ -277,19 +293,6 @@ impl Purpose {
             Self::Clients => security.certificates.clients.as_ref(),
             Self::Peers => security.certificates.peers.as_ref(),
         }
-    }
-
-    /// The names in the certificate. Clients may also connect through a forwarded port.
-    fn hosts(self, namespace: &str, cluster: &str) -> Vec<String> {
-        if self == Self::Peers {
-            return vec![PEER_NAME.to_owned()];
-        }
-        let services = [names::client_service(cluster), format!("*.{}", names::nodes_service(cluster))];
-        let domains =
-            [format!("{namespace}.svc"), format!("{namespace}.svc.cluster.local"), namespace.to_owned()];
-        let names =
-            services.iter().flat_map(|name| domains.iter().map(move |domain| format!("{name}.{domain}")));
-        names.chain([cluster, "localhost", "127.0.0.1", "::1"].map(str::to_owned)).collect()
     }
 }
 

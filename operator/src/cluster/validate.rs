@@ -26,10 +26,12 @@ use proto::settings::{Scope, scope_of};
 use super::windows::{Window, Windows};
 use crate::reconciler::is_paused;
 
+mod alternative_names;
 mod backup;
 mod engine;
 mod volume_mounts;
 
+pub use alternative_names::certificate_name;
 pub use backup::{BACKUP_NAME, BACKUP_STORE, RestoreChoice, RestoreSources};
 
 /// A validated cluster.
@@ -224,6 +226,7 @@ pub fn validate(
     problems.cluster_name(&name);
     let pools = problems.pools(&name, cluster);
     let config = problems.settings(&spec.config);
+    let config = problems.alternative_names(&spec.listeners.alternative_names, config);
     let config = problems.backup(spec.backup.as_ref(), config);
     let namespace = cluster.metadata.namespace.clone().unwrap_or_default();
     let restore = problems.restore(spec, format!("{namespace}/{name}"));

@@ -1,5 +1,7 @@
 //! A CA with the certificate that it signs, as in a Secret. Pure, except for random keys.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use k8s_openapi::ByteString;
@@ -7,6 +9,7 @@ use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, Error,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
+use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 
 use super::{AUTHORITIES, CERTIFICATE, Data, KEY};
@@ -43,7 +46,7 @@ impl Authority {
     /// Creates a CA and its first certificate, for these names.
     pub fn create(hosts: Vec<String>, now: i64) -> Result<Self, Error> {
         let (signing, signing_key) = create_authority(now)?;
-        let (certificate, key) = issue(&signing, &signing_key, hosts, now)?;
+        let (certificate, key) = issue(&signing, &signing_key, hosts, now, CERTIFICATE_SECONDS)?;
         Ok(Self { signing, signing_key, other: None, next_key: None, certificate, key })
     }
 
@@ -99,9 +102,39 @@ impl Authority {
             // The previous CA is not needed any more.
             _ => {}
         }
-        (self.certificate, self.key) = issue(&self.signing, &self.signing_key, hosts, now)?;
+        (self.certificate, self.key) =
+            issue(&self.signing, &self.signing_key, hosts, now, CERTIFICATE_SECONDS)?;
         Ok(self)
     }
+
+    /// Whether the certificate has exactly these names.
+    pub fn is_for(&self, hosts: &[String]) -> bool {
+        names(&self.certificate) == Some(hosts.iter().cloned().collect())
+    }
+
+    /// Issues a certificate with other names and the same expiry. So changes of the names neither hasten nor
+    /// delay the steps towards another CA.
+    pub fn rename(mut self, hosts: Vec<String>, now: i64) -> Result<Self, Error> {
+        let seconds = seconds_left(&self.certificate, now);
+        (self.certificate, self.key) = issue(&self.signing, &self.signing_key, hosts, now, seconds)?;
+        Ok(self)
+    }
+}
+
+/// The DNS names and IP addresses in a certificate.
+fn names(pem: &str) -> Option<BTreeSet<String>> {
+    let (_, pem) = parse_x509_pem(pem.as_bytes()).ok()?;
+    let certificate = pem.parse_x509().ok()?;
+    let names = &certificate.subject_alternative_name().ok()??.value.general_names;
+    let text = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(name) => Some(name.to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let address = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            Some(address.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?.to_string())
+        }
+        _ => None,
+    };
+    names.iter().map(text).collect()
 }
 
 fn seconds_left(pem: &str, now: i64) -> i64 {
@@ -131,9 +164,15 @@ fn create_authority(now: i64) -> Result<(String, String), Error> {
     Ok((pem(&params.self_signed(&key)?), key.serialize_pem()))
 }
 
-fn issue(authority: &str, key: &str, hosts: Vec<String>, now: i64) -> Result<(String, String), Error> {
+fn issue(
+    authority: &str,
+    key: &str,
+    hosts: Vec<String>,
+    now: i64,
+    seconds: i64,
+) -> Result<(String, String), Error> {
     let issuer = Issuer::from_ca_cert_pem(authority, KeyPair::from_pem(key)?)?;
-    let mut params = valid_for(CertificateParams::new(hosts)?, now, CERTIFICATE_SECONDS);
+    let mut params = valid_for(CertificateParams::new(hosts)?, now, seconds);
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, "Trilith");
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -173,6 +212,21 @@ mod tests {
         let renewed = authority.renew(hosts(), NOW + 60 * DAY).unwrap().into_data();
         assert_eq!(expiry(&renewed[CERTIFICATE].0), Some(NOW + 150 * DAY));
         PeerTls::new(&renewed[AUTHORITIES].0, &renewed[CERTIFICATE].0, &renewed[KEY].0).unwrap();
+    }
+
+    #[test]
+    fn other_names_change_neither_the_expiry_nor_the_cas() {
+        let now = NOW + AUTHORITY_SECONDS - 300 * DAY;
+        let before = Authority::create(hosts(), NOW).unwrap().renew(hosts(), now).unwrap().into_data();
+        assert!(before.contains_key(NEXT_KEY), "the next CA does not sign yet");
+        let other = ["*.example.com", "10.0.0.1", "fd00::1"].map(str::to_owned);
+        let authority = Authority::read(&before).unwrap();
+        assert!(authority.is_for(&hosts()) && !authority.is_for(&other));
+        let renamed = authority.rename(other.to_vec(), now + DAY).unwrap();
+        assert!(renamed.is_for(&other));
+        let after = renamed.into_data();
+        assert_eq!(expiry(&after[CERTIFICATE].0), expiry(&before[CERTIFICATE].0));
+        assert!([AUTHORITIES, AUTHORITY_KEY, NEXT_KEY].iter().all(|key| after[*key] == before[*key]));
     }
 
     /// Otherwise clients would reject the nodes until they get the new CA.

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use crds::KVCluster;
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::{Pod, Secret, Service};
 use kube::ResourceExt;
 
 use super::authority::Authority;
+use super::hosts::hosts;
 use super::{
     AUTHORITIES, CERTIFICATE, PEERS_CHECKSUM, Purpose, READ_INTERVAL_SECONDS, bytes, data_of, for_nodes,
     owner, peer_tls, rollover,
@@ -24,6 +25,7 @@ pub struct Inputs<'a> {
     /// None: it is unknown which certificates the nodes have loaded.
     pub view: Option<&'a ClusterView>,
     pub pods: &'a [Arc<Pod>],
+    pub services: &'a [Arc<Service>],
     pub is_paused: bool,
     pub now: i64,
 }
@@ -41,7 +43,9 @@ pub struct Plan {
 #[derive(PartialEq)]
 pub enum Step {
     /// Issues a certificate with the operator's CA, which is created if it does not exist.
-    Issue(Purpose),
+    Issue { purpose: Purpose, hosts: Vec<String> },
+    /// Gives the certificate for clients these names, and makes Kubernetes update the files of these pods.
+    Rename { hosts: Vec<String>, pods: Vec<String> },
     /// Gives the Secret of that CA the owner that the retention policy requires.
     SetOwner(Purpose),
     /// Gives the nodes these certificates for each other.
@@ -66,12 +70,19 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     };
     for purpose in Purpose::ALL.into_iter().filter(|purpose| purpose.declared(&security).is_none()) {
         let source @ Ok(secret) = purpose.source_in(secrets) else { continue };
+        let hosts = hosts(purpose, cluster, inputs.services);
         plan.steps.extend(match data_of(source).and_then(Authority::read) {
             None if inputs.is_paused => None,
             Some(authority) if !authority.is_due(now) => {
-                (!secret.iter().all(has_owner)).then_some(Step::SetOwner(purpose))
+                if secret.iter().all(has_owner) {
+                    let has_changed = purpose == Purpose::Clients && !authority.is_for(&hosts);
+                    let pods = inputs.pods.iter().map(|pod| pod.name_any());
+                    (has_changed && !inputs.is_paused).then(|| Step::Rename { hosts, pods: pods.collect() })
+                } else {
+                    Some(Step::SetOwner(purpose))
+                }
             }
-            _ => Some(Step::Issue(purpose)),
+            _ => Some(Step::Issue { purpose, hosts }),
         });
     }
     let source = data_of(&secrets.peers_source).map(for_nodes).unwrap_or_default();
@@ -111,7 +122,7 @@ fn next_for_nodes(&Inputs { secrets, view, now, .. }: &Inputs<'_>, declared: Opt
 }
 
 /// As nodes report it for the certificates that they have loaded.
-fn checksum(data: &Data) -> u32 {
+pub fn checksum(data: &Data) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(bytes(data, AUTHORITIES)), bytes(data, CERTIFICATE))
 }
 
@@ -126,7 +137,16 @@ mod tests {
     const DAY: i64 = 86_400;
 
     fn issued(at: i64) -> Data {
-        Authority::create(vec![proto::PEER_NAME.to_owned()], at).unwrap().into_data()
+        Authority::create(hosts(Purpose::Clients, &cluster(), &[]), at).unwrap().into_data()
+    }
+
+    fn cluster() -> KVCluster {
+        let mut cluster = KVCluster::new("kv", serde_json::from_str(r#"{"pools": []}"#).unwrap());
+        cluster.metadata.namespace = Some("shop".to_owned());
+        cluster.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
+        // The same certificate serves both purposes in these tests.
+        cluster.spec.listeners.alternative_names = vec![proto::PEER_NAME.to_owned()];
+        cluster
     }
 
     /// The steps for a cluster whose nodes do not respond.
@@ -151,14 +171,23 @@ mod tests {
             tls: None,
             client_authorities: None,
         };
-        let mut cluster = KVCluster::new("kv", serde_json::from_str(r#"{"pools": []}"#).unwrap());
-        cluster.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
-        plan(&Inputs { cluster: &cluster, secrets: &secrets, view: None, pods: &[], is_paused, now }).steps
+        plan(&Inputs {
+            cluster: &cluster(),
+            secrets: &secrets,
+            view: None,
+            pods: &[],
+            services: &[],
+            is_paused,
+            now,
+        })
+        .steps
     }
 
     #[test]
     fn certificates_are_issued_rolled_out_and_renewed() {
-        let (source, issue) = (issued(START), Purpose::ALL.map(Step::Issue));
+        let source = issued(START);
+        let issue =
+            Purpose::ALL.map(|purpose| Step::Issue { purpose, hosts: hosts(purpose, &cluster(), &[]) });
         let in_use = for_nodes(&source);
         assert!(steps(None, None, 0, false, START) == issue);
         assert!(steps(None, None, 0, true, START).is_empty(), "a paused operator creates no CA");

@@ -210,6 +210,49 @@ async fn certificates_are_renewed_although_the_spec_is_invalid() {
     assert!(renewed[0] != clients && renewed[1] != peers);
 }
 
+/// Whether a client accepts the certificate of the nodes for a name.
+fn is_valid_for(server: &ApiServer, name: &str) -> bool {
+    use rustls::pki_types::pem::PemObject as _;
+    let pem = secret_entry(server, "kv-clients-tls", "tls.crt");
+    let der = rustls::pki_types::CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+    rustls::client::verify_server_name(&(&der).try_into().unwrap(), &name.try_into().unwrap()).is_ok()
+}
+
+#[tokio::test]
+async fn the_certificate_follows_the_declared_names_and_the_load_balancer() {
+    let (server, now) = (ApiServer::default(), Timestamp::now());
+    let mut cluster = secure();
+    cluster.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
+    reconcile_at(&cluster, &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
+    let authority = secret_entry(&server, "kv-clients-tls", "ca.crt");
+    let outside = ["kv.example.com", "fd00::1", "lb.cloud.example", "203.0.113.7"];
+    assert!(outside.iter().all(|name| !is_valid_for(&server, name)));
+
+    // An invalid name does not keep the others out.
+    cluster.spec.listeners.alternative_names =
+        ["*.example.com", "fd00:0::1", ":::"].map(str::to_owned).into();
+    let ingress = json!([{ "hostname": "LB.cloud.example" }, { "ip": "203.0.113.7" }]);
+    let status = json!({ "status": { "loadBalancer": { "ingress": ingress } } });
+    server.change("/api/v1/namespaces/shop/services/kv", &status);
+    let labels = json!({ "app.kubernetes.io/instance": "kv" });
+    let pod = json!({ "metadata": { "name": "kv-a-0", "namespace": "shop", "labels": labels } });
+    let context = context(&server, vec![serde_json::from_value(pod).unwrap()], Vec::new());
+    certificates::reconcile(&Pass { is_paused: true, ..pass(&context, now) }, &cluster, None).await;
+    assert!(!is_valid_for(&server, outside[0]), "the operator is paused");
+    certificates::reconcile(&pass(&context, now), &cluster, None).await;
+    assert!(outside.iter().chain(&["kv.shop.svc"]).all(|name| is_valid_for(&server, name)));
+    assert_eq!(secret_entry(&server, "kv-clients-tls", "ca.crt"), authority);
+    let annotations = &server.object(&format!("{PODS}/kv-a-0")).unwrap()["metadata"]["annotations"];
+    assert!(annotations[certificates::CLIENTS_CHECKSUM].is_string());
+    server.take_requests();
+    certificates::reconcile(&pass(&context, now), &cluster, None).await;
+    assert_eq!(server.take_requests(), "", "the certificate is issued once");
+
+    cluster.spec.listeners.alternative_names.clear();
+    certificates::reconcile(&pass(&context, now), &cluster, None).await;
+    assert_eq!(outside.map(|name| is_valid_for(&server, name)), [false, false, true, true]);
+}
+
 /// Otherwise the nodes would reject the operator and each other. Each step follows once the nodes have
 /// loaded the previous one, and Kubernetes updates the files of the pods at once.
 #[tokio::test]

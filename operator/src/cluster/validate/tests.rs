@@ -38,6 +38,19 @@ fn the_smallest_cluster_is_valid() {
 }
 
 #[test]
+fn alternative_names_are_allowed_hosts() {
+    let named = |names: &[&str]| {
+        let (listeners, config) =
+            (json!({ "alternativeNames": names }), json!({ "allowed_hosts": "own.test" }));
+        cluster(json!({ "pools": [{ "name": "a" }], "listeners": listeners, "config": config }))
+    };
+    let hosts = |names| validate(&named(names), DEFAULT, None).unwrap().config["allowed_hosts"].to_string();
+    assert_eq!(hosts(&["kv.test", "*.eu.test", "10.0.0.1"]), ".eu.test,kv.test,own.test");
+    assert_eq!(hosts(&["10.0.0.1", "fd00::1"]), "own.test", "an address restarts no nodes");
+    assert_eq!(problems(&named(&["kv.test:7400", "a..test", "10.0.0.256", ":::", "kv.test."])).len(), 5);
+}
+
+#[test]
 fn all_problems_are_reported_at_once() {
     let bad = cluster(json!({
         "version": "0.2.0",
