@@ -20,6 +20,8 @@ pub const KUBECTL_RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 ///
 /// On a pod and its template: the names of such nodes in the pool.
 pub const FENCED: &str = "kv.trilith.dev/fenced";
+/// On a Secret in another namespace: `NAMESPACE/NAME` of the `KVUser` whose Secret may be copied into it.
+pub const COPY_OF: &str = "kv.trilith.dev/copy-of";
 /// On a pod and its template: the hash of all declared inputs that need a restart when they change.
 pub const INPUTS_HASH: &str = "kv.trilith.dev/inputs-hash";
 /// On a pod and its template: the hash of the image pull settings. It matters only for a pod that

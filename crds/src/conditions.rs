@@ -162,6 +162,8 @@ names! {
         ClusterNotFound,
         /// The cluster exists but is not ready.
         ClusterNotReady,
+        /// The other namespace has no Secret that accepts a copy of the user's Secret.
+        CopyNotAccepted,
         /// Everyone who reaches a node can read and change all data.
         Open,
         /// The nodes do not have their certificates yet.

@@ -60,11 +60,17 @@ pub fn kvtables() -> CustomResourceDefinition {
 /// The definition of `KVUser`.
 pub fn kvusers() -> CustomResourceDefinition {
     definition::<KVUser>(|schema| {
-        let rule = rule(
-            &format!("size(self.metadata.name) <= {MAX_USER_NAME_LEN}"),
-            "the name of a user has at most 128 characters",
-        );
-        schema.x_kubernetes_validations = Some(vec![rule]);
+        schema.x_kubernetes_validations = Some(vec![
+            rule(
+                &format!("size(self.metadata.name) <= {MAX_USER_NAME_LEN}"),
+                "the name of a user has at most 128 characters",
+            ),
+            rule(
+                "!has(oldSelf.spec.secret) || !has(oldSelf.spec.secret.copyTo) || (has(self.spec.secret) && \
+                 has(self.spec.secret.copyTo) && self.spec.secret.copyTo == oldSelf.spec.secret.copyTo)",
+                "secret.copyTo cannot change, because that namespace would still know the password: delete the KVUser to end its access",
+            ),
+        ]);
     })
 }
 

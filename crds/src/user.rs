@@ -1,5 +1,7 @@
 //! `KVUser`: a user of a cluster.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, ResourceExt};
 use schemars::JsonSchema;
@@ -55,6 +57,35 @@ pub struct KVUserSpec {
     /// How the user authenticates. Default: with a generated password.
     #[serde(default, skip_serializing_if = "Authentication::is_default")]
     pub authentication: Authentication,
+    /// The labels and annotations of the Secret NAME-trilith, and its copy in another namespace.
+    #[serde(default, skip_serializing_if = "UserSecret::is_default")]
+    pub secret: UserSecret,
+}
+
+/// The Secret of a user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UserSecret {
+    /// Additional labels. Those of the operator have precedence.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 32))]
+    pub labels: BTreeMap<String, String>,
+    /// Annotations, for example for a program that replicates Secrets.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 32))]
+    pub annotations: BTreeMap<String, String>,
+    /// Another namespace that gets the data of the Secret. It must have a Secret NAME-trilith with the
+    /// annotation kv.trilith.dev/copy-of: NAMESPACE/NAME of this KVUser. Cannot change once it is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"), length(min = 1, max = 63))]
+    pub copy_to: Option<String>,
+}
+
+impl UserSecret {
+    /// Whether nothing is declared.
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// How a user authenticates instead of with a generated password.
@@ -66,10 +97,18 @@ pub struct Authentication {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"), length(min = 1, max = 253))]
     pub password_secret: Option<String>,
-    /// The names of ServiceAccounts in the same namespace. Their pods authenticate with a projected
-    /// token for the audience trilith/NAMESPACE/CLUSTER. Each belongs to one user of the cluster.
+    /// ServiceAccounts, as NAME in the same namespace or as NAMESPACE/NAME. Their pods authenticate with
+    /// a projected token for the audience trilith/NAMESPACE/CLUSTER, with the namespace of the cluster.
+    /// Each belongs to one user of the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 4), inner(length(min = 1, max = 253)), extend("x-kubernetes-list-type" = "set"))]
+    #[schemars(
+        length(max = 4),
+        inner(
+            length(min = 1, max = 317),
+            regex(pattern = r"^([a-z0-9]([-a-z0-9]*[a-z0-9])?/)?[a-z0-9]([-.a-z0-9]*[a-z0-9])?$")
+        ),
+        extend("x-kubernetes-list-type" = "set")
+    )]
     pub service_accounts: Vec<String>,
     /// DNS names and URIs in client certificates, whose CAs are in spec.security.certificates.users of
     /// the KVCluster. Each belongs to one user of the cluster.

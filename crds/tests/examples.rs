@@ -4,9 +4,12 @@
 
 use std::path::Path;
 
+use crds::annotations::COPY_OF;
 use crds::{KVCluster, KVTable, KVUser};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
+use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::storage::v1::StorageClass;
+use kube::ResourceExt as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -66,6 +69,17 @@ fn the_autoscaler_fits_the_smallest_cluster() {
     assert!(spec["minReplicas"].as_i64() >= Some(table.spec.replicas.into()));
     // Each apply of the manifest would undo what the autoscaler has set.
     assert_eq!((cluster.spec.replicas, cluster.spec.pools[0].replicas), (None, None));
+}
+
+#[test]
+fn the_secret_of_the_team_accepts_the_copy_of_its_user() {
+    let documents = documents("other-namespace.yaml");
+    let (user, secret): (KVUser, Secret) = (round_trip(&documents[0]), round_trip(&documents[1]));
+    assert_eq!(
+        (secret.name_any(), secret.namespace()),
+        (user.secret_name(), user.spec.secret.copy_to.clone())
+    );
+    assert_eq!(secret.annotations()[COPY_OF], format!("{}/{}", user.namespace().unwrap(), user.name_any()));
 }
 
 #[test]

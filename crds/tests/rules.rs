@@ -58,6 +58,22 @@ fn a_cluster_with_defaults_is_valid() {
 }
 
 #[test]
+fn a_namespace_that_has_the_secret_of_a_user_cannot_be_removed() {
+    let user = |spec: Value| json!({ "metadata": { "name": "ann" }, "spec": spec });
+    let copied = |to: &str| user(json!({ "cluster": "kv", "secret": { "copyTo": to } }));
+    let plain = user(json!({ "cluster": "kv" }));
+    let labelled = user(json!({ "cluster": "kv", "secret": { "labels": { "a": "b" } } }));
+    let errors = |after, before| validation_errors(definitions::kvusers(), after, before).join("\n");
+    let (team, other) = (copied("team"), copied("other"));
+    for before in [None, Some(&plain), Some(&labelled), Some(&team)] {
+        assert_eq!(errors(&team, before), "");
+    }
+    for after in [&plain, &labelled, &other] {
+        assert!(errors(after, Some(&team)).contains("delete the KVUser"), "{after}");
+    }
+}
+
+#[test]
 fn a_cluster_has_1_to_100_nodes() {
     let none = cluster("orders", vec![Pool::new("a", 0)]);
     assert!(cluster_errors(&none, None).contains("at least one pool needs a replica"));

@@ -57,10 +57,11 @@ spec:
                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                     type: string
                   serviceAccounts:
-                    description: The names of ServiceAccounts in the same namespace. Their pods authenticate with a projected token for the audience trilith/NAMESPACE/CLUSTER. Each belongs to one user of the cluster.
+                    description: ServiceAccounts, as NAME in the same namespace or as NAMESPACE/NAME. Their pods authenticate with a projected token for the audience trilith/NAMESPACE/CLUSTER, with the namespace of the cluster. Each belongs to one user of the cluster.
                     items:
-                      maxLength: 253
+                      maxLength: 317
                       minLength: 1
+                      pattern: ^([a-z0-9]([-a-z0-9]*[a-z0-9])?/)?[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                       type: string
                     maxItems: 4
                     type: array
@@ -117,6 +118,28 @@ spec:
                 maximum: 2147483647.0
                 minimum: 1.0
                 type: integer
+              secret:
+                description: The labels and annotations of the Secret NAME-trilith, and its copy in another namespace.
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations, for example for a program that replicates Secrets.
+                    maxProperties: 32
+                    type: object
+                  copyTo:
+                    description: 'Another namespace that gets the data of the Secret. It must have a Secret NAME-trilith with the annotation kv.trilith.dev/copy-of: NAMESPACE/NAME of this KVUser. Cannot change once it is set.'
+                    maxLength: 63
+                    minLength: 1
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: Additional labels. Those of the operator have precedence.
+                    maxProperties: 32
+                    type: object
+                type: object
             required:
             - cluster
             type: object
@@ -179,6 +202,8 @@ spec:
         x-kubernetes-validations:
         - message: the name of a user has at most 128 characters
           rule: size(self.metadata.name) <= 128
+        - message: 'secret.copyTo cannot change, because that namespace would still know the password: delete the KVUser to end its access'
+          rule: '!has(oldSelf.spec.secret) || !has(oldSelf.spec.secret.copyTo) || (has(self.spec.secret) && has(self.spec.secret.copyTo) && self.spec.secret.copyTo == oldSelf.spec.secret.copyTo)'
     served: true
     storage: true
     subresources:

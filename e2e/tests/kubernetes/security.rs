@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use crds::user::{Authentication, Grant, KVUserSpec, Right};
+use crds::user::{Authentication, Grant, KVUserSpec, Right, UserSecret};
 use crds::{KVCluster, KVUser};
 use e2e::cluster::security::Certificates;
 use e2e::kubernetes::{Stage, pods, samples};
@@ -71,7 +71,13 @@ async fn declare_user(
 ) -> anyhow::Result<()> {
     let grants = vec![Grant { rights, ..Grant::default() }];
     let authentication = Authentication { service_accounts, ..Authentication::default() };
-    let spec = KVUserSpec { cluster: "orders".to_owned(), grants, max_rate: None, authentication };
+    let spec = KVUserSpec {
+        cluster: "orders".to_owned(),
+        grants,
+        max_rate: None,
+        authentication,
+        secret: UserSecret::default(),
+    };
     stage.declare(&KVUser::new(name, spec)).await?;
     stage.await_condition::<KVUser>(name, "Ready", "True").await
 }

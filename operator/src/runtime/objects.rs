@@ -209,20 +209,25 @@ pub async fn get_ours<K: ManagedObject>(client: &Client, declared: &K) -> Result
     }
 }
 
-/// Applies a Secret if its data or owner differs from the present one. It gets no hash of its content,
+/// Applies a Secret if it differs from the present one. Its hash covers only labels and annotations,
 /// because more clients can read annotations than Secrets.
 pub async fn apply_secret(
     client: &Client,
     present: Option<&Secret>,
     declared: &Secret,
 ) -> Result<(), ObjectError> {
+    let mut secret = declared.clone();
+    let hash = hash_of(&json!([declared.labels(), declared.annotations()]));
+    secret.annotations_mut().insert(DECLARED_HASH.to_owned(), hash);
     let is_same = |present: &Secret| {
-        present.data == declared.data && present.owner_references() == declared.owner_references()
+        present.data == secret.data
+            && present.owner_references() == secret.owner_references()
+            && secret.labels().iter().all(|(name, value)| present.labels().get(name) == Some(value))
+            && secret.annotations().iter().all(|(name, value)| present.annotations().get(name) == Some(value))
     };
     if present.is_some_and(is_same) {
         return Ok(());
     }
-    let mut secret = declared.clone();
     secret.metadata.uid = present.and_then(|present| present.metadata.uid.clone());
     secret.metadata.resource_version = present.and_then(|present| present.metadata.resource_version.clone());
     apply(client, declared, to_value(&secret)?).await.map(drop)
@@ -286,7 +291,7 @@ pub fn is_ours<K: Resource>(object: &K, owners: Option<&[OwnerReference]>) -> bo
 
 /// Adds the hash of an object as an annotation.
 fn with_hash(mut value: Value) -> Value {
-    let hash = format!("{:08x}", crc32c::crc32c(value.to_string().as_bytes()));
+    let hash = hash_of(&value);
     if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
         let annotations =
             metadata.entry("annotations").or_insert_with(|| Value::Object(serde_json::Map::new()));
@@ -295,6 +300,10 @@ fn with_hash(mut value: Value) -> Value {
         }
     }
     value
+}
+
+fn hash_of(value: &Value) -> String {
+    format!("{:08x}", crc32c::crc32c(value.to_string().as_bytes()))
 }
 
 /// Whether a declared field has another value in the object. Other fields belong to other clients

@@ -1,6 +1,7 @@
 //! Reconciles a user. Each reconcile repeats the whole declaration, which changes nothing if the cluster
 //! already has it. So a change from elsewhere does not last.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
@@ -13,9 +14,9 @@ use proto::v1::credential::Kind;
 
 use super::password::Password;
 use super::secret::secret;
-use super::token_issuer;
+use super::{copy, token_issuer};
 use crate::cluster::validate::{is_being_restored, security};
-use crate::context::Context;
+use crate::context::{Context, Data};
 use crate::dataplane::{Member, NamespacedName, stable_message};
 use crate::reconciler::{Next, Pass, RESYNC_INTERVAL, Reconciled};
 use crate::runtime::objects;
@@ -71,12 +72,12 @@ async fn put_user(
     key: &NamespacedName,
 ) -> Result<(), Obstacle> {
     let member = member(context, key).await?;
-    let credential = put_secret(user, cluster, context, key).await;
+    let stored = put_secret(user, cluster, context, key).await;
     let authentication = &user.spec.authentication;
     let request = v1::PutUserRequest {
         name: user.name_any(),
         grants: Some(v1::Grants { grants: user.spec.grants.iter().map(grant).collect() }),
-        credential: credential.as_ref().ok().cloned().flatten(),
+        credential: stored.as_ref().ok().and_then(|(_, credential)| credential.clone()),
         max_rate: Some(user.spec.max_rate.map_or(0, i32::unsigned_abs)),
         revoke: !authentication.is_default() && authentication.password_secret.is_none(),
         identities: Some(v1::Identities { identities: identities(authentication, &key.namespace) }),
@@ -88,16 +89,20 @@ async fn put_user(
         let issuer = issuer.map_err(|error| obstacle(Reason::ObjectRejected, error.to_string()))?;
         member.put_token_issuer(issuer).await.map_err(data_plane)?;
     }
-    credential.map(drop)
+    let (data, _) = stored?;
+    copy::update(&context.client, user, &data).await.map_err(|error| match error {
+        copy::Error::NotAccepted { .. } => obstacle(Reason::CopyNotAccepted, error.to_string()),
+        copy::Error::Rejected(_) => obstacle(Reason::ObjectRejected, error.to_string()),
+    })
 }
 
-/// Stores the Secret of a user. Returns the hash of its password, if it has one.
+/// Stores the Secret of a user. Returns its data, and the hash of its password, if it has one.
 async fn put_secret(
     user: &KVUser,
     cluster: &KVCluster,
     context: &Context,
     key: &NamespacedName,
-) -> Result<Option<v1::Credential>, Obstacle> {
+) -> Result<(Data, Option<v1::Credential>), Obstacle> {
     let authorities =
         context.certificates.lock().get(key).and_then(|secrets| secrets.client_authorities.clone());
     if security(cluster).is_some() && authorities.is_none() {
@@ -114,7 +119,7 @@ async fn put_secret(
     let declared =
         secret(user, cluster, password.as_ref().map(|password| password.text.as_str()), authorities);
     objects::apply_secret(&context.client, present.as_ref(), &declared).await.map_err(rejected)?;
-    Ok(password.map(|password| password.credential))
+    Ok((declared.data.unwrap_or_default(), password.map(|password| password.credential)))
 }
 
 async fn drop_user(user: &KVUser, context: &Context, key: &NamespacedName) -> Result<(), Obstacle> {
@@ -138,9 +143,13 @@ fn data_plane(error: trilith_client::Error) -> Obstacle {
 }
 
 fn identities(declared: &Authentication, namespace: &str) -> Vec<v1::Credential> {
-    let accounts = declared.service_accounts.iter();
-    let accounts =
-        accounts.map(|name| Kind::ServiceAccount(format!("system:serviceaccount:{namespace}:{name}")));
+    let subject = |account: &String| {
+        let (namespace, name) = account.split_once('/').unwrap_or((namespace, account));
+        format!("system:serviceaccount:{namespace}:{name}")
+    };
+    // An account may be declared with and without its namespace.
+    let accounts: BTreeSet<String> = declared.service_accounts.iter().map(subject).collect();
+    let accounts = accounts.into_iter().map(Kind::ServiceAccount);
     let certificates = declared.certificates.iter().cloned().map(Kind::CertificateName);
     accounts.chain(certificates).map(|kind| v1::Credential { kind: Some(kind) }).collect()
 }

@@ -14,6 +14,12 @@ use crate::cluster::objects::{labels, names, ports};
 
 /// The key of the password.
 const PASSWORD: &str = "password";
+const USERNAME: &str = "username";
+const ENDPOINT: &str = "endpoint";
+const URI: &str = "uri";
+const REDIS_URI: &str = "redis-uri";
+/// All keys that the Secret can have.
+pub const KEYS: [&str; 6] = [USERNAME, PASSWORD, ENDPOINT, URI, REDIS_URI, AUTHORITIES];
 /// The characters that a password cannot have in a URI.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
@@ -40,20 +46,23 @@ pub fn secret(
         format!("{scheme}{encrypted}://{login}{host}:{}", port.number)
     };
     let endpoint = format!("{host}:{}", ports::GRPC.number);
-    let mut texts =
-        vec![("username", name.clone()), ("endpoint", endpoint), ("uri", uri("http", ports::HTTP))];
+    let mut texts = vec![(USERNAME, name.clone()), (ENDPOINT, endpoint), (URI, uri("http", ports::HTTP))];
     texts.extend(password.map(|password| (PASSWORD, password.to_owned())));
     if cluster.spec.listeners.redis.is_enabled() {
-        texts.push(("redis-uri", uri("redis", ports::REDIS)));
+        texts.push((REDIS_URI, uri("redis", ports::REDIS)));
     }
     let texts = texts.into_iter().map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes())));
     let authorities = authorities.map(|authorities| (AUTHORITIES.to_owned(), authorities));
     let data: BTreeMap<_, _> = texts.chain(authorities).collect();
+    let template = &user.spec.secret;
+    // The operator recognizes its objects by its labels, so they have precedence.
+    let labels = template.labels.clone().into_iter().chain(labels::of_cluster(&cluster.name_any()));
     Secret {
         metadata: ObjectMeta {
             name: Some(user.secret_name()),
             namespace: Some(namespace),
-            labels: Some(labels::of_cluster(&cluster.name_any())),
+            labels: Some(labels.collect()),
+            annotations: Some(template.annotations.clone()),
             owner_references: user.controller_owner_ref(&()).map(|owner| vec![owner]),
             ..ObjectMeta::default()
         },

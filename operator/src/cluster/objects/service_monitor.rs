@@ -1,7 +1,7 @@
 //! The `ServiceMonitor` for the Prometheus operator. Its kind may not exist, so it has no Rust type
 //! and is not watched.
 
-use crds::user::{Authentication, KVUser, KVUserSpec};
+use crds::user::{Authentication, KVUser, KVUserSpec, UserSecret};
 use kube::api::{ApiResource, DynamicObject};
 use kube::core::GroupVersionKind;
 use serde_json::json;
@@ -66,6 +66,7 @@ pub fn metrics_user(cluster: &ValidCluster) -> Option<KVUser> {
         grants: Vec::new(),
         max_rate: None,
         authentication: Authentication::default(),
+        secret: UserSecret::default(),
     };
     let mut user = KVUser::new(&name, spec);
     user.metadata = owned_metadata(cluster, name);

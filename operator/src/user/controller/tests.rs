@@ -3,13 +3,15 @@
 use std::net::SocketAddr;
 
 use argon2::{Argon2, PasswordHash, PasswordVerifier as _};
-use crds::annotations::FINALIZER;
+use crds::annotations::{COPY_OF, FINALIZER};
 use crds::cluster::Pool;
+use crds::user::UserSecret;
 use crds::{KVClusterSpec, KVUserSpec};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::runtime::reflector::Store;
 use placement::ClusterId;
+use serde_json::json;
 use trilith_client::secret::token_credential;
 use uuid::Uuid;
 
@@ -21,12 +23,19 @@ use crate::user::secret::password;
 
 const PATH: &str = "/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvusers/ann";
 const SECRET: &str = "/api/v1/namespaces/shop/secrets/ann-trilith";
+const COPY: &str = "/api/v1/namespaces/team/secrets/ann-trilith";
 const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(1));
 
 fn user() -> KVUser {
     let grants = vec![Grant { table: Some("orders".to_owned()), prefix: None, rights: vec![Right::Read] }];
     let authentication = Authentication::default();
-    let spec = KVUserSpec { cluster: "kv".to_owned(), grants, max_rate: Some(9), authentication };
+    let spec = KVUserSpec {
+        cluster: "kv".to_owned(),
+        grants,
+        max_rate: Some(9),
+        authentication,
+        secret: UserSecret::default(),
+    };
     let mut user = KVUser::new("ann", spec);
     user.metadata.namespace = Some("shop".to_owned());
     user.metadata.uid = Some("ann-1".to_owned());
@@ -95,7 +104,7 @@ async fn a_password_that_can_be_guessed_is_replaced() {
 async fn a_user_with_service_accounts_has_no_password() {
     let server = ApiServer::default();
     let mut user = user();
-    user.spec.authentication.service_accounts = vec!["web".to_owned()];
+    user.spec.authentication.service_accounts = ["web", "shop/web", "team/app"].map(str::to_owned).into();
     server.seed(PATH, &user);
     server.seed("/.well-known/openid-configuration", &serde_json::json!({ "issuer": "https://api" }));
     server.seed("/openid/v1/jwks", &serde_json::json!({ "keys": [] }));
@@ -108,8 +117,8 @@ async fn a_user_with_service_accounts_has_no_password() {
     let keys = r#"{"keys":[]}"#.to_owned();
     let (issuer, audience) = ("https://api".to_owned(), "trilith/shop/kv".to_owned());
     assert_eq!(script.token_issuer, Some(v1::TokenIssuer { issuer, audience, keys }));
-    let identity = Kind::ServiceAccount("system:serviceaccount:shop:web".to_owned());
-    let identities = vec![v1::Credential { kind: Some(identity) }];
+    let identity = |name| Some(Kind::ServiceAccount(format!("system:serviceaccount:{name}")));
+    let identities = ["shop:web", "team:app"].map(|name| v1::Credential { kind: identity(name) }).into();
     assert_eq!(script.users[0].identities, Some(v1::Identities { identities }));
     assert!(script.users[0].credential.is_none() && script.users[0].revoke);
 }
@@ -204,4 +213,114 @@ async fn a_cluster_that_is_being_restored_gets_no_new_users() {
     reconcile_at(&user(), &context, Timestamp::now()).await.unwrap();
     assert!(admin.script.lock().users.is_empty());
     assert!(server.object(PATH).unwrap()["status"].to_string().contains("ClusterNotReady"));
+}
+
+/// Reconciles a user, and returns its condition `Ready` as "REASON: MESSAGE".
+async fn ready(user: &KVUser, server: &ApiServer, context: &Context) -> String {
+    server.seed(PATH, user);
+    reconcile_at(user, context, Timestamp::now()).await.unwrap();
+    let stored: KVUser = serde_json::from_value(server.object(PATH).unwrap()).unwrap();
+    let ready = &stored.status.unwrap().conditions[0];
+    format!("{}: {}", ready.reason, ready.message)
+}
+
+fn copied_user() -> KVUser {
+    let mut user = user();
+    user.spec.secret.copy_to = Some("team".to_owned());
+    user
+}
+
+/// A Secret of the team, which accepts the copy of this user.
+fn accepting(user: &str) -> serde_json::Value {
+    let data = json!({ "own": ByteString(b"1".to_vec()), "password": ByteString(b"chosen".to_vec()) });
+    json!({ "metadata": { "name": "ann-trilith", "annotations": { COPY_OF: user } }, "data": data })
+}
+
+#[tokio::test]
+async fn the_secret_follows_its_template() {
+    let server = ApiServer::default();
+    let (context, _admin) = connected(&server).await;
+    let mut user = user();
+    let mut is_written = async |template: serde_json::Value| {
+        user.spec.secret = serde_json::from_value(template).unwrap();
+        server.take_requests();
+        ready(&user, &server, &context).await;
+        server.take_requests().contains(&format!("PATCH {SECRET}"))
+    };
+    assert!(is_written(json!({})).await);
+    let labels = json!({ "team": "a", "app.kubernetes.io/managed-by": "me" });
+    let template = json!({ "labels": labels, "annotations": { "replicate-to": "team" } });
+    assert!(is_written(template.clone()).await);
+    let secret: Secret = serde_json::from_value(server.object(SECRET).unwrap()).unwrap();
+    assert_eq!((&*secret.labels()["team"], &*secret.annotations()["replicate-to"]), ("a", "team"));
+    assert_eq!(secret.labels()["app.kubernetes.io/managed-by"], "trilith-operator");
+    assert!(!is_written(template).await);
+    assert!(is_written(json!({ "labels": labels })).await, "the annotation is no longer declared");
+}
+
+#[tokio::test]
+async fn no_secret_of_another_namespace_is_created_or_changed_without_its_consent() {
+    let other = json!({ "metadata": { "name": "ann-trilith" } });
+    for present in [None, Some(other), Some(accepting("other/ann")), Some(accepting("shop/bob"))] {
+        let server = ApiServer::default();
+        present.iter().for_each(|secret| server.seed(COPY, secret));
+        let (context, _admin) = connected(&server).await;
+        assert_eq!(
+            ready(&copied_user(), &server, &context).await,
+            "CopyNotAccepted: namespace team needs a Secret ann-trilith with the annotation \
+             kv.trilith.dev/copy-of: shop/ann"
+        );
+        assert_eq!(server.object(COPY), present);
+    }
+}
+
+#[tokio::test]
+async fn a_namespace_that_the_user_does_not_name_gets_no_copy() {
+    let server = ApiServer::default();
+    server.seed(COPY, &accepting("shop/ann"));
+    let (context, _admin) = connected(&server).await;
+    for copy_to in [None, Some("other"), Some("shop")] {
+        let mut user = user();
+        user.spec.secret.copy_to = copy_to.map(str::to_owned);
+        ready(&user, &server, &context).await;
+        assert_eq!(server.object(COPY), Some(accepting("shop/ann")));
+    }
+}
+
+#[tokio::test]
+async fn an_accepted_copy_follows_the_secret_and_keeps_what_the_team_has_added() {
+    let server = ApiServer::default();
+    server.seed(COPY, &accepting("shop/ann"));
+    let (context, admin) = connected(&server).await;
+    let mut user = copied_user();
+    user.spec.secret.annotations.insert("replicate-to".to_owned(), "all".to_owned());
+    let is_current = || {
+        let (copy, mut expected) = (server.object(COPY).unwrap(), server.object(SECRET).unwrap());
+        expected["data"]["own"] = accepting("")["data"]["own"].clone();
+        copy["data"] == expected["data"] && copy["metadata"]["annotations"] == json!({ COPY_OF: "shop/ann" })
+    };
+    assert!(ready(&user, &server, &context).await.starts_with("AsDeclared") && is_current());
+    server.take_requests();
+    ready(&user, &server, &context).await;
+    assert!(!server.take_requests().contains(&format!("PATCH {COPY}")));
+
+    server.remove(SECRET);
+    ready(&user, &server, &context).await;
+    assert!(is_current(), "the password has changed");
+    assert!(admin.script.lock().users.iter().all(|put| put.credential != Some(token_credential("chosen"))));
+
+    server.remove(SECRET);
+    user.spec.authentication.certificates = vec!["ann.test".to_owned()];
+    ready(&user, &server, &context).await;
+    assert!(is_current() && server.object(COPY).unwrap()["data"].get("password").is_none());
+}
+
+#[tokio::test]
+async fn a_missing_permission_in_the_other_namespace_is_reported() {
+    let server = ApiServer::default();
+    server.reject(&format!("GET {COPY}"), "forbidden in team");
+    let (context, admin) = connected(&server).await;
+    let ready = ready(&copied_user(), &server, &context).await;
+    assert_eq!(ready, "ObjectRejected: the Secret cannot be copied: forbidden in team");
+    assert_eq!(admin.script.lock().users.len(), 1, "reduced grants must apply");
 }
