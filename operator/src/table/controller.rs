@@ -119,7 +119,7 @@ async fn publish_new_problem(
     };
     let waits = [Reason::ClusterNotFound, Reason::ClusterNotReady].iter().any(|one| one.as_str() == reason);
     let reference = resource.object_ref(&());
-    match waits && before.table_id.is_none() {
+    match (waits && before.table_id.is_none()) || reason == Reason::Hibernated.as_str() {
         true => context.events.publish_normal(&reference, &reason, &message).await,
         false => context.events.publish_warning(&reference, &reason, &message).await,
     }

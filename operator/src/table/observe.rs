@@ -17,6 +17,7 @@ use crate::reconciler::Pass;
 use crate::runtime::status_metrics;
 
 /// The observed state of a table.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Observed {
     /// The state of the table's cluster.
@@ -47,6 +48,8 @@ pub struct Observed {
     pub claimants: Vec<Claimant>,
     /// Whether the operator is paused for the table or its cluster.
     pub paused: bool,
+    /// Whether the cluster is hibernated.
+    pub hibernated: bool,
     /// Why the cluster is unavailable, so that it gets no new tables.
     pub unavailable: Option<String>,
 }
@@ -105,6 +108,7 @@ pub async fn observe(pass: &Pass<'_>, table: &KVTable) -> Option<Observed> {
         .map(|available| available.message.clone())
         .or_else(|| is_being_restored(&cluster).then(|| "it is being restored from a backup".to_owned()));
     let hibernated = cluster.spec.hibernate.is_enabled();
+    observed.hibernated = hibernated;
     let why = match unready {
         _ if hibernated => "spec.hibernate is Enabled: all pods are stopped".to_owned(),
         Some(unready) => unready.message.clone(),

@@ -74,6 +74,9 @@ pub fn plan(table: &ValidTable, observed: &Observed, cluster: &str) -> Plan {
             Some((Reason::ClusterNotFound, format!("there is no KVCluster {cluster} in this namespace")))
         }
         Cluster::Deleting => Some((Reason::ClusterNotReady, format!("KVCluster {cluster} is being deleted"))),
+        Cluster::Unreachable(_) if observed.hibernated => {
+            Some((Reason::Hibernated, format!("KVCluster {cluster} is hibernated")))
+        }
         Cluster::Unreachable(why) => {
             Some((Reason::ClusterNotReady, format!("KVCluster {cluster} does not respond: {why}")))
         }

@@ -44,6 +44,12 @@ impl Reconciled for KVUser {
         let result = match context.caches.cluster(key) {
             _ if pass.is_deleted && !context.cluster_remains(key).await? => Ok(()),
             _ if pass.is_deleted => drop_user(self, context, key).await,
+            Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => {
+                Err(obstacle(Reason::ClusterNotReady, format!("KVCluster {} is being deleted", key.name)))
+            }
+            Some(cluster) if cluster.spec.hibernate.is_enabled() => {
+                Err(obstacle(Reason::Hibernated, format!("KVCluster {} is hibernated", key.name)))
+            }
             Some(cluster) if is_being_restored(&cluster) => {
                 Err(obstacle(Reason::ClusterNotReady, "the cluster is being restored from a backup"))
             }
@@ -52,7 +58,8 @@ impl Reconciled for KVUser {
         };
         let next = match &result {
             Ok(()) if pass.is_deleted => return Ok(Next::Done),
-            Ok(()) => Next::After(RESYNC_INTERVAL),
+            // The end of a hibernation triggers a reconcile.
+            Ok(()) | Err(Obstacle { reason: Reason::Hibernated, .. }) => Next::After(RESYNC_INTERVAL),
             Err(Obstacle { reason: Reason::ClusterNotReady, .. }) => Next::Retry(WAIT_DELAY),
             Err(_) => Next::FAILED,
         };

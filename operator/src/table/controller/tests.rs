@@ -175,7 +175,8 @@ async fn a_table_of_a_hibernated_cluster_is_not_ready() {
     let context = context(&server, &admin, Some(Reason::Hibernated)).await;
     reconcile_at(&declared(&server), &context, now()).await.unwrap();
     assert!(admin.script.lock().orders.is_empty());
-    assert_eq!(condition(&server, "Ready"), ("False".to_owned(), "ClusterNotReady".to_owned()));
+    assert_eq!(condition(&server, "Ready"), ("False".to_owned(), "Hibernated".to_owned()));
+    assert_eq!(server.events(), ["Normal Hibernated"]);
     let status = server.object(PATH).unwrap()["status"].to_string();
     assert!(status.contains("spec.hibernate is Enabled"), "{status}");
 }

@@ -324,3 +324,22 @@ async fn a_missing_permission_in_the_other_namespace_is_reported() {
     assert_eq!(ready, "ObjectRejected: the Secret cannot be copied: forbidden in team");
     assert_eq!(admin.script.lock().users.len(), 1, "reduced grants must apply");
 }
+
+#[tokio::test]
+async fn a_user_is_not_ready_without_its_cluster() {
+    let server = ApiServer::default();
+    let (mut context, _admin) = connected(&server).await;
+    assert!(ready(&user(), &server, &context).await.starts_with("AsDeclared"));
+    let [mut hibernated, mut deleted] = [(); 2].map(|()| KVCluster::clone(&clusters().state()[0]));
+    hibernated.spec.hibernate = crds::Switch::Enabled;
+    deleted.metadata.deletion_timestamp =
+        Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(Timestamp::now()));
+    for (clusters, expected) in [
+        (vec![hibernated], "Hibernated: KVCluster kv is hibernated"),
+        (vec![deleted], "ClusterNotReady: KVCluster kv is being deleted"),
+        (Vec::new(), r#"ClusterNotFound: there is no KVCluster "kv""#),
+    ] {
+        context.caches.clusters = store(clusters);
+        assert_eq!(ready(&user(), &server, &context).await, expected);
+    }
+}
