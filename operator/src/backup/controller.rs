@@ -39,10 +39,17 @@ impl Reconciled for KVBackup {
             return delete(self, context, key).await;
         }
         let before = self.status.clone().unwrap_or_default();
+        let generation = self.metadata.generation.unwrap_or_default();
+        let mut after = KVBackupStatus { observed_generation: Some(generation), ..before.clone() };
         if before.ended_at.is_some() {
+            // The deletion policy may have changed.
+            after
+                .conditions
+                .iter_mut()
+                .for_each(|condition| condition.observed_generation = Some(generation));
+            objects::patch_status(&context.client, self, &before, after).await?;
             return Ok(Next::Done);
         }
-        let mut after = before.clone();
         let progress = match context.caches.cluster(key) {
             None => Ok((Reason::ClusterNotFound, format!("there is no KVCluster {:?}", key.name))),
             Some(cluster) if is_being_restored(&cluster) => {
@@ -54,14 +61,12 @@ impl Reconciled for KVBackup {
             let reason = if error.is_unreachable() { Reason::ClusterNotReady } else { Reason::Rejected };
             (reason, stable_message(&error))
         });
-        let generation = self.metadata.generation.unwrap_or_default();
         let status = ConditionStatus::from(reason == Reason::AsDeclared);
         let is_new = before.conditions.iter().all(|known| known.reason != reason.as_str());
         if is_new && matches!(reason, Reason::BackupFailed | Reason::Rejected) {
             context.events.publish_warning(&self.object_ref(&()), reason.as_str(), &message).await;
         }
         let complete = Finding { type_: ConditionType::Complete, status, reason, message };
-        after.observed_generation = Some(generation);
         after.conditions = merge_conditions(&before.conditions, &[complete], generation, now);
         let has_ended = after.ended_at.is_some();
         objects::patch_status(&context.client, self, &before, after).await?;

@@ -128,3 +128,34 @@ async fn a_backup_that_another_caller_has_just_started_is_not_taken() {
     }
     assert_eq!(admin.script.lock().orders, ["back up"; 2]);
 }
+
+#[tokio::test]
+async fn argo_cd_shows_the_health_of_a_backup() {
+    let server = ApiServer::default();
+    let (context, admin) = connected(&server).await;
+    let at = |name: &str, generation: i64| {
+        let mut backup = declared(&server, name);
+        backup.metadata.generation = Some(generation);
+        backup
+    };
+    let health = async |name: &str, generation: i64| {
+        reconcile_at(&at(name, generation), &context, Timestamp::now()).await.unwrap();
+        fixtures::health(&at(name, generation))
+    };
+    let end = |failure: &str| {
+        let mut script = admin.script.lock();
+        let job = script.status.job.as_mut().unwrap().job.as_mut().unwrap();
+        (job.ended_ms, job.failure) = (3_000, failure.to_owned());
+    };
+    admin.script.lock().backup_error = Some(Status::failed_precondition("this cluster has no backup store"));
+    assert_eq!(health("first", 1).await, "Degraded");
+    admin.script.lock().backup_error = None;
+    assert_eq!(health("first", 1).await, "Progressing");
+    end("");
+    assert_eq!(health("first", 1).await, "Healthy");
+    assert_eq!(fixtures::health(&at("first", 2)), "Progressing");
+    assert_eq!(health("first", 2).await, "Healthy", "the policy of a complete backup has changed");
+    assert_eq!(health("second", 1).await, "Progressing");
+    end("the disk is full");
+    assert_eq!(health("second", 1).await, "Degraded");
+}

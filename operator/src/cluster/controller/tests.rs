@@ -22,6 +22,8 @@ use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
 use crate::reconciler::reconcile_at;
 use crate::runtime::caches::Caches;
 
+mod argo_cd;
+
 const UID: &str = "00000000-0000-0000-0000-0000000000c1";
 const PODS: &str = "/api/v1/namespaces/shop/pods";
 const SECRETS: &str = "/api/v1/namespaces/shop/secrets";

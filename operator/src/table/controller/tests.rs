@@ -407,3 +407,42 @@ async fn a_late_reconcile_of_a_deleted_resource_does_not_give_its_status_to_the_
     assert!(reconcile_at(&earlier, &context, now()).await.is_err());
     assert_eq!(declared(&server).status, None);
 }
+
+#[tokio::test]
+async fn argo_cd_shows_the_health_of_a_table() {
+    let (server, admin) = (ApiServer::default(), FakeAdmin::default());
+    let health = async |cluster: Option<Reason>| {
+        reconcile_at(&declared(&server), &context(&server, &admin, cluster).await, now()).await.unwrap();
+        fixtures::health(&declared(&server))
+    };
+    let ready = Some(Reason::AsDeclared);
+    assert_eq!(health(None).await, "Progressing", "the cluster may be applied next");
+    assert_eq!(health(Some(Reason::Bootstrapping)).await, "Progressing");
+    admin.script.lock().create_table_error = Some(Status::resource_exhausted("the nodes have no room"));
+    assert_eq!(health(ready).await, "Degraded");
+    admin.script.lock().create_table_error = None;
+    assert_eq!(health(ready).await, "Progressing");
+    assert_eq!(health(ready).await, "Healthy");
+
+    let mut table = declared(&server);
+    let failed = proto::v1::IndexStatus {
+        state: proto::v1::index_status::State::Failed.into(),
+        ..proto::v1::IndexStatus::default()
+    };
+    let observed = crate::table::observe::Observed {
+        indexes: vec![failed],
+        cluster: Cluster::Reachable,
+        ..Default::default()
+    };
+    let (before, valid) = (table.status.take().unwrap(), validate(&table).unwrap());
+    let outcome = crate::table::apply::Outcome::default();
+    table.status = Some(status(&before, &valid, 1, (&observed, &Plan::default(), &outcome), now()));
+    assert_eq!(fixtures::health(&table), "Degraded", "an index has failed");
+
+    admin.script.lock().partition_problem = "kv-a-2 is unreachable".to_owned();
+    assert_eq!(health(ready).await, "Progressing", "the cluster knows whether the restart is planned");
+    assert_eq!(health(Some(Reason::Hibernated)).await, "Suspended");
+    assert_eq!(health(None).await, "Degraded", "the cluster was deleted");
+    admin.script.lock().tables.clear();
+    assert_eq!(health(ready).await, "Degraded", "the table was dropped");
+}

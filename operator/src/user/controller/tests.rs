@@ -343,3 +343,35 @@ async fn a_user_is_not_ready_without_its_cluster() {
         assert_eq!(ready(&user(), &server, &context).await, expected);
     }
 }
+
+#[tokio::test]
+async fn argo_cd_shows_the_health_of_a_user() {
+    let server = ApiServer::default();
+    let (mut context, _admin) = connected(&server).await;
+    let health = async |user: &mut KVUser, context: &Context| {
+        user.metadata.generation = Some(1);
+        ready(user, &server, context).await;
+        user.status = serde_json::from_value(server.object(PATH).unwrap()["status"].clone()).unwrap();
+        fixtures::health(user)
+    };
+    let mut user = copied_user();
+    context.caches.clusters = store(Vec::new());
+    assert_eq!(health(&mut user, &context).await, "Progressing", "the cluster may be applied next");
+    context.caches.clusters = clusters();
+    assert_eq!(health(&mut user, &context).await, "Progressing", "the team has not accepted the copy");
+    server.seed(COPY, &accepting("shop/ann"));
+    assert_eq!(health(&mut user, &context).await, "Healthy");
+
+    let mut changed = user.clone();
+    changed.spec.authentication.password_secret = Some("missing".to_owned());
+    assert_eq!(health(&mut changed, &context).await, "Degraded");
+    changed.annotations_mut().insert(crds::annotations::PAUSED.to_owned(), "true".to_owned());
+    assert_eq!(health(&mut changed, &context).await, "Suspended");
+
+    let mut hibernated = KVCluster::clone(&clusters().state()[0]);
+    hibernated.spec.hibernate = crds::Switch::Enabled;
+    context.caches.clusters = store(vec![hibernated]);
+    assert_eq!(health(&mut user, &context).await, "Suspended");
+    context.caches.clusters = store(Vec::new());
+    assert_eq!(health(&mut user, &context).await, "Degraded", "the cluster was deleted");
+}
