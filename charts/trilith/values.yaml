@@ -12,7 +12,8 @@ image:
   pullSecrets: []
 
 # The namespaces with KVClusters and KVTables that the operator manages. They must exist. Default:
-# all namespaces.
+# all namespaces. Then the operator may read and write Secrets and run pods everywhere, also in
+# kube-system, which equals the role cluster-admin.
 # With a list, the operator has no permissions in other namespaces, except for its Lease in the
 # release's namespace. Two releases must not manage the same namespace.
 watchNamespaces: []
