@@ -1,5 +1,5 @@
-//! Scenario 10. A cluster that was deleted with Retain finds its data when it is created again.
-//! After a deletion with Delete nothing is left.
+//! Scenario 10. A cluster that was deleted with Retain finds its data when it is created again. It
+//! starts no pod for the claim of a removed node. After a deletion with Delete nothing is left.
 
 use std::time::Duration;
 
@@ -17,7 +17,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let checker =
-        stage.start_cluster(&samples::cluster("orders", 3), &samples::table("default", "orders")).await?;
+        stage.start_cluster(&samples::cluster("orders", 4), &samples::table("default", "orders")).await?;
+    stage.declare(&samples::cluster("orders", 3)).await?;
+    stage.await_settled("orders").await?;
     checker.await_more_writes(300).await?;
     let (before, claims) = (checker.cluster().await?, stage.claims("orders").await?.len());
 
@@ -38,6 +40,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.declare(&samples::cluster("orders", 3)).await?;
     stage.declare(&samples::table("default", "orders")).await?;
     stage.await_ready("orders", "default").await?;
+    // The kept claim of the fourth node gets no pod.
+    stage.await_event("orders", "Start pool main with 3 pods").await?;
     checker.await_more_writes(300).await?;
     let after = checker.cluster().await?;
     ensure!(

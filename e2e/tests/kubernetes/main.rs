@@ -32,6 +32,7 @@ mod security;
 mod shared_machine;
 mod shop;
 mod tables;
+mod tenants;
 mod torture;
 
 use std::collections::BTreeSet;
@@ -74,7 +75,7 @@ const fn scenario(number: u32, name: &'static str, needs: Access, run: Run) -> S
     Scenario { number, name, needs, run }
 }
 
-static SCENARIOS: [Scenario; 28] = [
+static SCENARIOS: [Scenario; 29] = [
     scenario(1, "create", Api, |stage| Box::pin(create::run(stage))),
     scenario(2, "scale", Api, |stage| Box::pin(scale::run(stage))),
     scenario(3, "roll", Api, |stage| Box::pin(roll::run(stage))),
@@ -103,6 +104,7 @@ static SCENARIOS: [Scenario; 28] = [
     scenario(26, "emergencies", Api, |stage| Box::pin(emergencies::run(stage))),
     scenario(27, "kubectl-scale", Api, |stage| Box::pin(scale_subresource::run(stage))),
     scenario(28, "rejected-pods", Api, |stage| Box::pin(rejected_pods::run(stage))),
+    scenario(29, "tenants", Machines, |stage| Box::pin(tenants::run(stage))),
 ];
 
 /// Runs only on request, for as long as requested.
