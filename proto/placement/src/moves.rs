@@ -52,6 +52,11 @@ pub type Leaders = BTreeMap<PartitionId, NodeId>;
 /// The replicas of a partition with at least this size are balanced by their bytes, and others by their number.
 pub const LARGE_PARTITION_BYTES: u64 = 64 << 20;
 
+/// The bytes of a partition that count for the balance: all of a large one, and none of another.
+pub(crate) fn large_bytes(bytes: u64) -> u64 {
+    if bytes >= LARGE_PARTITION_BYTES { bytes } else { 0 }
+}
+
 /// The optional moves that a plan may contain, and what they depend on besides the map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {

@@ -106,7 +106,7 @@ pub(super) fn overloading(
     model: &CostModel<'_>,
 ) -> BTreeSet<PartitionId> {
     let (before, after) = (model.utilisation(current), model.utilisation(planned));
-    let ceiling = CALM.max(model.mean_utilisation(current) * (1.0 + TOLERANCE));
+    let ceiling = CALM.max(model.mean_utilisation(current, &model.weights(current)) * (1.0 + TOLERANCE));
     let is_overloaded = |node| after[node] > ceiling.max(before[node] * (1.0 + TOLERANCE / 2.0));
     let harms = |partition: &&DraftPartition| {
         let leader = partition.replicas.first().filter(|leader| partition.before.first() != Some(leader));
@@ -135,11 +135,7 @@ fn place<'a>(mut draft: Draft<'a>, model: &CostModel<'_>) -> Draft<'a> {
 }
 
 fn search(draft: &mut Draft<'_>, model: &CostModel<'_>, weights: &[Weight], steps: Steps) {
-    let followers = |partition: &DraftPartition| partition.replicas.len().saturating_sub(1) as f64;
-    let all = draft.partitions.iter().zip(weights);
-    let total: f64 =
-        all.map(|(partition, weight)| weight.leader + weight.follower * followers(partition)).sum();
-    let mean = total / draft.nodes.available.iter().map(|node| model.capacity[node]).sum::<f64>();
+    let mean = model.mean_utilisation(draft, weights);
     let margin = mean * (TOLERANCE + model.sampling_error());
     even_out(draft, Goal { weights, capacity: &model.capacity, margin, floor: mean, steps });
 }

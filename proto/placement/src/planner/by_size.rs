@@ -9,7 +9,7 @@ use super::rebalancer::{Cluster, Plan, Split};
 use super::search::{Goal, Steps, Weight, even_out, weigh};
 use crate::bucket::Bucket;
 use crate::id::TableId;
-use crate::moves::LARGE_PARTITION_BYTES;
+use crate::moves::{LARGE_PARTITION_BYTES, large_bytes};
 
 /// A larger partition is split. A replica is copied as a whole, which takes about a minute for this size.
 pub const MAX_PARTITION_BYTES: u64 = 8 << 30;
@@ -74,9 +74,7 @@ pub(super) fn first_steps(cluster: &Cluster<'_>, layout: &Draft<'_>) -> Plan {
 }
 
 fn weights(draft: &Draft<'_>) -> Vec<Weight> {
-    let large =
-        |partition: &DraftPartition| Some(partition.bytes).filter(|bytes| *bytes >= LARGE_PARTITION_BYTES);
-    let bytes = draft.partitions.iter().map(|partition| large(partition).unwrap_or(0) as f64);
+    let bytes = draft.partitions.iter().map(|partition| large_bytes(partition.bytes) as f64);
     bytes.map(|bytes| Weight { leader: bytes, follower: bytes }).collect()
 }
 

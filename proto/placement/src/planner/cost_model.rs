@@ -60,9 +60,10 @@ impl<'a> CostModel<'a> {
             machines.push((members.iter().map(|(node, _)| *node).collect(), cores));
         }
         let mut model = Self { nodes, loads, capacity, used, machines, overhead: 0.0, seconds: 1.0 };
-        model.overhead = REPLICA_OVERHEAD * model.total(draft) / nodes.available.iter().count() as f64;
+        model.overhead =
+            REPLICA_OVERHEAD * total(draft, &model.weights(draft)) / nodes.available.iter().count() as f64;
         let used: f64 = nodes.available.iter().map(|node| model.used[node]).sum();
-        let work = Some(model.total(draft)).filter(|work| *work > 0.0 && used > 0.0)?;
+        let work = Some(total(draft, &model.weights(draft))).filter(|work| *work > 0.0 && used > 0.0)?;
         model.seconds = (used / work).min(MAX_READ_SECONDS);
         Some(model)
     }
@@ -105,8 +106,8 @@ impl<'a> CostModel<'a> {
     }
 
     /// The utilisation of all nodes together.
-    pub(super) fn mean_utilisation(&self, draft: &Draft<'_>) -> f64 {
-        self.total(draft) / self.nodes.available.iter().map(|node| self.capacity[node]).sum::<f64>()
+    pub(super) fn mean_utilisation(&self, draft: &Draft<'_>, weights: &[Weight]) -> f64 {
+        total(draft, weights) / self.nodes.available.iter().map(|node| self.capacity[node]).sum::<f64>()
     }
 
     /// The share of its capacity that a node really uses.
@@ -120,9 +121,10 @@ impl<'a> CostModel<'a> {
         let samples = per_second * LOAD_WINDOW_MS as f64 / 1_000.0;
         3.0 / (samples / self.nodes.available.iter().count() as f64).sqrt()
     }
+}
 
-    fn total(&self, draft: &Draft<'_>) -> f64 {
-        let sums = weigh(draft, &self.weights(draft));
-        self.nodes.available.iter().map(|node| sums[node]).sum()
-    }
+/// The weight on all available nodes.
+fn total(draft: &Draft<'_>, weights: &[Weight]) -> f64 {
+    let sums = weigh(draft, weights);
+    draft.nodes.available.iter().map(|node| sums[node]).sum()
 }

@@ -26,10 +26,7 @@ pub(super) fn describe(cluster: &Cluster<'_>, draft: &Draft<'_>, model: Option<&
             && model.is_some_and(|model| model.weight(partition).leader > 0.0)
     };
     let fits = |partition: &DraftPartition, to: NodeIndex| {
-        partition.replicas.iter().any(|from| {
-            let others: Vec<_> = partition.replicas.iter().copied().filter(|node| node != from).collect();
-            nodes.crowding(to, &others) <= nodes.crowding(*from, &others)
-        })
+        partition.replicas.iter().any(|from| nodes.keeps_separation(&partition.replicas, *from, to))
     };
     let mut needy = draft
         .partitions

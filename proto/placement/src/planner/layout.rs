@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::nodes::{Crowding, NodeIndex, NodeSet, Nodes, PerNode};
 use crate::id::{PartitionId, TableId};
 use crate::map::{PartitionMap, Replica};
-use crate::moves::{LARGE_PARTITION_BYTES, Leaders, Move, Policy};
+use crate::moves::{Leaders, Move, Policy, large_bytes};
 
 /// All partitions, and the load of each node after the plan.
 pub(super) struct Layout<'a> {
@@ -71,9 +71,7 @@ impl<'a> Layout<'a> {
                 leader: leader.filter(|leader| replica_nodes.contains(leader)),
                 before: replica_nodes.clone(),
                 after: replica_nodes,
-                large_bytes: Some(policy.bytes_of(partition.id))
-                    .filter(|bytes| *bytes >= LARGE_PARTITION_BYTES)
-                    .unwrap_or(0),
+                large_bytes: large_bytes(policy.bytes_of(partition.id)),
                 is_pinned: policy.pinned.contains(&partition.id),
             });
         }

@@ -93,6 +93,12 @@ impl Nodes {
         (shared(&self.hosts), shared(&self.zones))
     }
 
+    /// Whether these replicas share no more hosts and zones after one of them has moved.
+    pub(super) fn keeps_separation(&self, replicas: &[NodeIndex], from: NodeIndex, to: NodeIndex) -> bool {
+        let others: Vec<_> = replicas.iter().copied().filter(|node| *node != from).collect();
+        self.crowding(to, &others) <= self.crowding(from, &others)
+    }
+
     /// The available nodes that share the fewest hosts and zones with `rest`.
     pub(super) fn least_crowded(&self, rest: &[NodeIndex]) -> NodeSet {
         let mut free = self.available.clone();

@@ -166,7 +166,8 @@ impl Search<'_> {
             };
             let is_planned = step.replaced.is_some_and(|node| !held.before.contains(&node));
             let rank = (gain, is_planned, step.replaced.map_or(0, |node| self.replicas[node]));
-            if best.is_none_or(|(best, _)| rank > best) && self.keeps_separation(held, step) {
+            let keeps_separation = |from| self.nodes.keeps_separation(&held.replicas, from, step.to);
+            if best.is_none_or(|(best, _)| rank > best) && step.replaced.is_none_or(keeps_separation) {
                 best = Some((rank, step));
             }
         }
@@ -191,13 +192,6 @@ impl Search<'_> {
         };
         let third = step.replaced.filter(|node| *node != giver).map_or(0.0, |node| change(node, -follower));
         Some(-change(giver, -relief) - change(step.to, burden) - third).filter(|gain| *gain > 0.0)
-    }
-
-    fn keeps_separation(&self, partition: &DraftPartition, step: Step) -> bool {
-        step.replaced.is_none_or(|from| {
-            let others: Vec<_> = partition.replicas.iter().copied().filter(|node| *node != from).collect();
-            self.nodes.crowding(step.to, &others) <= self.nodes.crowding(from, &others)
-        })
     }
 
     fn apply(&mut self, Step { partition: at, to, replaced, leads }: Step) {

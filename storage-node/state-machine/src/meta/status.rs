@@ -294,15 +294,15 @@ fn summary(state: &MetaState, status: &StatusResponse) -> String {
         status.problems.iter().partition(|problem| problem.severity() == Severity::Info);
     let mut parts: Vec<String> = severe.into_iter().map(|problem| problem.message.clone()).collect();
     if status.active_moves > 0 {
-        parts.push(count(status.active_moves, "active move"));
+        parts.push(units::counted(status.active_moves, "active move"));
     } else if !status.balanced {
         parts.push("not balanced".to_owned());
     }
     let holds = format!(
         "{}, {}, {}",
-        count(status.nodes.len() as u64, "node"),
-        count(status.tables, "table"),
-        count(status.partitions, "partition")
+        units::counted(status.nodes.len(), "node"),
+        units::counted(status.tables, "table"),
+        units::counted(status.partitions, "partition")
     );
     if parts.is_empty() {
         let notes = notes.into_iter().map(|problem| problem.message.clone());
@@ -314,10 +314,6 @@ fn summary(state: &MetaState, status: &StatusResponse) -> String {
         let first = letters.next().map(|letter| letter.to_uppercase().to_string()).unwrap_or_default();
         format!("{first}{}; {holds}.", letters.as_str())
     }
-}
-
-fn count(number: u64, what: &str) -> String {
-    if number == 1 { format!("1 {what}") } else { format!("{number} {what}s") }
 }
 
 #[cfg(test)]
