@@ -33,6 +33,22 @@ pub(super) struct RebalancingState {
     last_failure: Option<MoveId>,
 }
 
+impl RebalancingState {
+    /// Whether the moves of the current plan may start. `failure` is the newest move that has not succeeded.
+    fn may_move(&mut self, plan: &Plan, failure: Option<MoveId>, now: Instant) -> bool {
+        let has_failed = std::mem::replace(&mut self.last_failure, failure) != failure && failure.is_some();
+        self.next_moves = match self.next_moves {
+            _ if plan.is_balanced() => None,
+            Some(_) if has_failed => Some(now + FAILURE_BACKOFF),
+            // A split is made for its moves, and the rebalancer has waited before it.
+            _ if !plan.splits.is_empty() => Some(now),
+            Some(next) => Some(next),
+            None => Some(now + SETTLE_TIME),
+        };
+        self.next_moves.is_some_and(|next| now >= next)
+    }
+}
+
 impl Scheduler {
     /// Returns whether it has started anything.
     pub(super) async fn rebalance(&mut self, state: &Arc<MetaState>) -> bool {
@@ -40,21 +56,12 @@ impl Scheduler {
             return false;
         }
         let Some(plan) = self.plan_if_due(state).await else { return false };
-        let (own, now) = (&mut self.rebalancing, clock::now());
         let failure =
             state.ended_moves().find(|record| record.stage != MoveStage::Done).map(|record| record.id);
-        let has_failed = std::mem::replace(&mut own.last_failure, failure) != failure && failure.is_some();
-        own.next_moves = match own.next_moves {
-            _ if plan.is_balanced() => None,
-            Some(_) if has_failed => Some(now + FAILURE_BACKOFF),
-            Some(next) if plan.splits.is_empty() => Some(next),
-            // A split is made for its moves, and the rebalancer has waited before it.
-            _ if !plan.splits.is_empty() => Some(now),
-            _ => Some(now + SETTLE_TIME),
-        };
+        let may_move = self.rebalancing.may_move(&plan, failure, clock::now());
         let mut commands = rebalancing::reshapes(state, &plan);
         commands.retain(|command| !matches!(command, Command::StartMerge(_)) || !self.merges.is_paused());
-        if self.planner.mode() == RebalanceMode::Auto && own.next_moves.is_some_and(|next| now >= next) {
+        if self.planner.mode() == RebalanceMode::Auto && may_move {
             let moves = rebalancing::next_moves(state, &self.meta.view().observed(), &plan);
             commands.extend(moves.map(Command::StartMoves));
         }
@@ -75,5 +82,27 @@ impl Scheduler {
         self.rebalancing.next_plan =
             Some(clock::now() + PLAN_INTERVAL.max(started.elapsed() * PLAN_PAUSE_FACTOR));
         Some(plan)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moves_wait_for_the_cluster_to_settle_and_after_each_failure() {
+        let (mut state, start) = (RebalancingState::default(), clock::now());
+        let (balanced, unbalanced) = (Plan::default(), Plan { is_waiting: true, ..Plan::default() });
+        let mut may_move = |plan, failure: Option<u64>, seconds| {
+            state.may_move(plan, failure.map(MoveId), start + Duration::from_secs(seconds))
+        };
+        assert!(!may_move(&unbalanced, None, 0));
+        assert!(may_move(&unbalanced, None, 10));
+        assert!(!may_move(&unbalanced, Some(1), 20));
+        assert!(!may_move(&unbalanced, Some(1), 79));
+        assert!(may_move(&unbalanced, Some(1), 80));
+        assert!(!may_move(&balanced, Some(1), 90));
+        assert!(!may_move(&unbalanced, Some(1), 100));
+        assert!(may_move(&unbalanced, Some(1), 110));
     }
 }
