@@ -42,7 +42,11 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.record_since("replacement of the CA between nodes", began);
     ensure!(stage.pod_uids("orders").await? == before, "new certificates restarted nodes");
 
+    let restarted = stage.pod("orders-main-1").await?.metadata.uid;
     stage.delete::<Pod>("orders-main-1").await?;
+    // The scheduler ignores a terminating pod, and could place the new one on the machine with its volume.
+    pods::await_replacement(&stage.kube.client, &stage.namespace, "orders-main-1", restarted.as_deref())
+        .await?;
     let pools = json!({ "pools": samples::cluster("orders", 4).spec.pools });
     stage.patch::<KVCluster>("orders", &json!({ "spec": pools })).await?;
     stage.await_settled("orders").await?;
