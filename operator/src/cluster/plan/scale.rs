@@ -39,11 +39,14 @@ pub(super) fn scale_up(intent: &Intent, observed: &Observed) -> Vec<Step> {
     for pool in &intent.pools {
         let from = observed.sets.get(&pool.name).map(|set| set.replicas);
         if from.is_none_or(|from| from < pool.replicas)
-            && observed.overdue_pod(&pool.name).is_none()
+            && observed.missing_pod(&pool.name).is_none()
             && let Ok(switch) = admission::admit_next_pod(intent, observed, pool)
         {
             steps.extend(switch);
-            steps.push(Step::ScaleStatefulSet { pool: pool.name.clone(), from, to: pool.replicas });
+            // A `StatefulSet` creates several pods in any order. A quota could admit only a later one, and the
+            // gap could not be withdrawn.
+            let to = from.map_or(pool.replicas, |from| from + 1);
+            steps.push(Step::ScaleStatefulSet { pool: pool.name.clone(), from, to });
         }
     }
     steps
