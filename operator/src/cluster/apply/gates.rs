@@ -71,6 +71,9 @@ impl Executor<'_> {
     /// no node has the name of its pod. The second check is needed because the label may be
     /// outdated.
     pub(super) async fn check_claim_unused(&self, claim: &str, node: Option<NodeId>) -> StepResult {
+        if !self.found.observed.was_created() {
+            return Ok(());
+        }
         let pod = claim.strip_prefix(names::DATA).and_then(|rest| rest.strip_prefix('-')).unwrap_or(claim);
         self.check_pod_unused(pod, node).await
     }

@@ -109,6 +109,9 @@ fn bootstrap(intent: &Intent, observed: &Observed) -> Decision {
             false => Decision::Act(restarts),
         };
     }
+    if let Some(decision) = super::spread::move_unused_pod(intent, observed) {
+        return decision;
+    }
     match observed.pod(&first) {
         Some(pod) if pod.identity == Identity::NoCluster => {
             Decision::Act(vec![Step::Init { pod: pod.name.clone() }])

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crds::cluster::RebalanceMode;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Machine, Observed, Pod};
+use crate::cluster::observed::{Claim, Identity, Machine, Observed, Pod};
 use crate::dataplane::ClusterView;
 
-use super::{Step, roll};
+use super::{Decision, Gate, Step, roll};
 
 /// The number of free machines that are recorded when a pod is moved.
 const MAX_MACHINES_PER_TRY: usize = 10;
@@ -58,6 +58,37 @@ pub(super) fn move_pod(intent: &Intent, observed: &Observed, view: &ClusterView)
         tried: with_tried(observed, &pod.seat.pool, better),
     };
     Some(roll::transfer_leaders(view, pod).into_iter().chain([restart]).collect())
+}
+
+/// Spreads the pods of a cluster that does not exist yet. The scheduler may have placed one while another was
+/// being replaced. Its volume would keep it there for good, but is still empty.
+pub(super) fn move_unused_pod(intent: &Intent, observed: &Observed) -> Option<Decision> {
+    let shared = untried(observed, shared_pods(intent, observed));
+    let moved = shared.iter().filter(|shared| shared.pod.problem.is_empty()).find_map(|shared| {
+        let is_empty = |claim: &&Claim| !claim.first && claim.cluster == Some(intent.uid);
+        let claim = observed.claim(&shared.pod.seat).filter(is_empty)?;
+        claim.machines.is_some().then_some((shared, claim))
+    });
+    let Some((SharedPod { pod, better, .. }, claim)) = moved else {
+        let deleted = observed
+            .claims
+            .iter()
+            .find(|claim| claim.deleting && observed.pod(&claim.seat).is_some_and(|pod| pod.deleting))?;
+        return Some(Decision::Wait(format!("claim {} is being deleted", deleted.name)));
+    };
+    if pod.identity != Identity::NoCluster {
+        return Some(Decision::Wait(format!("{} does not respond yet", pod.name)));
+    }
+    Some(Decision::Act(vec![
+        Step::DeleteClaim { claim: claim.name.clone(), uid: claim.uid.clone(), node: None, unchecked: false },
+        Step::MovePod {
+            pod: pod.name.clone(),
+            uid: pod.uid.clone(),
+            gate: Gate::NotInCluster,
+            pool: pod.seat.pool.clone(),
+            tried: with_tried(observed, &pod.seat.pool, better),
+        },
+    ]))
 }
 
 /// Clears the record of tried machines once a pod runs on one of them, or all pods are spread.

@@ -1,7 +1,9 @@
 //! Lost machines and shared machines. Every state must lead to a healthy cluster, or to a message
 //! that says what a person must do, and then nothing may change any more.
 
-use super::world::World;
+use std::collections::BTreeSet;
+
+use super::world::{World, intent};
 use crate::cluster::plan::{Step, shared_machine};
 use crate::cluster::windows::{Window, Windows};
 
@@ -67,6 +69,24 @@ fn every_lost_machine_leads_to_a_healthy_cluster_or_to_a_clear_message() {
         assert!(is_healthy(&world) || is_explained, "{name}:\n{steps}");
         let added = count(&steps, "for a temporary node");
         assert!(added <= 1, "{name}:\n{steps}");
+    }
+}
+
+#[test]
+fn a_new_cluster_is_not_created_on_volumes_that_share_a_machine() {
+    for is_full in [false, true] {
+        let mut world = World::new(intent(3));
+        world.observed.machines.retain(|name, _| name.as_str() <= "m3");
+        world.full.insert("m3".to_owned());
+        world.bind_volumes();
+        world.run_until(100, |step| matches!(step, Step::DeleteClaim { .. }));
+        if !is_full {
+            world.full.clear();
+        }
+        let steps = pass_time(&mut world);
+        assert!(is_healthy(&world), "{steps}");
+        let machines: BTreeSet<_> = world.observed.pods.iter().map(|pod| &pod.machine).collect();
+        assert_eq!(machines.len(), if is_full { 2 } else { 3 }, "{steps}");
     }
 }
 
