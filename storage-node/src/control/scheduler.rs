@@ -166,7 +166,13 @@ impl Scheduler {
             .retain(|(id, stage), _| state.move_record(*id).is_some_and(|record| record.stage == *stage));
         let mut steps = Vec::new();
         for record in &records {
-            steps.push(self.advance_move(state, record, known.leader(record.partition()), &alive, &gone));
+            steps.push(self.advance_move(
+                (state, view),
+                record,
+                known.leader(record.partition()),
+                &alive,
+                &gone,
+            ));
         }
         let results: Vec<_> = stream::iter(steps).buffer_unordered(MAX_CONCURRENT_STEPS).collect().await;
         for (record, was_requested) in results {
@@ -180,7 +186,7 @@ impl Scheduler {
     /// Decides and executes the next step of a move.
     async fn advance_move<'a>(
         &self,
-        state: &MetaState,
+        (state, view): (&MetaState, &ClusterView),
         record: &'a MoveRecord,
         leader: Option<NodeId>,
         alive: &BTreeSet<NodeId>,
@@ -192,7 +198,8 @@ impl Scheduler {
         };
         let attempts = self.attempts.get(&(record.id, record.stage)).copied().unwrap_or(0);
         let observed = Observed { group: group.as_ref(), alive, gone, attempts };
-        let step = moves::next_step(state, record, &observed, &self.policy);
+        let step = moves::damaged_successor(state, view.reports(), record)
+            .unwrap_or_else(|| moves::next_step(state, record, &observed, &self.policy));
         let configuration = group.as_ref().and_then(|group| group.configuration);
         (record, self.execute(record, &step, leader, configuration).await)
     }

@@ -60,6 +60,16 @@ pub(super) fn details(state: &MetaState, reports: &Reports, problem: &Problem) -
     }
 }
 
+/// The damaged replicas. They may have stopped, and wait for their repair or replacement.
+pub(super) fn damaged_replicas<'a>(
+    state: &'a MetaState,
+    reports: &'a Reports,
+) -> impl Iterator<Item = (PartitionId, NodeId)> {
+    damaged_nodes(state, reports).flat_map(|(node, damage)| {
+        damage.replicas.iter().map(move |replica| (PartitionId(replica.partition), node))
+    })
+}
+
 fn damaged_nodes<'a>(
     state: &'a MetaState,
     reports: &'a Reports,

@@ -43,6 +43,8 @@ use placement::{Move, NodeId, Partition, PartitionId, ReplicaId, Role};
 use proto::v1::meta_command::Command;
 use proto::v1::{AdvanceMove, ChangeReplicasRequest, GroupReport, LogId, MetaCommand, MoveStage};
 
+use super::damage::damaged_replicas;
+use super::reports::Reports;
 use super::state::{MetaState, MoveId, MoveRecord};
 use super::voter_change::{GroupView, LeaderStep, VoterChange};
 
@@ -212,6 +214,14 @@ pub fn next_step(
         }
     };
     decided.unwrap_or_else(|wait| wait)
+}
+
+/// The failure of a leader transfer to a damaged replica. It would wait as long as the replica is not repaired,
+/// and no further moves would start.
+pub fn damaged_successor(state: &MetaState, reports: &Reports, record: &MoveRecord) -> Option<Step> {
+    let Move::TransferLeader { partition, to, .. } = record.order else { return None };
+    let is_damaged = damaged_replicas(state, reports).any(|replica| replica == (partition, to));
+    is_damaged.then(|| Step::Fail(format!("the replica on {} is damaged", state.name_of(to))))
 }
 
 fn first_step(state: &MetaState, record: &MoveRecord) -> Step {

@@ -10,11 +10,11 @@ use proto::convert;
 use proto::v1::meta_command::Command;
 use proto::v1::{StartMerge, StartMoves, StartSplit};
 
-use super::disks;
 use super::reports::ObservedReports;
 use super::splits::{MAX_CONCURRENT_RESHAPES, max_partitions};
 use super::state::MetaState;
 use super::tables::MAX_PARTITIONS;
+use super::{damage, disks};
 
 /// A node that is unreachable may return soon, and then has its share again. The cluster is balanced without it
 /// after this time.
@@ -61,11 +61,12 @@ pub fn plan(
 pub fn policy(state: &MetaState, observed: &ObservedReports<'_>) -> Policy {
     let (map, alive) = (state.map(), observed.alive());
     let restored = map.partitions.values().filter(|partition| state.is_being_restored(partition.table));
+    let damaged = damage::damaged_replicas(state, observed.reports).map(|(partition, _)| partition);
     Policy {
         unreachable: map.nodes.keys().filter(|node| !alive.contains(node)).copied().collect(),
         full: disks::nodes_without_room(observed.reports, &alive),
         bytes: partition_bytes(map, observed),
-        pinned: restored.map(|partition| partition.id).collect(),
+        pinned: restored.map(|partition| partition.id).chain(damaged).collect(),
         ..Policy::default()
     }
 }
@@ -108,7 +109,10 @@ fn awaits_node(state: &MetaState, observed: &ObservedReports<'_>) -> bool {
 
 /// The size of each partition: the median of its replicas, which compact at different times. Right after a split
 /// or merge, it is estimated from the reports about the former partitions.
-fn partition_bytes(map: &PartitionMap, observed: &ObservedReports<'_>) -> BTreeMap<PartitionId, u64> {
+pub(super) fn partition_bytes(
+    map: &PartitionMap,
+    observed: &ObservedReports<'_>,
+) -> BTreeMap<PartitionId, u64> {
     let mut current: BTreeMap<PartitionId, Vec<u64>> = BTreeMap::new();
     let mut former: BTreeMap<TableId, Vec<(BucketRange, u64)>> = BTreeMap::new();
     for node in observed.alive() {

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use placement::{Leaders, Partition, place_table};
 use prost::Message as _;
 use proto::v1::{
-    AdvanceMove, BucketOperations, CreateTable, Descriptor, GroupReport, LoadSample, MoveStage, NodeList,
-    NodeState, RecordSplit, RegisterNode, ReportRequest,
+    AdvanceMove, BucketOperations, CreateTable, DamageReport, DamagedReplica, Descriptor, GroupReport,
+    LoadSample, MoveStage, NodeList, NodeState, RecordSplit, RegisterNode, ReportRequest,
 };
 
 use super::*;
 use crate::meta::leader_log::LeaderLog;
 use crate::meta::map_cache::{MapCache, apply_changes};
+use crate::meta::moves::{Step, damaged_successor};
 use crate::meta::problems::ProblemList;
 use crate::meta::reports::Reports;
 use crate::meta::status::{Responder, status};
@@ -211,6 +212,31 @@ fn three_nodes_with(bytes: u64) -> World {
     world.bytes_per_bucket = bytes / 64;
     world.settle();
     world
+}
+
+#[test]
+fn a_damaged_replica_gets_no_leader_and_blocks_no_moves() {
+    let mut world = World::new(3);
+    world.add_table("orders", 6, 64);
+    world.leaders.values_mut().for_each(|leader| *leader = node(1));
+    world.report();
+    let plan = world.plan();
+    let start = next_moves(&world.state, &world.observed(), &plan).unwrap();
+    let mut started = world.state.clone();
+    must(&mut started, Command::StartMoves(start));
+    let transfer = started.active_moves().find(|record| record.order.to() == Some(node(2))).unwrap();
+    assert_eq!(damaged_successor(&started, &world.reports, transfer), None);
+
+    let mut report = world.create_reports().remove(&node(2)).unwrap();
+    let damaged =
+        |partition: &PartitionId| DamagedReplica { partition: partition.0, ..DamagedReplica::default() };
+    report.damage = Some(DamageReport {
+        replicas: world.leaders.keys().map(damaged).collect(),
+        ..DamageReport::default()
+    });
+    world.reports.record(node(2), report, world.now_ms);
+    assert!(matches!(damaged_successor(&started, &world.reports, transfer), Some(Step::Fail(_))));
+    assert_eq!(world.plan().moves, []);
 }
 
 #[test]
