@@ -173,7 +173,7 @@ fix: prerequisites ## Format the code and apply clippy's suggestions
 .PHONY: bench
 bench: optimised ## Compare Trilith with etcd and Redis; needs Go
 	@bench/etcd.sh >/dev/null
-	@'$(OPTIMISED)/trilith-bench' compare $(ARGS)
+	@'$(OPTIMISED)/trilith-bench' compare --systems trilith,etcd --page .trilith/compare.md $(ARGS)
 	@'$(OPTIMISED)/trilith-bench' security --against-etcd
 	@$(MAKE) bench-protocols
 	@$(MAKE) bench-tables
@@ -186,7 +186,7 @@ compare: bench-prerequisites ## Compare Trilith with etcd, Redis, NATS and ZooKe
 	@bench/etcd.sh >/dev/null
 	@bench/nats.sh >/dev/null
 	@bench/zookeeper.sh >/dev/null
-	@'$(OPTIMISED)/trilith-bench' systems --commit "$$(git describe --always --dirty --exclude '*')" $(ARGS)
+	@'$(OPTIMISED)/trilith-bench' compare --commit "$$(git describe --always --dirty --exclude '*')" $(ARGS)
 
 # Arguments for the protocol benchmark, for example: make bench-protocols PROTOCOLS_ARGS=--quick
 PROTOCOLS_ARGS ?=

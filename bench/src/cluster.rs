@@ -3,6 +3,7 @@
 //! All have three nodes on loopback (Redis has one) and their data on the same disk. Their settings
 //! are the defaults, except for durability: every acknowledged write is synced.
 
+pub mod delay;
 pub mod etcd;
 pub mod http;
 pub mod nats;

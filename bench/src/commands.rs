@@ -3,10 +3,8 @@
 mod backups;
 mod clients;
 mod compare;
-mod failover;
 mod idle;
 mod indexes;
-mod large;
 mod load;
 mod node;
 mod noop;
@@ -15,15 +13,14 @@ mod restart;
 mod scaling;
 mod scans;
 mod security;
-mod speed;
 mod system;
-mod systems;
 mod tables;
 
 use std::{
     fs,
     io::Write as _,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use anyhow::Context as _;
@@ -42,10 +39,8 @@ use tempfile::TempDir;
 pub enum Command {
     /// Put load on a running cluster and print throughput and latency.
     Load(load::LoadArguments),
-    /// Compare Trilith with etcd and print one table with ratios.
-    Compare(compare::CompareArguments),
     /// Compare Trilith with etcd, Redis, NATS and ZooKeeper, and write a page with plots.
-    Systems(systems::SystemsArguments),
+    Compare(compare::CompareArguments),
     /// Compare the Redis protocol and REST with Redis, using redis-benchmark and wrk.
     Protocols(protocols::ProtocolsArguments),
     /// Compare the clients in all languages with bare gRPC stubs and with Redis clients.
@@ -66,8 +61,6 @@ pub enum Command {
     Security(security::SecurityArguments),
     /// Measure backups and restores beside `cp`, and how much they slow down puts.
     Backups(backups::BackupsArguments),
-    /// Kill the leader and measure the write outage, for Trilith and etcd.
-    Failover(failover::FailoverArguments),
     /// Grow a cluster with processor quotas from 3 to 9 nodes under load; needs root.
     Scaling(scaling::ScalingArguments),
     /// Run a no-op server, to measure the overhead of tonic itself.
@@ -80,7 +73,6 @@ impl Command {
         match self {
             Self::Load(arguments) => load::run(arguments).await,
             Self::Compare(arguments) => compare::run(arguments).await,
-            Self::Systems(arguments) => systems::run(arguments).await,
             Self::Protocols(arguments) => protocols::run(arguments).await,
             Self::Clients(arguments) => clients::run(arguments).await,
             Self::Node(arguments) => node::run(arguments).await,
@@ -91,7 +83,6 @@ impl Command {
             Self::Scans(arguments) => scans::run(arguments).await,
             Self::Security(arguments) => security::run(arguments).await,
             Self::Backups(arguments) => backups::run(arguments).await,
-            Self::Failover(arguments) => failover::run(arguments).await,
             Self::Scaling(arguments) => scaling::run(arguments).await,
             Self::Noop(arguments) => noop::run(arguments).await,
         }
@@ -119,6 +110,12 @@ pub struct Launcher {
     /// The number of nodes of Trilith.
     #[arg(skip = NODES)]
     pub nodes: usize,
+    /// The time that is added to each round trip between the nodes of Trilith and of etcd.
+    #[arg(skip)]
+    pub round_trip: Option<Duration>,
+    /// The memory limit of each node of Trilith.
+    #[arg(skip)]
+    pub memory: Option<&'static str>,
 }
 
 impl Launcher {
@@ -138,6 +135,8 @@ impl Launcher {
             restart,
             requires_security: self.requires_security,
             nodes: self.nodes,
+            round_trip: self.round_trip,
+            memory: self.memory,
         };
         Ok(RunningCluster { cluster: TrilithCluster::start(options).await?, folder })
     }
@@ -155,7 +154,7 @@ impl Launcher {
     ) -> Result<RunningCluster<EtcdCluster>, ClusterError> {
         let program = EtcdCluster::program(self.etcd.clone())?;
         let folder = fresh_folder(&self.work_dir, "etcd-")?;
-        let cluster = EtcdCluster::start(&program, folder.path(), certificates).await?;
+        let cluster = EtcdCluster::start(&program, folder.path(), certificates, self.round_trip).await?;
         Ok(RunningCluster { cluster, folder })
     }
 

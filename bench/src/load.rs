@@ -22,13 +22,15 @@ pub use keys::{Distribution, Keys};
 pub use latency::{Latencies, LatencySummary};
 pub use run::{LoadResult, run};
 pub use timeline::Timeline;
-pub use workload::Workload;
+pub use workload::{Read, Workload, Write};
 
 /// When operations start.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum LoadModel {
     /// As soon as the client has room in its window.
     Closed,
+    /// The same, after a random pause with this mean. Clients then do not act in step.
+    Pausing(Duration),
     /// At this many per second over all clients, at evenly spaced intended times.
     Open {
         /// Operations that should start in a second.

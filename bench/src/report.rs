@@ -3,7 +3,7 @@
 
 pub mod machine;
 pub mod metric;
-pub mod systems;
+pub mod plot;
 pub mod table;
 
 use serde::{Deserialize, Serialize};

@@ -67,24 +67,59 @@ pub enum TargetError {
     /// The stream ended while operations were in flight.
     #[error("the stream ended")]
     StreamEnded,
+    /// The client of this system cannot send the operation.
+    #[error("this target does not support the operation")]
+    Unsupported,
     /// The response does not match the request.
     #[error("unexpected response: {0}")]
     Unexpected(&'static str),
 }
 
-/// One operation on one key.
+/// One operation. All targets support puts and gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     /// Writes a value.
-    Put { key: Bytes, value: Bytes },
+    Put {
+        key: Bytes,
+        value: Bytes,
+    },
     /// Reads a key, linearizably.
-    Get { key: Bytes },
+    Get {
+        key: Bytes,
+    },
+    /// Reads a key, and then writes it, as in workload F of YCSB.
+    ReadModifyWrite {
+        key: Bytes,
+        value: Bytes,
+    },
+    Delete {
+        key: Bytes,
+    },
+    /// Reads up to `limit` items from this key on. `end` is excluded; empty: the range has no end.
+    Range {
+        key: Bytes,
+        end: Bytes,
+        limit: u64,
+    },
 }
 
 impl Operation {
     pub fn key(&self) -> &Bytes {
         match self {
-            Self::Put { key, .. } | Self::Get { key } => key,
+            Self::Put { key, .. }
+            | Self::Get { key }
+            | Self::ReadModifyWrite { key, .. }
+            | Self::Delete { key }
+            | Self::Range { key, .. } => key,
+        }
+    }
+
+    /// The key of a put or a get, and the value of a put.
+    pub fn into_put_or_get(self) -> Result<(Bytes, Option<Bytes>), TargetError> {
+        match self {
+            Self::Put { key, value } => Ok((key, Some(value))),
+            Self::Get { key } => Ok((key, None)),
+            _ => Err(TargetError::Unsupported),
         }
     }
 }

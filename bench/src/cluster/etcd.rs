@@ -9,7 +9,9 @@ use std::{
 use trilith_client::Tls;
 
 use super::{
-    ClusterError, NODES, Process, Servers, SingleLeaderCluster, find_program, free_ports,
+    ClusterError, NODES, Process, Servers, SingleLeaderCluster,
+    delay::DelayProxy,
+    find_program, free_ports,
     http::{self, metric},
     tools_folder, wait_until,
 };
@@ -23,6 +25,7 @@ pub struct EtcdCluster {
     servers: Servers,
     /// What its clients need.
     pub access: EtcdAccess,
+    _proxies: Vec<DelayProxy>,
 }
 
 impl EtcdCluster {
@@ -36,20 +39,26 @@ impl EtcdCluster {
     /// each of them knows a leader.
     ///
     /// With `certificates`, a folder with `ca.crt`, `tls.crt` and `tls.key`, the cluster requires TLS
-    /// and a user.
+    /// and a user. `round_trip` is added between the members.
     pub async fn start(
         program: &Path,
         folder: &Path,
         certificates: Option<&Path>,
+        round_trip: Option<Duration>,
     ) -> Result<Self, ClusterError> {
         let mut client_ports = free_ports(2 * NODES)?;
         let peer_ports = client_ports.split_off(NODES);
         let scheme = if certificates.is_some() { "https" } else { "http" };
         let security_flags = certificates.map(security_flags).unwrap_or_default();
+        let proxies = peer_ports.iter().filter_map(|port| Some(DelayProxy::start(*port, round_trip?)));
+        let proxies: Vec<DelayProxy> = proxies.collect::<Result<_, _>>()?;
+        let advertised = |number: usize, port: u16| {
+            format!("{scheme}://127.0.0.1:{}", proxies.get(number).map_or(port, |proxy| proxy.port))
+        };
         let initial: Vec<String> = peer_ports
             .iter()
             .enumerate()
-            .map(|(number, port)| format!("etcd-{number}={scheme}://127.0.0.1:{port}"))
+            .map(|(number, port)| format!("etcd-{number}={}", advertised(number, *port)))
             .collect();
         let initial = initial.join(",");
         let mut members = Vec::with_capacity(NODES);
@@ -59,7 +68,7 @@ impl EtcdCluster {
             fs::create_dir_all(&data)
                 .map_err(ClusterError::io(format!("cannot create {}", data.display())))?;
             let client = format!("{scheme}://127.0.0.1:{client}");
-            let peer = format!("{scheme}://127.0.0.1:{peer}");
+            let (advertised, peer) = (advertised(number, *peer), format!("{scheme}://127.0.0.1:{peer}"));
             let data = data.to_string_lossy().into_owned();
             // All other flags keep etcd's defaults. The storage quota does not: etcd keeps old
             // revisions, and large values would fill the default of 2 GiB within one run.
@@ -70,7 +79,7 @@ impl EtcdCluster {
                 ("--listen-client-urls", &client),
                 ("--advertise-client-urls", &client),
                 ("--listen-peer-urls", &peer),
-                ("--initial-advertise-peer-urls", &peer),
+                ("--initial-advertise-peer-urls", &advertised),
                 ("--initial-cluster", &initial),
                 ("--quota-backend-bytes", &quota),
             ];
@@ -85,7 +94,8 @@ impl EtcdCluster {
             )?);
         }
         let access = EtcdAccess::anonymous(certificates.map(|folder| Tls::Ca(folder.join("ca.crt"))));
-        let mut cluster = Self { servers: Servers { processes: members, ports: client_ports }, access };
+        let mut cluster =
+            Self { servers: Servers { processes: members, ports: client_ports }, access, _proxies: proxies };
         cluster.wait_for_leader().await?;
         if certificates.is_some() {
             cluster.access = cluster.access.require_user(&cluster.servers.first_endpoint()).await?;

@@ -162,12 +162,19 @@ impl Usage {
 }
 
 /// CPU time used on this machine since its start, including time used by other virtual machines on
-/// the same processors.
+/// the same processors. Threads of the kernel do not count: they mostly write the data of the load.
 pub fn machine_cpu_seconds() -> Result<f64, ClusterError> {
     let stat = fs::read_to_string("/proc/stat").map_err(ClusterError::io("cannot read /proc/stat"))?;
     let busy = busy_ticks(&stat);
-    busy.map(|ticks| ticks / TICKS_PER_SECOND)
+    busy.map(|ticks| (ticks - kernel_thread_ticks()) / TICKS_PER_SECOND)
         .ok_or_else(|| ClusterError::Unexpected("cannot parse /proc/stat".to_owned()))
+}
+
+/// The time of the children of `kthreadd`. A container does not see them.
+fn kernel_thread_ticks() -> f64 {
+    let read = |file: &str| fs::read_to_string(format!("/proc/{file}")).unwrap_or_default();
+    let threads = if read("2/comm") == "kthreadd\n" { read("2/task/2/children") } else { String::new() };
+    threads.split_whitespace().filter_map(|id| cpu_ticks(&read(&format!("{id}/stat")))).sum()
 }
 
 /// The average CPU usage of these processes over a time, in cores: 0.5 is half of one core.

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -19,7 +20,9 @@ use tonic::transport::Channel;
 use trilith_client::{Client, Credentials, Options, Tls};
 
 use super::{
-    ClusterError, find_program,
+    ClusterError,
+    delay::DelayProxy,
+    find_program,
     http::{self, metric},
     process::{Process, send_signal},
     wait_until,
@@ -46,6 +49,10 @@ pub struct TrilithOptions {
     pub requires_security: bool,
     /// The number of nodes.
     pub nodes: usize,
+    /// The time that is added to each round trip between nodes.
+    pub round_trip: Option<Duration>,
+    /// The memory limit of each node.
+    pub memory: Option<&'static str>,
 }
 
 /// A running Trilith cluster.
@@ -53,6 +60,35 @@ pub struct TrilithOptions {
 pub struct TrilithCluster {
     dev: Process,
     options: TrilithOptions,
+    _proxies: Vec<DelayProxy>,
+}
+
+impl TrilithOptions {
+    fn port(&self, base: u16, node: usize) -> u16 {
+        base + self.port_offset + 10 * node as u16
+    }
+
+    /// The program to start. `trilith dev` passes no settings to single nodes, but starts the `trilith-node`
+    /// beside it. So for such settings it is copied beside a script that adds them.
+    fn program_with_settings(&self, proxies: &[DelayProxy]) -> std::io::Result<PathBuf> {
+        if proxies.is_empty() && self.memory.is_none() {
+            return Ok(self.program.clone());
+        }
+        let node = std::path::absolute(self.program.with_file_name("trilith-node"))?;
+        let mut script = vec!["#!/bin/sh".to_owned()];
+        script.extend(self.memory.map(|memory| format!("export TRILITH_MEMORY={memory}")));
+        script.extend(proxies.iter().zip(1..).map(|(DelayProxy { port, .. }, number)| {
+            format!(
+                "case $* in *'--name node-{number} '*) export TRILITH_ADVERTISE_PEER=127.0.0.1:{port} ;; esac"
+            )
+        }));
+        script.push(format!("exec '{}' \"$@\"\n", node.display()));
+        let (program, wrapper) = (self.folder.join("trilith"), self.folder.join("trilith-node"));
+        fs::write(&wrapper, script.join("\n"))?;
+        fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755))?;
+        fs::copy(&self.program, &program)?;
+        Ok(program)
+    }
 }
 
 impl TrilithCluster {
@@ -82,7 +118,12 @@ impl TrilithCluster {
             arguments.push("--security=required".to_owned());
         }
         let log = folder.join("dev.log");
-        let mut dev = Process::start("trilith dev", &options.program, arguments, log, true)?;
+        let proxies = (0..options.nodes)
+            .filter_map(|node| Some(DelayProxy::start(options.port(7401, node), options.round_trip?)));
+        let proxies: Vec<DelayProxy> = proxies.collect::<Result<_, _>>()?;
+        let program =
+            options.program_with_settings(&proxies).map_err(ClusterError::io("cannot copy trilith"))?;
+        let mut dev = Process::start("trilith dev", &program, arguments, log, true)?;
         let output = dev
             .take_output()
             .ok_or_else(|| ClusterError::Unexpected("trilith dev has no output".to_owned()))?;
@@ -109,7 +150,7 @@ impl TrilithCluster {
         }
         // Keep reading the output. Otherwise `trilith dev` blocks once the pipe is full.
         tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
-        Ok(Self { dev, options })
+        Ok(Self { dev, options, _proxies: proxies })
     }
 
     /// The gRPC address of each node.
@@ -289,8 +330,7 @@ impl TrilithCluster {
     }
 
     fn address(&self, port: u16, node: usize) -> String {
-        let port = u32::from(port) + u32::from(self.options.port_offset) + 10 * node as u32;
-        format!("127.0.0.1:{port}")
+        format!("127.0.0.1:{}", self.options.port(port, node))
     }
 }
 

@@ -18,6 +18,11 @@ pub trait UnderTest: Sized {
     /// The endpoints to which clients send requests, so that no node has to forward them.
     fn load_endpoints(&self) -> impl Future<Output = ClusterResult<Vec<String>>>;
 
+    /// Creates a table. Systems without tables have one key space, and do nothing.
+    fn add_table(&self, _name: &str, _partitions: u32) -> impl Future<Output = ClusterResult<()>> {
+        async { Ok(()) }
+    }
+
     /// The number of log syncs on all nodes since the start, or `None` if the system does not
     /// report it.
     fn total_log_syncs(&self) -> impl Future<Output = ClusterResult<Option<f64>>>;
@@ -51,6 +56,10 @@ impl UnderTest for TrilithCluster {
     async fn load_endpoints(&self) -> ClusterResult<Vec<String>> {
         self.wait_for_leaders("default").await?;
         Ok(self.endpoints())
+    }
+
+    async fn add_table(&self, name: &str, partitions: u32) -> ClusterResult<()> {
+        self.create_table(name, partitions).await
     }
 
     async fn total_log_syncs(&self) -> ClusterResult<Option<f64>> {

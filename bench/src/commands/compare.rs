@@ -1,146 +1,119 @@
-//! `trilith-bench compare`: compares Trilith with etcd and prints one table.
+//! `trilith-bench compare`: compares Trilith with other systems on one machine, and writes a page.
+//!
+//! ```text
+//!   sections ──▶ run: one system at a time, in rounds ──▶ results ──▶ page
+//! ```
+//!
+//! The results are written after every run, so an interruption loses at most one. The page is generated from
+//! them alone.
 
-use std::time::Duration;
+mod outages;
+mod page;
+mod results;
+mod run;
+mod sections;
 
-use anyhow::bail;
-use bench::report::{Machine, Metric, Report};
+use std::{path::PathBuf, time::Duration};
 
-use super::{
-    Launcher, ReportFiles, failover, idle, large, progress, restart,
-    speed::{self, SpeedOptions},
-    system::DEFAULT_CONNECTIONS,
-};
+use anyhow::{bail, ensure};
+use bench::report::Machine;
 
-/// A part of the comparison.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Part {
-    /// Throughput and latency.
-    Speed,
-    /// The write outage after a leader is killed.
-    Failover,
-    /// The resource usage of idle tables.
-    Idle,
-    /// Random reads of many keys.
-    Large,
-    /// The restart time of a node with many keys.
-    Restart,
-}
+use self::{results::Results, run::Run, sections::Section};
+use super::{Launcher, print, progress, system::System, write};
 
 /// Flags of `compare`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  trilith-bench compare --markdown results.md --json results.json
   trilith-bench compare --quick
-  trilith-bench compare --only speed,failover --rounds 5")]
+  trilith-bench compare --only zones-10,ranges --systems trilith,etcd --page /tmp/compare.md
+  trilith-bench compare --only flood --add               # measure one section of the page again
+  trilith-bench compare --rounds 0 --add                 # generate the page from the raw results")]
 pub struct CompareArguments {
     #[command(flatten)]
     launcher: Launcher,
-    /// Run one short round with fewer keys, in about two minutes. This shows whether everything
-    /// works. The results are not precise enough to quote.
+    /// Run one short round with less data. This shows whether everything works, and is not precise.
     #[arg(long)]
     quick: bool,
-    /// Number of rounds. The table shows medians over them.
+    /// Number of rounds. The page shows medians over them. Default: 3, or 1 with --quick.
     #[arg(long)]
     rounds: Option<usize>,
-    /// Measured seconds per load.
-    #[arg(long)]
-    seconds: Option<u64>,
-    /// TCP connections in total, the same number for both systems.
-    #[arg(long, default_value_t = DEFAULT_CONNECTIONS)]
-    connections: usize,
-    /// Run only these parts, separated by commas.
+    /// Measure only these systems, separated by commas.
     #[arg(long, value_delimiter = ',')]
-    only: Vec<Part>,
-    #[command(flatten)]
-    files: ReportFiles,
+    systems: Vec<System>,
+    /// Run only these sections, separated by commas.
+    #[arg(long, value_delimiter = ',', value_name = "SECTIONS")]
+    only: Vec<String>,
+    /// Output file for the page. Plots and raw results go into a folder with the same name.
+    /// Default: docs/internals/benchmarks/compare.md, or .trilith/compare.md with --quick.
+    #[arg(long, value_name = "FILE")]
+    page: Option<PathBuf>,
+    /// Keep the existing results of the sections that are not measured again.
+    #[arg(long)]
+    add: bool,
+    /// Git commit of the Trilith build, shown on the page.
+    #[arg(long)]
+    commit: Option<String>,
 }
-
-/// The number and the length of the measurements.
-struct RunSettings {
-    rounds: usize,
-    seconds: u64,
-    warm_up: u64,
-    idle_seconds: u64,
-    many_keys: u64,
-}
-
-const FULL: RunSettings =
-    RunSettings { rounds: 3, seconds: 10, warm_up: 2, idle_seconds: 20, many_keys: 5_000_000 };
-const QUICK: RunSettings =
-    RunSettings { rounds: 1, seconds: 2, warm_up: 1, idle_seconds: 5, many_keys: 100_000 };
 
 /// Runs `compare`.
 pub async fn run(arguments: CompareArguments) -> anyhow::Result<()> {
-    let launcher = &arguments.launcher;
-    let settings = if arguments.quick { QUICK } else { FULL };
-    let rounds = arguments.rounds.unwrap_or(settings.rounds).max(1);
-    let mut report = Report {
-        baseline: "etcd".to_owned(),
-        machine: Machine::detect(&launcher.work_dir),
-        metrics: Vec::new(),
-        notes: vec![format!(
-            "Values are medians over {rounds} rounds. A ratio is Trilith divided by etcd: the median of the \
-             ratios within each round. Both systems run three nodes on this machine with their default \
-             durability."
-        )],
-        failures: Vec::new(),
+    let (default_rounds, default_page, sections) = match arguments.quick {
+        true => (1, ".trilith/compare.md", sections::all(Duration::from_secs(1), 10)),
+        false => (3, "docs/internals/benchmarks/compare.md", sections::all(Duration::from_secs(4), 1)),
     };
-    let selected = |part| arguments.only.is_empty() || arguments.only.contains(&part);
-    let duration = Duration::from_secs(arguments.seconds.unwrap_or(settings.seconds).max(1));
-    if selected(Part::Speed) {
-        let options = SpeedOptions {
-            rounds,
-            duration,
-            warm_up: Duration::from_secs(settings.warm_up),
-            connections: arguments.connections,
-        };
-        match speed::measure(launcher, options).await {
-            Ok(speed) => {
-                report.metrics.extend(speed.metrics);
-                report.notes.extend(speed.notes);
-                report.machine.versions = speed.versions;
+    let names: Vec<&str> = sections.iter().map(|section| section.name).collect();
+    if let Some(unknown) = arguments.only.iter().find(|name| !names.contains(&name.as_str())) {
+        bail!("there is no section {unknown:?}; the sections are {}", names.join(", "));
+    }
+    let page = arguments.page.clone().unwrap_or_else(|| default_page.into());
+    let folder = page.with_extension("");
+    let machine = Machine::detect(&arguments.launcher.work_dir);
+    let mut results = if arguments.add { Results::read(&folder, &machine)? } else { Results::new(machine) };
+    if let Some(commit) = &arguments.commit {
+        results.add_version(format!("Trilith of commit {commit}"));
+    }
+    let save = |results: &Results| {
+        results.write(&folder)?;
+        for (file, plot) in page::plots(&sections, results) {
+            write(&folder.join(file), &plot)?;
+        }
+        write(
+            &page,
+            &page::markdown(&sections, results, &folder.file_name().unwrap_or_default().to_string_lossy()),
+        )
+    };
+
+    let mut failures = Vec::new();
+    let is_selected = |section: &&Section| {
+        arguments.only.is_empty() || arguments.only.iter().any(|name| name == section.name)
+    };
+    for section in sections.iter().filter(is_selected) {
+        let mut systems = section.systems.to_vec();
+        systems.retain(|system| arguments.systems.is_empty() || arguments.systems.contains(system));
+        for round in 1..=arguments.rounds.unwrap_or(default_rounds) {
+            if round == 1 {
+                results.records.retain(|record| record.section != section.name);
             }
-            Err(error) => report.fail("speed", &error),
+            for &system in &systems {
+                match (Run { section, system, round }).measure(&arguments.launcher).await {
+                    Ok((version, records)) => {
+                        results.add_version(version);
+                        results.records.extend(records);
+                        save(&results)?;
+                    }
+                    Err(error) => {
+                        let failure = format!("{}, {system}: {error:#}", section.name);
+                        progress(&failure);
+                        failures.push(failure);
+                    }
+                }
+            }
+            let first = systems.len().min(1);
+            systems.rotate_left(first);
         }
     }
-    if selected(Part::Failover) {
-        let metrics = failover::measure(launcher, rounds).await.map(|metric| vec![metric]);
-        report.add("failover", metrics);
-    }
-    if selected(Part::Idle) {
-        let over = Duration::from_secs(settings.idle_seconds);
-        report.add("idle", idle::measure(launcher, idle::TABLES, over).await);
-    }
-    if selected(Part::Large) {
-        report.add("large", large::measure(launcher, settings.many_keys * 2, rounds, duration).await);
-    }
-    if selected(Part::Restart) {
-        report.add("restart", restart::measure(launcher, settings.many_keys, rounds).await);
-    }
-    arguments.files.write(&report)?;
-    if report.failures.is_empty() {
-        return Ok(());
-    }
-    bail!("{} parts of the comparison failed", report.failures.len())
-}
-
-/// Collects results and errors, so that a failed part does not discard the results of the others.
-trait Collect {
-    fn add(&mut self, part: &str, measured: anyhow::Result<Vec<Metric>>);
-    fn fail(&mut self, part: &str, error: &anyhow::Error);
-}
-
-impl Collect for Report {
-    fn add(&mut self, part: &str, measured: anyhow::Result<Vec<Metric>>) {
-        match measured {
-            Ok(metrics) => self.metrics.extend(metrics),
-            Err(error) => self.fail(part, &error),
-        }
-    }
-
-    fn fail(&mut self, part: &str, error: &anyhow::Error) {
-        let failure = format!("{part}: {error:#}");
-        progress(&failure);
-        self.failures.push(failure);
-    }
+    save(&results)?;
+    print(&format!("{}\n\n{}\n", page::goals(&sections, &results).join("\n"), page.display()))?;
+    ensure!(failures.is_empty(), "{} runs failed:\n{}", failures.len(), failures.join("\n"));
+    Ok(())
 }

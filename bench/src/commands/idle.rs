@@ -18,7 +18,7 @@ use super::{Launcher, print, progress};
 const SETTLE_TIME: Duration = Duration::from_secs(15);
 
 /// The default number of tables.
-pub const TABLES: u32 = 1_000;
+const TABLES: u32 = 1_000;
 const CONCURRENT_CREATIONS: usize = 25;
 
 /// Flags of `idle`.
@@ -46,7 +46,7 @@ pub async fn run(arguments: IdleArguments) -> anyhow::Result<()> {
 
 /// Measures CPU time and memory of three nodes, without data and with idle tables. For
 /// comparison it measures etcd without data.
-pub async fn measure(launcher: &Launcher, tables: u32, over: Duration) -> anyhow::Result<Vec<Metric>> {
+async fn measure(launcher: &Launcher, tables: u32, over: Duration) -> anyhow::Result<Vec<Metric>> {
     progress(&format!("measuring {tables} idle tables"));
     let mut empty_cpu = Metric::new("idle, empty: CPU of all nodes", Unit::PercentOfCore);
     let mut empty_memory = Metric::new("idle, empty: memory per node", Unit::Mebibytes);

@@ -132,6 +132,7 @@ fn show(measured: &LoadResult, model: LoadModel) -> String {
             row("as measured", &measured.latency);
             row("corrected for coordinated omission", &measured.corrected);
         }
+        LoadModel::Pausing(_) => row("as measured", &measured.latency),
         LoadModel::Open { .. } => row("from the intended start", &measured.latency),
     }
     lines.extend(table::aligned(&rows));

@@ -49,7 +49,7 @@ pub async fn run(arguments: RestartArguments) -> anyhow::Result<()> {
 }
 
 /// Measures the restart time after `SIGTERM` and after `SIGKILL`.
-pub async fn measure(launcher: &Launcher, keys: u64, rounds: usize) -> anyhow::Result<Vec<Metric>> {
+async fn measure(launcher: &Launcher, keys: u64, rounds: usize) -> anyhow::Result<Vec<Metric>> {
     let started = launcher.start_trilith(1, true).await?;
     let cluster = started.cluster;
     progress(&format!("writing {} keys", thousands(keys as f64)));
@@ -67,12 +67,12 @@ pub async fn measure(launcher: &Launcher, keys: u64, rounds: usize) -> anyhow::R
 }
 
 /// Puts of small values.
-pub fn workload(keys: u64, distribution: Distribution, seed: u64) -> Workload {
+fn workload(keys: u64, distribution: Distribution, seed: u64) -> Workload {
     Workload::new(Keys::new(keys, 16, distribution), (VALUE_SIZE, VALUE_SIZE), 0.0, seed)
 }
 
 /// Writes each key once.
-pub async fn fill(cluster: &TrilithCluster, table: &str, keys: u64) -> anyhow::Result<()> {
+async fn fill(cluster: &TrilithCluster, table: &str, keys: u64) -> anyhow::Result<()> {
     let mut load = Load::closed(4, Duration::from_hours(1), workload(keys, Distribution::Sequential, 1))
         .with_window(256);
     load.operations = Some(keys);

@@ -141,12 +141,12 @@ impl Target for ClientTarget {
 impl Caller for ClientTarget {
     async fn call(&mut self, operation: Operation) -> Result<Outcome, TargetError> {
         let failed = |error: trilith_client::Error| TargetError::Rejected(error.to_string());
-        match operation {
-            Operation::Put { key, value } => {
+        match operation.into_put_or_get()? {
+            (key, Some(value)) => {
                 self.0.put(key, value, PutOptions::default()).await.map_err(failed)?;
                 Ok(Outcome::Done)
             }
-            Operation::Get { key } => {
+            (key, None) => {
                 let found = self.0.get(key).await.map_err(failed)?;
                 Ok(if found.is_none() { Outcome::Missing } else { Outcome::Done })
             }

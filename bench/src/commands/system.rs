@@ -6,6 +6,7 @@ use bench::{
     load::{self, Load, LoadResult},
     target::{Etcd, EtcdAccess, Nats, Redis, Routing, Target, Trilith, TrilithStream, ZooKeeper},
 };
+use serde::{Deserialize, Serialize};
 
 /// One connection to each of three nodes, for all systems and any number of clients.
 ///
@@ -15,7 +16,7 @@ use bench::{
 pub const DEFAULT_CONNECTIONS: usize = 3;
 
 /// A system, and the protocol that clients use.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 pub enum System {
     /// Trilith, with unary gRPC calls.
     Trilith,

@@ -15,6 +15,8 @@ pub enum Distribution {
     /// A few hot keys receive most requests. They are scattered over the key space, so that they do
     /// not all fall into one partition.
     Zipf,
+    /// Like `Zipf`, but the hot keys are the last ones.
+    Latest,
     /// All keys in order, shared by all clients. Starts over after the last key.
     Sequential,
 }
@@ -53,7 +55,7 @@ impl Keys {
         let count = count.max(1);
         let digits = (count - 1).max(1).ilog10() as usize + 1;
         let zipf = match distribution {
-            Distribution::Zipf => Zipf::new(count),
+            Distribution::Zipf | Distribution::Latest => Zipf::new(count),
             Distribution::Uniform | Distribution::Sequential => Zipf::new(1),
         };
         Self { count, size: size.max(digits), distribution, zipf }
@@ -64,11 +66,16 @@ impl Keys {
         self.count
     }
 
+    pub fn distribution(&self) -> Distribution {
+        self.distribution
+    }
+
     /// Selects the key for an operation, and returns the number of the key.
     pub fn pick(&self, operation_number: u64, random: &mut SmallRng) -> u64 {
         match self.distribution {
             Distribution::Uniform => random.random_range(0..self.count),
             Distribution::Zipf => scatter(self.zipf.rank(random.random())) % self.count,
+            Distribution::Latest => self.count - 1 - self.zipf.rank(random.random()),
             Distribution::Sequential => operation_number % self.count,
         }
     }

@@ -77,6 +77,7 @@ pub async fn run<T: Target>(target: &Arc<T>, load: &Load) -> Result<LoadResult, 
             schedule: Arc::clone(&schedule),
             operations: load.workload.for_client(client),
             window: load.window.max(1),
+            model: load.model,
             timeout: load.timeout,
             measure_from,
         };
@@ -101,7 +102,7 @@ fn summarise(
     }
     let corrected = match load.model {
         LoadModel::Closed => total.latencies.corrected(),
-        LoadModel::Open { .. } => total.latencies.clone(),
+        LoadModel::Pausing(_) | LoadModel::Open { .. } => total.latencies.clone(),
     };
     let elapsed = total.last_response.saturating_duration_since(measure_from).max(Duration::from_micros(1));
     Ok(LoadResult {

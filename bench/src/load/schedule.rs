@@ -52,7 +52,7 @@ impl Schedule {
     /// Schedules operations from `begin` to `end`, at most `limit` of them.
     pub fn new(model: LoadModel, begin: Instant, end: Instant, limit: Option<u64>) -> Self {
         let interval = match model {
-            LoadModel::Closed => None,
+            LoadModel::Closed | LoadModel::Pausing(_) => None,
             LoadModel::Open { per_second } => Some(Duration::from_secs_f64(1.0 / per_second.max(1e-3))),
         };
         Self { begin, interval, end, limit: limit.unwrap_or(u64::MAX), next: AtomicU64::new(0) }

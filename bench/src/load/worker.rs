@@ -14,6 +14,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
+    LoadModel,
     latency::{HistogramError, Latencies},
     schedule::{Schedule, ScheduledOperation},
     timeline::Timeline,
@@ -92,6 +93,7 @@ pub struct Worker<T: Target> {
     pub operations: Operations,
     /// The maximum number of operations in flight.
     pub window: usize,
+    pub model: LoadModel,
     /// How long the client waits for a response.
     pub timeout: Duration,
     /// The end of the warm-up. Operations that start earlier are not measured.
@@ -170,6 +172,9 @@ impl<T: Target> Worker<T> {
                 Ok(Ok(())) => {
                     in_flight = in_flight.saturating_sub(responses.len());
                     self.record(&mut responses, tally).await;
+                    if let LoadModel::Pausing(mean) = self.model {
+                        sleep(self.operations.pause(mean)).await;
+                    }
                 }
                 Ok(Err(error)) => {
                     tally.fail(in_flight, error.to_string());

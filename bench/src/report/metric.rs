@@ -21,8 +21,6 @@ pub enum Unit {
     Milliseconds,
     /// Seconds: lower is better.
     Seconds,
-    /// Log fsyncs per write and node: lower is better.
-    FsyncsPerWrite,
     /// Percent of one CPU core: lower is better.
     PercentOfCore,
     /// Mebibytes: lower is better.
@@ -32,7 +30,8 @@ pub enum Unit {
 }
 
 impl Unit {
-    fn show(self, value: f64) -> String {
+    /// Formats a value with this unit.
+    pub fn show(self, value: f64) -> String {
         match self {
             Self::PerSecond => format!("{}/s", thousands(value)),
             Self::MegabytesPerSecond => format!("{} MB/s", thousands(value)),
@@ -40,7 +39,6 @@ impl Unit {
             Self::Milliseconds if value >= 100.0 => format!("{} ms", thousands(value)),
             Self::Milliseconds => format!("{value:.2} ms"),
             Self::Seconds => format!("{value:.2} s"),
-            Self::FsyncsPerWrite => format!("{value:.3}"),
             Self::PercentOfCore => format!("{value:.1} %"),
             Self::Mebibytes => format!("{value:.2} MiB"),
             Self::Times => format!("{value:.2}×"),
@@ -73,7 +71,7 @@ pub enum Goal {
 }
 
 impl Goal {
-    fn is_met(self, ratio: f64) -> bool {
+    pub fn is_met(self, ratio: f64) -> bool {
         match self {
             Self::AtLeast(least) => ratio >= least,
             Self::AtMost(most) => ratio <= most,

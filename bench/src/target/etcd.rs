@@ -1,4 +1,4 @@
-//! An etcd client with puts and gets, over the v3 API.
+//! An etcd client with puts, gets and ranges, over the v3 API.
 
 use tonic::{
     Request,
@@ -92,17 +92,20 @@ pub struct EtcdCaller {
 
 impl Caller for EtcdCaller {
     async fn call(&mut self, operation: Operation) -> Result<Outcome, TargetError> {
-        match operation {
+        let range = match operation {
             Operation::Put { key, value } => {
                 self.member.put(self.access.request(PutRequest { key, value, lease: 0 })).await?;
-                Ok(Outcome::Done)
+                return Ok(Outcome::Done);
             }
-            Operation::Get { key } => {
-                let request = self.access.request(RangeRequest { key, ..RangeRequest::default() });
-                let found = self.member.range(request).await?.into_inner();
-                Ok(if found.kvs.is_empty() { Outcome::Missing } else { Outcome::Done })
+            Operation::Get { key } => RangeRequest { key, ..RangeRequest::default() },
+            Operation::Range { key, end, limit } => {
+                let range_end = if end.is_empty() { vec![0].into() } else { end };
+                RangeRequest { key, range_end, limit: limit.cast_signed(), ..RangeRequest::default() }
             }
-        }
+            _ => return Err(TargetError::Unsupported),
+        };
+        let found = self.member.range(self.access.request(range)).await?.into_inner();
+        Ok(if found.kvs.is_empty() { Outcome::Missing } else { Outcome::Done })
     }
 }
 

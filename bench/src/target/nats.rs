@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::{
-    Operation, Outcome, Target, TargetError,
+    Outcome, Target, TargetError,
     wire::{self, Protocol, WireConnection, take_line},
 };
 
@@ -66,17 +66,17 @@ pub struct Bucket {
 }
 
 impl Protocol for Bucket {
-    fn encode(&mut self, number: u32, operation: &Operation, out: &mut BytesMut) {
+    fn encode(&mut self, number: u32, key: &Bytes, value: Option<&Bytes>, out: &mut BytesMut) {
         let inbox = &self.inbox;
-        let key = std::str::from_utf8(operation.key()).unwrap_or_default();
-        match operation {
-            Operation::Put { value, .. } => {
+        let key = std::str::from_utf8(key).unwrap_or_default();
+        match value {
+            Some(value) => {
                 let head = format!("PUB $KV.{BUCKET}.{key} {inbox}.{number} {}\r\n", value.len());
                 out.put_slice(head.as_bytes());
                 out.put_slice(value);
                 out.put_slice(b"\r\n");
             }
-            Operation::Get { .. } => {
+            None => {
                 let get = format!("$JS.API.DIRECT.GET.KV_{BUCKET}.$KV.{BUCKET}.{key}");
                 out.put_slice(format!("PUB {get} {inbox}.{number} 0\r\n\r\n").as_bytes());
             }

@@ -1,9 +1,9 @@
 //! A Redis client with SET and GET.
 
-use bytes::{Buf as _, BufMut as _, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
 use super::{
-    Operation, Outcome, Target, TargetError,
+    Outcome, Target, TargetError,
     wire::{self, Protocol, WireConnection},
 };
 
@@ -35,14 +35,14 @@ pub struct Commands {
 }
 
 impl Protocol for Commands {
-    fn encode(&mut self, _number: u32, operation: &Operation, out: &mut BytesMut) {
-        match operation {
-            Operation::Put { key, value } => {
+    fn encode(&mut self, _number: u32, key: &Bytes, value: Option<&Bytes>, out: &mut BytesMut) {
+        match value {
+            Some(value) => {
                 out.put_slice(b"*3\r\n$3\r\nSET\r\n");
                 put_bulk_string(key, out);
                 put_bulk_string(value, out);
             }
-            Operation::Get { key } => {
+            None => {
                 out.put_slice(b"*2\r\n$3\r\nGET\r\n");
                 put_bulk_string(key, out);
             }

@@ -1,9 +1,9 @@
 //! A client of Trilith's REST API with puts and gets, over HTTP/1.1.
 
-use bytes::{Buf as _, BufMut as _, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 
 use super::{
-    Operation, Outcome, Target, TargetError,
+    Outcome, Target, TargetError,
     wire::{self, Protocol, WireConnection},
 };
 
@@ -36,10 +36,10 @@ pub struct Http {
 }
 
 impl Protocol for Http {
-    fn encode(&mut self, _number: u32, operation: &Operation, out: &mut BytesMut) {
-        let key = String::from_utf8_lossy(operation.key());
-        match operation {
-            Operation::Put { value, .. } => {
+    fn encode(&mut self, _number: u32, key: &Bytes, value: Option<&Bytes>, out: &mut BytesMut) {
+        let key = String::from_utf8_lossy(key);
+        match value {
+            Some(value) => {
                 let head = format!(
                     "PUT /api/v1/kv/{key} HTTP/1.1\r\nHost: localhost\r\n\
                      Content-Type: application/octet-stream\r\nContent-Length: {}\r\n\r\n",
@@ -48,7 +48,7 @@ impl Protocol for Http {
                 out.put_slice(head.as_bytes());
                 out.put_slice(value);
             }
-            Operation::Get { .. } => {
+            None => {
                 let head = format!(
                     "GET /api/v1/kv/{key} HTTP/1.1\r\nHost: localhost\r\n\
                      Accept: application/octet-stream\r\n\r\n"

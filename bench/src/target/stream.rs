@@ -112,7 +112,7 @@ impl Connection for StreamConnection {
                 self.streams.get_mut(routed.unwrap_or(self.default_stream)).ok_or(TargetError::NoEndpoint)?;
             let is_read = matches!(operation, Operation::Get { .. });
             stream.in_flight.push_back(PendingRequest { ticket, is_read });
-            stream.next_frame.operations.push(to_proto(operation, &self.table));
+            stream.next_frame.operations.push(to_proto(operation, &self.table)?);
         }
         for stream in self.streams.iter_mut().filter(|stream| !stream.next_frame.operations.is_empty()) {
             let frame = std::mem::take(&mut stream.next_frame);
@@ -139,12 +139,12 @@ impl Connection for StreamConnection {
     }
 }
 
-fn to_proto(operation: Operation, table: &str) -> proto::v1::Operation {
+fn to_proto(operation: Operation, table: &str) -> Result<proto::v1::Operation, TargetError> {
     let table = table.to_owned();
-    match operation {
-        Operation::Put { key, value } => PutRequest { table, key, value, ..PutRequest::default() }.into(),
-        Operation::Get { key } => GetRequest { table, key, ..GetRequest::default() }.into(),
-    }
+    Ok(match operation.into_put_or_get()? {
+        (key, Some(value)) => PutRequest { table, key, value, ..PutRequest::default() }.into(),
+        (key, None) => GetRequest { table, key, ..GetRequest::default() }.into(),
+    })
 }
 
 fn outcome(result: proto::v1::Result, is_read: bool) -> Outcome {

@@ -2,7 +2,7 @@
 
 use tonic::transport::Channel;
 
-use proto::v1::{GetRequest, PutRequest, kv_client::KvClient};
+use proto::v1::{DeleteRequest, GetRequest, PutRequest, ScanRequest, kv_client::KvClient};
 
 use super::{
     ChannelPool, Operation, Outcome, Target, TargetError,
@@ -80,6 +80,19 @@ impl Caller for TrilithCaller {
                 let found = node.get(GetRequest { table, key, ..GetRequest::default() }).await?.into_inner();
                 Ok(if found.item.is_none() { Outcome::Missing } else { Outcome::Done })
             }
+            Operation::Delete { key } => {
+                node.delete(DeleteRequest { table, key, ..DeleteRequest::default() }).await?;
+                Ok(Outcome::Done)
+            }
+            Operation::Range { key: start, end, limit } => {
+                let request = ScanRequest { table, start, end, limit, ..ScanRequest::default() };
+                let (mut pages, mut items) = (node.scan(request).await?.into_inner(), 0);
+                while let Some(page) = pages.message().await? {
+                    items += page.items.len();
+                }
+                Ok(if items == 0 { Outcome::Missing } else { Outcome::Done })
+            }
+            Operation::ReadModifyWrite { .. } => Err(TargetError::Unsupported),
         }
     }
 }

@@ -35,10 +35,14 @@ impl<C: Caller> Connection for Unary<C> {
         let Some(Request { operation, ticket }) = self.waiting.pop_front() else {
             return Ok(());
         };
-        let outcome = match self.caller.call(operation).await {
-            Ok(outcome) => outcome,
-            Err(error) => Outcome::Failed(error.to_string()),
+        let calls = async {
+            let Operation::ReadModifyWrite { key, value } = operation else {
+                return self.caller.call(operation).await;
+            };
+            self.caller.call(Operation::Get { key: key.clone() }).await?;
+            self.caller.call(Operation::Put { key, value }).await
         };
+        let outcome = calls.await.unwrap_or_else(|error| Outcome::Failed(error.to_string()));
         responses.push(Response { ticket, outcome });
         Ok(())
     }

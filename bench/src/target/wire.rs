@@ -6,14 +6,14 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     time::timeout,
 };
 
-use super::{Connection, Operation, Outcome, Request, Response, TargetError, Ticket};
+use super::{Connection, Outcome, Request, Response, TargetError, Ticket};
 
 /// A server on the same machine accepts sooner, or is down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,7 +24,8 @@ const READ_SIZE: usize = 64 << 10;
 /// Encodes operations and decodes responses in the protocol of one system.
 pub trait Protocol: Send + 'static {
     /// Appends a request to `out`. Its response has the same `number`.
-    fn encode(&mut self, number: u32, operation: &Operation, out: &mut BytesMut);
+    /// Without a value, the operation is a get.
+    fn encode(&mut self, number: u32, key: &Bytes, value: Option<&Bytes>, out: &mut BytesMut);
 
     /// Takes the next response from `incoming`, or returns `None` if it is incomplete. Messages
     /// that the server expects in return, such as pongs, are appended to `out`.
@@ -67,7 +68,8 @@ impl<P: Protocol> Connection for WireConnection<P> {
             // Some protocols use signed numbers and reserve the negative ones.
             self.next_number = (number + 1) & 0x7fff_ffff;
             self.in_flight.insert(number, ticket);
-            self.protocol.encode(number, &operation, &mut self.outgoing);
+            let (key, value) = operation.into_put_or_get()?;
+            self.protocol.encode(number, &key, value.as_ref(), &mut self.outgoing);
         }
         Ok(self.stream.write_all_buf(&mut self.outgoing).await?)
     }

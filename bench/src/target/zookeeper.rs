@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::{
-    Operation, Outcome, Target, TargetError,
+    Outcome, Target, TargetError,
     wire::{self, Protocol, WireConnection},
 };
 
@@ -82,16 +82,16 @@ pub struct Session {
 }
 
 impl Protocol for Session {
-    fn encode(&mut self, number: u32, operation: &Operation, out: &mut BytesMut) {
-        match operation {
-            Operation::Put { key, value } => {
+    fn encode(&mut self, number: u32, key: &Bytes, value: Option<&Bytes>, out: &mut BytesMut) {
+        match value {
+            Some(value) => {
                 self.writes.insert(number, (key.clone(), value.clone()));
                 request(number, SET_DATA, key, out, |out| {
                     put_buffer(value, out);
                     out.put_i32(ANY_VERSION);
                 });
             }
-            Operation::Get { key } => request(number, GET_DATA, key, out, |out| out.put_u8(0)),
+            None => request(number, GET_DATA, key, out, |out| out.put_u8(0)),
         }
     }
 
@@ -185,8 +185,7 @@ mod tests {
     #[test]
     fn a_write_to_a_missing_node_creates_it() {
         let (mut session, mut out) = (Session::default(), BytesMut::new());
-        let put = Operation::Put { key: Bytes::from_static(b"k"), value: Bytes::from_static(b"v") };
-        session.encode(3, &put, &mut out);
+        session.encode(3, &Bytes::from_static(b"k"), Some(&Bytes::from_static(b"v")), &mut out);
         out.clear();
         let mut incoming = answer(3, NO_NODE, b"");
         assert_eq!(session.decode(&mut incoming, &mut out).unwrap(), None);

@@ -3,7 +3,7 @@
 use bench::report::{
     median,
     metric::thousands,
-    systems::plot::{self, Curve},
+    plot::{self, Curve},
     table,
 };
 

@@ -126,11 +126,11 @@ impl Traffic {
 }
 
 async fn execute(table: &Table, operation: Operation) -> anyhow::Result<()> {
-    match operation {
-        Operation::Put { key, value } => {
+    match operation.into_put_or_get()? {
+        (key, Some(value)) => {
             ensure!(table.put(key, value, PutOptions::default()).await?.applied, "a put was not applied");
         }
-        Operation::Get { key } => ensure!(table.get(key).await?.is_some(), "a key is missing"),
+        (key, None) => ensure!(table.get(key).await?.is_some(), "a key is missing"),
     }
     Ok(())
 }
