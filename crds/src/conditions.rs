@@ -146,6 +146,8 @@ names! {
         /// Operations are slow, or writes are rejected, because clients send more than the nodes can
         /// process.
         Overloaded,
+        /// The table has reached its storage quota, so writes are rejected.
+        QuotaExceeded,
         /// The storage nodes report another problem. The message describes it.
         Unhealthy,
         /// An object with this name has another owner.

@@ -9,6 +9,7 @@ use crate::time_span::TimeSpan;
 
 pub mod history;
 pub mod index;
+pub mod quota;
 pub mod restore;
 pub mod splitting;
 pub mod status;
@@ -16,6 +17,7 @@ pub mod values;
 
 pub use history::{History, HistoryRetention};
 pub use index::{Index, IndexType};
+pub use quota::Quota;
 pub use restore::TableRestore;
 pub use splitting::Splitting;
 pub use status::KVTableStatus;
@@ -130,6 +132,9 @@ pub struct KVTableSpec {
     /// Default: reads do not change the TTL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub touch_on_read: Option<TimeSpan>,
+    /// Limits for the stored bytes and the operations per second. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<Quota>,
     /// Secondary indexes over JSON values. A new index is built while the table is in use. The
     /// status shows its progress.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -160,6 +165,7 @@ impl KVTableSpec {
             history: History::default(),
             values: Values::default(),
             touch_on_read: None,
+            quota: None,
             indexes: Vec::new(),
             split: Splitting::default(),
             deletion_policy: Retention::Retain,

@@ -223,6 +223,16 @@ pub const DISK_FULL_RETRY_MS: u64 = 5_000;
 /// The user has reached its limit of operations per second on this node. Nothing was done.
 pub fn rate_limit_exceeded(limit: u32, wait: Duration) -> Failure {
     let message = format!("this user may run {limit} operations per second on each node: try again later");
+    too_many_operations(message, wait)
+}
+
+/// Clients exceed the rate quota of a table. Nothing was done.
+pub fn rate_quota_exceeded(table: &str, limit: u32, wait: Duration) -> Failure {
+    let message = format!("table {table:?} has a quota of {limit} operations per second: try again later");
+    too_many_operations(message, wait)
+}
+
+fn too_many_operations(message: String, wait: Duration) -> Failure {
     let milliseconds = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
     // Redis clients would take a longer delay for a full disk.
     let milliseconds = milliseconds.clamp(1, DISK_FULL_RETRY_MS - 1);

@@ -26,6 +26,8 @@ options! {
     history: "history",
     values: "value constraint",
     touch_on_read_ms: "touch-on-read setting",
+    max_bytes: "storage quota",
+    max_rate: "rate quota",
 }
 
 impl TableOptions {
@@ -37,17 +39,22 @@ impl TableOptions {
             history: Some(settings.history.unwrap_or_default()),
             values: Some(settings.values.unwrap_or_default()),
             touch_on_read_ms: Some(settings.touch_on_read_ms),
+            max_bytes: Some(settings.max_bytes),
+            max_rate: Some(settings.max_rate),
         }
     }
 
     /// The default TTL and the settings of a table with these options.
     pub fn applied_to(self, table: &TableEntry) -> (u64, TableSettings) {
-        let Self { default_ttl_ms, history, values, touch_on_read_ms } = self.changes_from(&Self::of(table));
+        let Self { default_ttl_ms, history, values, touch_on_read_ms, max_bytes, max_rate } =
+            self.changes_from(&Self::of(table));
         let had = table.settings.clone().unwrap_or_default();
         let settings = TableSettings {
             history: history.or(had.history),
             values: values.or(had.values),
             touch_on_read_ms: touch_on_read_ms.unwrap_or(had.touch_on_read_ms),
+            max_bytes: max_bytes.unwrap_or(had.max_bytes),
+            max_rate: max_rate.unwrap_or(had.max_rate),
             ..had
         };
         (default_ttl_ms.unwrap_or(table.default_ttl_ms), settings)

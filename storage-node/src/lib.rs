@@ -17,6 +17,7 @@ pub mod admin;
 pub mod backup;
 pub mod config;
 pub mod control;
+pub mod fair_share;
 pub mod node;
 pub mod observability;
 pub mod raft;

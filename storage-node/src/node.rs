@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use encryption::Cipher;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
@@ -21,6 +22,7 @@ use crate::control::identity::{DataFolder, DefaultTable, FolderError, Identity, 
 use crate::control::node_clock::NodeClock;
 use crate::control::node_settings::{SharedSettings, StartupSettings};
 use crate::control::{SUPPORTED_CLUSTER_VERSION, join};
+use crate::fair_share::FairShare;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
 use crate::observability::traces::{Traces, TracesError, Tracing};
@@ -84,6 +86,8 @@ pub struct Node {
     pub disk: Arc<DiskMonitor>,
     /// The damaged files, and the errors of the disk.
     pub damage: Arc<Damage>,
+    /// The large requests of clients that are being read or executed, by the name of their table.
+    pub large_requests: Arc<FairShare<Bytes>>,
     /// Why this node is no member although it belongs to a cluster.
     unusable_data: Mutex<Option<String>>,
     /// The clock that timestamps log entries.
@@ -193,6 +197,7 @@ impl Node {
             );
             let node = Arc::new(Self {
                 damage,
+                large_requests: Arc::default(),
                 unusable_data: Mutex::default(),
                 stores,
                 access,

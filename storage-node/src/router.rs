@@ -23,6 +23,7 @@ pub mod operations;
 mod page_requests;
 mod pages;
 mod query;
+pub mod quotas;
 pub(crate) mod read_memory;
 pub mod read_snapshots;
 mod redaction;

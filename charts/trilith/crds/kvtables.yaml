@@ -206,6 +206,24 @@ spec:
                 maximum: 1024.0
                 minimum: 1.0
                 type: integer
+              quota:
+                description: 'Limits for the stored bytes and the operations per second. Default: none.'
+                properties:
+                  bytes:
+                    description: The size of one replica of the table on disk, such as 10Gi. Above it, writes that may add data are rejected.
+                    maxLength: 17
+                    pattern: ^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: a storage quota must be at least 1Mi
+                      rule: quantity(self).compareTo(quantity('1Mi')) >= 0
+                  operationsPerSecond:
+                    description: The operations per second, over all nodes.
+                    format: int32
+                    maximum: 2147483647.0
+                    minimum: 1.0
+                    type: integer
+                type: object
               replicas:
                 default: 3
                 description: 'The number of replicas of each partition: 1, 3, 5 or 7. With 3, one can fail; with 5, two can fail.'

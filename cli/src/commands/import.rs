@@ -41,6 +41,9 @@ mod worker;
 
 /// How often the progress is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a chunk may wait for an overloaded cluster, or for the rate quota of the table. Its worker sends
+/// nothing else meanwhile, so the import slows down.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often a checkpoint is saved. After a kill, at most the items since then are written again.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// With two workers per partition, one can write while the other waits for a response.
@@ -151,6 +154,7 @@ impl Import {
             // The batches of one worker use all the responses that a partition stores for a client,
             // so each worker is a client of its own.
             let table = client.with_own_sequence().table(&global.table);
+            let table = table.with_deadline(global.timeout.unwrap_or(CHUNK_TIMEOUT));
             let worker = Worker {
                 table,
                 tracker: Arc::clone(&tracker),

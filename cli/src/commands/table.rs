@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use proto::v1::{
     AlterTableRequest, CreateTableRequest, DescribeTableRequest, DropTableRequest, HistorySettings, KeyCount,
-    KeyCounting, ListTablesRequest, TableEntry, TableOptions,
+    KeyCounting, ListTablesRequest, TableEntry, TableOptions, TableSettings,
 };
 use serde_json::json;
 use trilith_client::Error;
-use units::{milliseconds, show_ms};
+use units::{milliseconds, show_bytes, show_ms};
 
 use self::dropping::Drop;
 use self::history::HistoryFlags;
@@ -21,7 +21,7 @@ use crate::columns::Columns;
 use crate::duration::parse_duration;
 use crate::exit::{Exit, UsageError};
 use crate::output::Output;
-use crate::quantity::show_count;
+use crate::quantity::{parse_bytes, show_count};
 
 mod dropping;
 mod history;
@@ -154,6 +154,12 @@ struct OptionFlags {
     /// Do not extend the TTL of items when they are read.
     #[arg(long)]
     no_touch_on_read: bool,
+    /// The storage quota, for example 10GiB: above it, only reads and deletes work. 0: none.
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    max_bytes: Option<u64>,
+    /// The quota of operations per second, over all nodes. Deletes are exempt. 0: none.
+    #[arg(long, value_name = "N")]
+    max_rate: Option<u32>,
 }
 
 impl OptionFlags {
@@ -165,6 +171,8 @@ impl OptionFlags {
             history: self.history.apply_to(history)?,
             values: self.values.settings()?,
             touch_on_read_ms: time_ms(self.touch_on_read, self.no_touch_on_read),
+            max_bytes: self.max_bytes,
+            max_rate: self.max_rate,
         })
     }
 }
@@ -305,6 +313,7 @@ fn table_columns(tables: &[TableEntry]) -> Columns {
         "VALUES",
         "TOUCH",
         "LIMITS",
+        "QUOTAS",
         "OWNER",
     ]);
     for table in tables {
@@ -327,6 +336,7 @@ fn table_columns(tables: &[TableEntry]) -> Columns {
             values::show(settings.values.as_ref()).to_owned(),
             touch,
             limits(table),
+            quotas(&settings),
             table.owner.clone(),
         ]);
     }
@@ -337,4 +347,13 @@ fn table_columns(tables: &[TableEntry]) -> Columns {
 fn limits(table: &TableEntry) -> String {
     let max = if table.max_partitions > 0 { table.max_partitions } else { table.buckets };
     format!("{} to {max}", table.min_partitions)
+}
+
+fn quotas(settings: &TableSettings) -> String {
+    match (settings.max_bytes, settings.max_rate) {
+        (0, 0) => "none".to_owned(),
+        (bytes, 0) => show_bytes(bytes),
+        (0, rate) => format!("{rate}/s"),
+        (bytes, rate) => format!("{}, {rate}/s", show_bytes(bytes)),
+    }
 }

@@ -6,8 +6,9 @@ use e2e::commands::trilith;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, key_count, until};
 use trilith_client::PutOptions;
 
-const ITEMS: usize = 400;
-const ITEM_BYTES: usize = 50 << 10;
+const ITEMS: usize = 900;
+/// Larger values would be in blob files, which a compaction does not rewrite.
+const ITEM_BYTES: usize = 3 << 10;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_compacted_on_request() -> anyhow::Result<()> {

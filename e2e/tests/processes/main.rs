@@ -20,6 +20,7 @@ mod model;
 mod new_user;
 mod observability;
 mod outage;
+mod quotas;
 mod rebalance;
 mod recovery;
 mod redis_bad_input;

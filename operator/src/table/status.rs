@@ -181,7 +181,7 @@ fn findings(
         }
     };
     let lost = stuck.filter(|(reason, _)| matches!(reason, Reason::TableMissing | Reason::RestoreFailed));
-    let degraded = match (&observed.cluster, &lost.or(broken)) {
+    let degraded = match (&observed.cluster, &lost.or(broken).or_else(|| exceeded_quota(observed))) {
         (Cluster::Reachable, Some((reason, message))) => {
             finding(Degraded, ConditionStatus::True, *reason, message)
         }
@@ -196,6 +196,15 @@ fn findings(
         }
     };
     vec![ready, progressing, degraded]
+}
+
+fn exceeded_quota(observed: &Observed) -> Option<(Reason, String)> {
+    let max_bytes = observed.table.as_ref()?.options.max_bytes();
+    let bytes: u64 = observed.partitions.iter().map(|partition| partition.approximate_bytes).sum();
+    let quota = units::show_bytes(max_bytes);
+    let message =
+        format!("the table has reached its quota of {quota}: delete data, or raise spec.quota.bytes");
+    (1..=bytes).contains(&max_bytes).then_some((Reason::QuotaExceeded, message))
 }
 
 /// Whether an index is still being built.

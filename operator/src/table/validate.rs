@@ -85,7 +85,12 @@ pub fn validate(table: &KVTable) -> Result<ValidTable, Invalid> {
     if !matches!(replicas, 1 | 3 | 5 | 7) {
         problems.push(format!("spec.replicas: {} is not 1, 3, 5 or 7", spec.replicas));
     }
+    let quota = spec.quota.clone().unwrap_or_default();
+    let max_bytes = quota.bytes.as_ref().map_or(Ok(0), ByteQuantity::bytes);
+    let max_bytes = max_bytes.map_err(|error| problems.push(format!("spec.quota.bytes: {error}")));
     let options = TableOptions {
+        max_bytes: max_bytes.ok(),
+        max_rate: Some(quota.operations_per_second.map_or(0, count)),
         default_ttl_ms: Some(time_ms("defaultTtl", spec.default_ttl.as_ref(), &mut problems).unwrap_or(0)),
         history: Some(history(&spec.history, &mut problems)),
         values: Some(values(&spec.values, &mut problems)),

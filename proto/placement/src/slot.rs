@@ -46,6 +46,11 @@ pub fn partition_key(key: &[u8]) -> &[u8] {
     }
 }
 
+/// Whether a key has a `{tag}`. Then all keys that begin with it have its slot.
+pub fn has_tag(key: &[u8]) -> bool {
+    partition_key(key).len() < key.len()
+}
+
 fn crc16(bytes: &[u8]) -> u16 {
     bytes.iter().fold(0, |crc, &byte| (crc << 8) ^ TABLE[usize::from((crc >> 8) as u8 ^ byte)])
 }

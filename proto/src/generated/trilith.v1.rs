@@ -26,6 +26,13 @@ pub struct TableSettings {
     /// continuous backup needs them.
     #[prost(uint64, tag = "7")]
     pub backup_after: u64,
+    /// The quota of stored bytes: the size of one replica of each partition, after compression. Above it, writes
+    /// that may add data are rejected. 0: none.
+    #[prost(uint64, tag = "8")]
+    pub max_bytes: u64,
+    /// The quota of operations per second, over all nodes. Deletes are exempt. 0: none.
+    #[prost(uint32, tag = "9")]
+    pub max_rate: u32,
 }
 /// The options of a table, for its creation and for changes. An absent option has its default in a new
 /// table, and is unchanged otherwise.
@@ -41,6 +48,10 @@ pub struct TableOptions {
     /// As in `TableSettings`.
     #[prost(uint64, optional, tag = "4")]
     pub touch_on_read_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    pub max_bytes: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "6")]
+    pub max_rate: ::core::option::Option<u32>,
 }
 /// The constraints on values in a table. They apply to new writes, not to existing values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3471,6 +3482,10 @@ pub mod problem {
         BackupDamaged = 30,
         /// A file is damaged or missing that only earlier times need.
         OldBackupDamaged = 31,
+        /// Tables reject writes, because they have reached their quota of stored bytes.
+        StorageQuotaExceeded = 32,
+        /// Tables reject operations, because clients exceed their quota of operations per second.
+        RateQuotaExceeded = 33,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3506,6 +3521,8 @@ pub mod problem {
                 Self::ReplicasDiffer => "REPLICAS_DIFFER",
                 Self::BackupDamaged => "BACKUP_DAMAGED",
                 Self::OldBackupDamaged => "OLD_BACKUP_DAMAGED",
+                Self::StorageQuotaExceeded => "STORAGE_QUOTA_EXCEEDED",
+                Self::RateQuotaExceeded => "RATE_QUOTA_EXCEEDED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3538,6 +3555,8 @@ pub mod problem {
                 "REPLICAS_DIFFER" => Some(Self::ReplicasDiffer),
                 "BACKUP_DAMAGED" => Some(Self::BackupDamaged),
                 "OLD_BACKUP_DAMAGED" => Some(Self::OldBackupDamaged),
+                "STORAGE_QUOTA_EXCEEDED" => Some(Self::StorageQuotaExceeded),
+                "RATE_QUOTA_EXCEEDED" => Some(Self::RateQuotaExceeded),
                 _ => None,
             }
         }
@@ -10175,6 +10194,28 @@ pub struct ReportRequest {
     pub damage: ::core::option::Option<DamageReport>,
     #[prost(message, optional, tag = "15")]
     pub sample: ::core::option::Option<LoadSample>,
+    /// The tables with a rate quota that clients have used on this node.
+    #[prost(message, repeated, tag = "16")]
+    pub quota_demand: ::prost::alloc::vec::Vec<QuotaDemand>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuotaDemand {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    /// The recent operations per second, including the rejected ones.
+    #[prost(uint64, tag = "2")]
+    pub rate: u64,
+}
+/// What a table with a quota uses in the whole cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuotaUsage {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// The sum of the demand on all nodes.
+    #[prost(uint64, tag = "3")]
+    pub rate: u64,
 }
 /// The work of a node since its last report.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -10276,6 +10317,8 @@ pub struct ReportResponse {
     /// The problems of the cluster. The next metadata leader continues this list.
     #[prost(message, repeated, tag = "7")]
     pub problems: ::prost::alloc::vec::Vec<Problem>,
+    #[prost(message, repeated, tag = "8")]
+    pub quota_usage: ::prost::alloc::vec::Vec<QuotaUsage>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaderHint {

@@ -47,6 +47,10 @@ pub struct TableView {
     /// Each read extends the remaining time to live of an item that expires to at least this many
     /// seconds; null if reads do not change it.
     pub touch_on_read: Option<f64>,
+    /// The storage quota in bytes; null if there is none.
+    pub max_bytes: Option<u64>,
+    /// The quota of operations per second; null if there is none.
+    pub max_rate: Option<u32>,
     /// The indexes.
     pub indexes: Vec<IndexDefinition>,
     /// The resource that manages the table; null if there is none.
@@ -165,6 +169,8 @@ impl From<TableEntry> for TableView {
             ttl: (entry.default_ttl_ms > 0).then(|| seconds(entry.default_ttl_ms)),
             constraint: ConstraintView::of(settings.values.as_ref()),
             touch_on_read: (settings.touch_on_read_ms > 0).then(|| seconds(settings.touch_on_read_ms)),
+            max_bytes: Some(settings.max_bytes).filter(|bytes| *bytes > 0),
+            max_rate: Some(settings.max_rate).filter(|rate| *rate > 0),
             history: HistoryView::of(settings.history),
             indexes: settings.indexes.into_iter().map(Into::into).collect(),
             owner: (!entry.owner.is_empty()).then_some(entry.owner),

@@ -6,8 +6,8 @@
 //!                                      └─▶ records     batches in segments of the Raft log
 //! ```
 //!
-//! The cipher hides contents, but does not detect changes: all of these files have checksums. This
-//! is the only crate with unsafe code, in [`env`] and its C++ part. So it also has [`verify_sst`].
+//! The cipher hides contents, but does not detect changes: all of these files have checksums. The
+//! unsafe code is in [`env`] and its C++ part, which also has [`verify_sst`].
 
 mod cipher;
 mod env;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::connections::{ClientConnection, ConnectionPermit, Connections, MemoryLimitReached};
+use crate::large_requests::TableLease;
 
 /// The memory of one operation while it runs, without its key and value: its copies, futures and result.
 pub const OPERATION_BYTES: usize = 1 << 10;
@@ -22,6 +23,8 @@ pub struct ConnectionMemory {
 pub struct MemoryReservation {
     connection: ConnectionMemory,
     bytes: usize,
+    /// The turn of a large request lasts as long as its memory.
+    pub lease: Option<TableLease>,
 }
 
 impl ConnectionMemory {
@@ -36,7 +39,7 @@ impl ConnectionMemory {
 
     /// Returns an empty reservation.
     pub fn empty_reservation(&self) -> MemoryReservation {
-        MemoryReservation { connection: self.clone(), bytes: 0 }
+        MemoryReservation { connection: self.clone(), bytes: 0, lease: None }
     }
 
     pub fn reserve(&self, bytes: usize) -> Result<MemoryReservation, MemoryLimitReached> {
@@ -50,7 +53,7 @@ impl ConnectionMemory {
         *all += bytes;
         // Nothing exceeds this limit.
         let _ = permit.reserve_within(*all, usize::MAX);
-        MemoryReservation { connection: self.clone(), bytes }
+        MemoryReservation { connection: self.clone(), bytes, lease: None }
     }
 
     /// About how many reservations the connection has.

@@ -37,7 +37,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The delay after a failed accept, for example when no file descriptors are left.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The timeout for writing the rejection to a connection over the limit.
 const REJECTION_TIMEOUT: Duration = Duration::from_millis(100);
 /// Each connection may always use this much memory, so small requests are served whatever others hold.

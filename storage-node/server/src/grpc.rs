@@ -1,23 +1,29 @@
 //! The gRPC services: `KV` and `Admin` for clients on one port, `Peer` for other nodes on another.
 //!
 //! ```text
-//!   connection ─▶ gate ─▶ requests ─┬─ kv ─▶ pipeline, watch
-//!                                   └─ admin, health, reflection
+//!   connection ─▶ transport ─▶ gate ─▶ requests ─┬─ kv ─▶ pipeline, watch
+//!                                                └─ admin, health, reflection
 //! ```
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::Stream;
 use proto::failure;
 use proto::v1::Failure;
 use proto::v1::admin_server::AdminServer;
 use storage_node::node::{Node, PeerService};
 use storage_node::raft::network::rpc;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
+use tower::Layer as _;
 use tower::layer::util::{Identity, Stack};
 
 use self::admin::AdminService;
+use self::connection::AdmittedStream;
 use self::gate::{Audience, Gate};
 use crate::connections::MemoryLimitReached;
 
@@ -28,6 +34,7 @@ mod gate;
 mod kv;
 mod pipeline;
 mod requests;
+mod transport;
 mod watch;
 
 /// The largest request or response message: a full batch, with a margin.
@@ -40,12 +47,25 @@ const STREAM_OPERATION_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_STREAMS: u32 = 4096;
 /// The data that a client may send on a stream before the node reads it.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+/// A connection without other traffic is checked by a ping after this time.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The length of a message's prefix: one byte of flags and four bytes of length.
 const PREFIX_BYTES: usize = 5;
 
 type GatedServer = Router<Stack<Gate, Identity>>;
 
-/// A server for clients, with the services `KV` and `Admin`.
+/// Serves the services `KV` and `Admin` and these others to clients, until `stop` and the end of their calls.
+pub fn serve_clients<I: Stream<Item = io::Result<AdmittedStream>>>(
+    node: &Arc<Node>,
+    others: Routes,
+    incoming: I,
+    stop: CancellationToken,
+) -> impl Future<Output = ()> + use<I> {
+    let routes = Gate::new(node, Audience::Clients).layer(others.add_service(admin(node)).prepare());
+    transport::serve(routes, incoming, stop)
+}
+
+/// A server with the same services for connections without limits, in simulations and tests.
 pub fn server(node: &Arc<Node>) -> GatedServer {
     with_gate(builder(), node, Audience::Clients)
 }
@@ -61,9 +81,11 @@ pub fn peer_server(node: &Arc<Node>, peers: PeerService) -> GatedServer {
 }
 
 fn with_gate(server: Server, node: &Arc<Node>, audience: Audience) -> GatedServer {
-    let admin =
-        AdminServer::new(AdminService::new(Arc::clone(node))).max_encoding_message_size(MAX_MESSAGE_BYTES);
-    server.layer(Gate::new(node, audience)).add_service(admin)
+    server.layer(Gate::new(node, audience)).add_service(admin(node))
+}
+
+fn admin(node: &Arc<Node>) -> AdminServer<AdminService> {
+    AdminServer::new(AdminService::new(Arc::clone(node))).max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 fn builder() -> Server {
@@ -71,7 +93,7 @@ fn builder() -> Server {
         .max_concurrent_streams(MAX_STREAMS)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(16 << 20)
-        .http2_keepalive_interval(Some(Duration::from_secs(10)))
+        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
 }
 
 /// Maps the failure of an operation to a gRPC status. This happens only here.

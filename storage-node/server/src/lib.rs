@@ -11,6 +11,7 @@ pub mod connection_memory;
 pub mod connections;
 pub mod grpc;
 pub mod http;
+pub mod large_requests;
 pub mod operations;
 pub mod resp;
 pub mod text;

@@ -200,13 +200,12 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
     let grpc_connections = connections();
     grpc_connections.register(node.metrics.registry(), &[("protocols", "grpc")]);
     let tls = Arc::clone(&node.tls);
-    let public = grpc::server(&node)
-        .add_service(health.clone())
-        .add_service(reflection.clone())
-        .serve_with_incoming_shutdown(
-            grpc::connection::limit_connections(incoming(grpc), grpc_connections, Arc::clone(&tls)),
-            stop.clone().cancelled_owned(),
-        );
+    let public = grpc::serve_clients(
+        &node,
+        tonic::service::Routes::new(health.clone()).add_service(reflection.clone()),
+        grpc::connection::limit_connections(incoming(grpc), grpc_connections, Arc::clone(&tls)),
+        stop.clone(),
+    );
     let admin_socket = open_socket(&node.config.data.join(ADMIN_SOCKET));
     let redis_socket = open_socket(&node.config.redis_socket);
     let sockets = [&admin_socket, &redis_socket].into_iter().flatten();
@@ -238,7 +237,10 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
     let http_connections = connections();
     http_connections.register(node.metrics.registry(), &[("protocols", "http")]);
     let mut servers = vec![
-        tokio::spawn(async move { public.await.map_err(anyhow::Error::from) }),
+        tokio::spawn(async move {
+            public.await;
+            Ok(())
+        }),
         tokio::spawn({
             let shutdown = http::Shutdown { leaving: node.leaving.clone(), stop: stop.clone() };
             let routers = http::Routers { admitted: all, probes };

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use placement::{Bucket, BucketRange, NodeId, TableId};
+use placement::{NodeId, TableId};
 use proto::failure;
 use proto::v1::{CompactNodeRequest, CompactNodeResponse, CompactRangeRequest, Failure};
 use state_machine::engine::{StateEngine, StateResult};
@@ -172,13 +172,14 @@ impl Compactor {
 /// has another meaning.
 fn data_of(table: u32) -> KeyRange {
     match table {
-        0 => KeyRange { start: Bytes::from_static(&[0]), end: Bytes::from_static(&[0xFF; 16]) },
-        table => keys::data_of(TableId(table), BucketRange { first: Bucket(0), last: Bucket(u16::MAX) }),
+        0 => keys::all(),
+        table => keys::all_of_table(TableId(table)),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use placement::Bucket;
     use state_machine::engine::{Changes, StateView};
     use state_machine::memory::MemoryState;
 
@@ -212,8 +213,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn old_files_get_a_new_compression_although_an_earlier_client_was_stopped() {
-        const ITEMS: u32 = 400;
-        const ITEM_BYTES: usize = 50 << 10;
+        const ITEMS: u32 = 10_000;
+        const ITEM_BYTES: usize = 2 << 10;
         const TABLE: u32 = 1;
         let folder = tempfile::tempdir().unwrap();
         let open = |compression| {

@@ -9,8 +9,8 @@ use placement::{Leaders, NodeId, NodeState, PartitionId};
 use prost::Message;
 use proto::failure;
 use proto::v1::{
-    ClusterEvent, DamageReport, Failure, LeaderHint, MetaCommand, MetaResult, Problem, ReportRequest,
-    ReportResponse, command, meta_result::Outcome,
+    ClusterEvent, DamageReport, Failure, LeaderHint, MetaCommand, MetaResult, Problem, QuotaUsage,
+    ReportRequest, ReportResponse, command, meta_result::Outcome,
 };
 use state_machine::meta::events;
 use state_machine::meta::leader_log::LeaderLog;
@@ -52,6 +52,7 @@ pub struct MetaLeader {
 struct TermReports {
     reports: Reports,
     problems: ProblemList,
+    quota_usage: Vec<QuotaUsage>,
     leaders: LeaderLog,
     term: u64,
 }
@@ -158,6 +159,7 @@ impl MetaLeader {
             *current = TermReports {
                 reports: Reports::starting_at(now_ms),
                 problems: ProblemList::continuing(self.reported_problems(), now_ms),
+                quota_usage: Vec::new(),
                 leaders: LeaderLog::for_term(term),
                 term,
             };
@@ -170,7 +172,12 @@ impl MetaLeader {
     pub fn problems(&self) -> Option<Vec<Problem>> {
         let state = self.applied_state()?;
         let view = self.view();
-        Some(self.reports.lock().problems.update(&state, &view.observed()).to_vec())
+        let mut current = self.reports.lock();
+        // Without the reports of all nodes, tables seem smaller than they are.
+        if !current.problems.awaits_reports(&state, &view.observed()) {
+            current.quota_usage = state_machine::meta::quotas::usage(&state, &view.observed());
+        }
+        Some(current.problems.update(&state, &view.observed()).to_vec())
     }
 
     /// The events that the metadata leader must record now. `now_ms` is the time since 1970. None: this node
@@ -318,6 +325,7 @@ impl MetaLeader {
             leaders: current.leaders.since(report.leaders_known).map(hint).collect(),
             leaders_known: current.leaders.version(),
             problems: current.problems.problems().to_vec(),
+            quota_usage: current.quota_usage.clone(),
             ..ReportResponse::default()
         };
         current.reports.record(node, report, self.now_ms());

@@ -1,12 +1,13 @@
 //! Periodic maintenance tasks of a node. A group that has lost its quorum never blocks the others.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use placement::PartitionId;
+use placement::{PartitionId, TableId};
 use state_machine::engine::StateEngine;
+use state_machine::keys;
 
 use crate::backup::Stores;
 use crate::config::MemoryBudget;
@@ -16,6 +17,7 @@ use crate::raft::log::Log;
 use crate::raft::raft_state_machine::is_damage;
 use crate::router::Router;
 use crate::seams::{clock, fatal, threads};
+use crate::storage::StateFiles;
 use crate::storage::disk::DiskMonitor;
 
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,6 +37,8 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(300);
 /// The same on a nearly full disk, where only a purge frees the space of deleted items.
 const PURGE_INTERVAL_NEARLY_FULL: Duration = Duration::from_secs(5);
 const PURGE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The same while much is written. Entries that are purged late leave the segments, and are written again.
+const BUSY_PURGE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval for checking whether a compaction would free the space of deleted items.
 const COMPACTION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A compaction must be able to free at least this fraction of the disk.
@@ -44,6 +48,15 @@ const MIN_RECLAIMABLE_DIVISOR: u64 = 100;
 /// below.
 const COMPACTION_PAUSE_FACTOR: u32 = 10;
 const MAX_COMPACTION_PAUSE: Duration = Duration::from_secs(300);
+
+/// The least time between two compactions for storage quotas.
+const QUOTA_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The interval for checking the garbage in blob files.
+const GARBAGE_INTERVAL: Duration = Duration::from_millis(500);
+/// The least time between two searches for garbage, and the same as a multiple of the duration of the last one.
+const GARBAGE_SEARCH_INTERVAL: Duration = Duration::from_secs(30);
+const GARBAGE_SEARCH_PAUSE_FACTOR: u32 = 50;
 
 /// Removes expired items in all partitions whose leader is on this node.
 pub async fn expire(groups: Arc<Groups>) {
@@ -139,9 +152,13 @@ pub async fn release_expired_snapshots(router: Arc<Router>) {
 pub async fn purge_logs(groups: Arc<Groups>, log: Arc<Log>, disk: Arc<DiskMonitor>, buffer_bytes: usize) {
     let threshold = (buffer_bytes as f64 * PURGE_BUFFER_FRACTION) as u64;
     let (mut bytes, mut last) = (log.metrics().bytes(), clock::now());
+    let (mut pause, mut seen) = (PURGE_CHECK_INTERVAL, bytes);
     loop {
-        tokio::time::sleep(PURGE_CHECK_INTERVAL).await;
+        tokio::time::sleep(pause).await;
         let written = log.metrics().bytes();
+        let until_next_check = (written - seen) as f64 * PURGE_CHECK_INTERVAL.div_duration_f64(pause);
+        let is_near = written - bytes + until_next_check as u64 >= threshold;
+        (pause, seen) = (if is_near { BUSY_PURGE_CHECK_INTERVAL } else { PURGE_CHECK_INTERVAL }, written);
         let needs_space = disk.is_nearly_full() && disk.has_room_for_file();
         let interval = if needs_space { PURGE_INTERVAL_NEARLY_FULL } else { PURGE_INTERVAL };
         // On a nearly full disk, the logs are purged without new writes too: followers that needed
@@ -193,6 +210,79 @@ pub async fn compact_deleted(state: Arc<dyn StateEngine>, disk: Arc<DiskMonitor>
             tokio::time::sleep((began.elapsed() * COMPACTION_PAUSE_FACTOR).min(MAX_COMPACTION_PAUSE)).await;
         }
     }
+}
+
+/// Flushes and compacts tables that have changed and may have reached their storage quota. The size of a table
+/// is that of its files, which have neither the newest writes nor the effect of deletes.
+pub async fn compact_for_quotas(
+    router: Arc<Router>,
+    log: Arc<Log>,
+    disk: Arc<DiskMonitor>,
+    buffer_bytes: usize,
+) {
+    // For each table at its last compaction: the sum of the applied indexes, and the bytes written to the log.
+    let mut compacted: BTreeMap<TableId, (u64, u64)> = BTreeMap::new();
+    let mut pause = QUOTA_INTERVAL;
+    loop {
+        tokio::time::sleep(pause).await;
+        let (map, began) = (router.map(), clock::now());
+        let max_bytes = |table| map.stored_settings(table).map_or(0, |settings| settings.max_bytes);
+        let mut applied: BTreeMap<TableId, u64> = BTreeMap::new();
+        for group in router.groups().all() {
+            let Some(owned) = group.applied().descriptor().filter(|owned| max_bytes(owned.table) > 0) else {
+                continue;
+            };
+            *applied.entry(owned.table).or_default() +=
+                group.applied().progress().applied.map_or(0, |position| position.index);
+        }
+        compacted.retain(|table, _| applied.contains_key(table));
+        for (table, index) in applied {
+            let ((last_index, last_written), written) =
+                (compacted.get(&table).copied().unwrap_or_default(), log.metrics().bytes());
+            // All writes since then may belong to this table, and be in a memtable.
+            let unflushed = (written - last_written).min(buffer_bytes as u64);
+            if index == last_index || router.quotas.bytes(table) + unflushed < max_bytes(table) {
+                continue;
+            }
+            let mut rest = keys::all_of_table(table);
+            while rest.start < rest.end && disk.has_room_for_file() {
+                // Old files are deleted only after the new ones are complete.
+                let (engine, range, most) =
+                    (Arc::clone(router.groups().engine()), rest.clone(), disk.free_bytes() / 4);
+                let compact =
+                    move || engine.first_part(&range, most).inspect(|part| engine.compact_range(part));
+                let Ok(part) = threads::blocking(compact).await else { break };
+                rest.start = part.end;
+            }
+            compacted.insert(table, (index, written));
+        }
+        pause = (began.elapsed() * COMPACTION_PAUSE_FACTOR).clamp(QUOTA_INTERVAL, MAX_COMPACTION_PAUSE);
+    }
+}
+
+/// Frees the space of large values that were overwritten or deleted.
+pub async fn collect_garbage(files: Arc<dyn StateFiles>, disk: Arc<DiskMonitor>) {
+    let collect = async {
+        loop {
+            tokio::time::sleep(GARBAGE_INTERVAL).await;
+            let (files, spare_bytes) = (Arc::clone(&files), disk.spare_bytes());
+            if let Err(error) = threads::blocking(move || files.collect_garbage(spare_bytes)).await {
+                tracing::debug!(%error, "the garbage in blob files cannot be collected");
+            }
+        }
+    };
+    let find = async {
+        let mut pause = GARBAGE_SEARCH_INTERVAL;
+        loop {
+            tokio::time::sleep(pause).await;
+            let (files, began) = (Arc::clone(&files), clock::now());
+            if disk.has_room_for_file() {
+                threads::blocking(move || files.find_garbage()).await;
+            }
+            pause = GARBAGE_SEARCH_INTERVAL.max(began.elapsed() * GARBAGE_SEARCH_PAUSE_FACTOR);
+        }
+    };
+    tokio::join!(collect, find);
 }
 
 #[cfg(test)]

@@ -323,7 +323,7 @@ impl Member {
         member.start_control(node, map_refresh);
         backups.start(&member.tasks);
         member.tasks.spawn("scrub", scrubber.run());
-        member.start_repair(node, files);
+        member.start_file_tasks(node, files);
         member.start_maintenance(node);
         Ok(member)
     }
@@ -386,7 +386,9 @@ impl Member {
         tasks.spawn("settings", settings::apply_changes(Arc::clone(node), map, throttle));
     }
 
-    fn start_repair(&self, node: &Arc<Node>, files: Arc<dyn StateFiles>) {
+    fn start_file_tasks(&self, node: &Arc<Node>, files: Arc<dyn StateFiles>) {
+        self.tasks
+            .spawn("blob files", maintenance::collect_garbage(Arc::clone(&files), Arc::clone(&node.disk)));
         let opener = Arc::clone(node);
         let repair = Repair {
             node: self.node,
@@ -418,6 +420,10 @@ impl Member {
         tasks.spawn("read snapshots", maintenance::release_expired_snapshots(router()));
         let (log, buffer_bytes) =
             (Arc::clone(&self.log), node.disk.log_buffer_bytes(node.config.raft_log_buffer_bytes));
+        tasks.spawn(
+            "quotas",
+            maintenance::compact_for_quotas(router(), Arc::clone(&log), disk(), buffer_bytes),
+        );
         tasks.spawn("log purge", maintenance::purge_logs(groups(), log, disk(), buffer_bytes));
         tasks.spawn("compaction", maintenance::compact_deleted(Arc::clone(self.groups.engine()), disk()));
         tasks.spawn("disk usage", watch_disk(Arc::clone(node)));

@@ -68,6 +68,8 @@ pub fn export_read_cache(registry: &Registry, cache: &Arc<ReadCache>) {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{RngExt as _, SeedableRng as _};
     use state_machine::engine::{Changes, StateEngine};
 
     use super::*;
@@ -79,8 +81,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let log = Log::in_memory().unwrap();
         let state = RocksState::open(folder.path(), RocksStateOptions::default()).unwrap();
-        let mut changes = Changes::default();
-        changes.put(b"key".as_slice().into(), vec![7; 1 << 20].into());
+        let (mut changes, mut random) = (Changes::default(), SmallRng::seed_from_u64(1));
+        changes.put(b"key".as_slice().into(), (0..1 << 20).map(|_| random.random::<u8>()).collect());
         state.write(changes).unwrap();
         export_usage(&registry, &log, &state);
         let shown = |part: &str| -> u64 {

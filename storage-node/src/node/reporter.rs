@@ -184,6 +184,7 @@ impl Reporter {
             restores: self.restorer.reports(),
             operations,
             sample: Some(sample),
+            quota_demand: self.router.quotas.demand(&self.router.map(), clock::now()),
         }
     }
 
@@ -231,6 +232,7 @@ impl Reporter {
         if response.removed {
             self.removed.cancel();
         }
+        self.router.quotas.record_usage(&response.quota_usage);
         for hint in &response.leaders {
             if let Some(node) = NodeId::from_bytes(&hint.node) {
                 self.router.note_leader(PartitionId(hint.partition), node);

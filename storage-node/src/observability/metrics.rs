@@ -56,6 +56,8 @@ pub struct Metrics {
     pub writes_rejected_overload: Counter,
     /// Writes that were rejected because a disk was nearly full.
     pub writes_rejected_disk: Counter,
+    /// Requests that were rejected because of a quota of their table.
+    pub rejected_by_quota: Counter,
     /// Replicas on this node, including that of the meta group.
     pub replicas: Gauge,
     /// Replicas on this node that are leaders.
@@ -123,6 +125,10 @@ impl Metrics {
             writes_rejected_disk: counter(
                 "trilith_writes_rejected_disk_total",
                 "Writes rejected because a disk was nearly full.",
+            ),
+            rejected_by_quota: counter(
+                "trilith_requests_rejected_quota_total",
+                "Requests rejected because of a quota of their table.",
             ),
             replicas: gauge("trilith_replicas", "Replicas on this node."),
             leaders: gauge("trilith_leaders", "Replicas on this node that are leaders."),

@@ -33,7 +33,7 @@ use super::network::endpoint::Endpoint;
 use super::network::peers::Peers;
 use super::network::raft_endpoint::RaftEndpoint;
 use super::network::vote_guard::VoteGuard;
-use super::proposals::{MemoryReservation, Proposals, ProposeError};
+use super::proposals::{MemoryReservation, Proposals, ProposeError, Proposer};
 use super::raft_state_machine::{AppliedState, FlushPoint, StateMachine};
 use super::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig, log_id_of};
 use crate::observability::metrics::Metrics;
@@ -266,7 +266,7 @@ impl Group {
             lease,
             timeout: timing.election_timeout_max * 2,
         });
-        let (now_ms, woken, leader) = (Arc::clone(&stamp), Arc::clone(&hibernation), Arc::clone(&leadership));
+        let (woken, leader) = (Arc::clone(&hibernation), Arc::clone(&leadership));
         let ready = move || {
             let woken_leader = woken.take_woke_as_leader().then(|| Arc::clone(&leader));
             async {
@@ -275,10 +275,15 @@ impl Group {
                 }
             }
         };
-        let tasks = vec![
-            tokio::spawn(allow_elections),
-            tokio::spawn(Arc::clone(&proposals).run(raft.clone(), ready, move || now_ms(), metrics)),
-        ];
+        let proposer = Proposer {
+            proposals: Arc::clone(&proposals),
+            raft: raft.clone(),
+            table: applied.descriptor().map(|owned| owned.table),
+            peers: Arc::clone(&peers),
+            stamp: Arc::clone(&stamp),
+            metrics,
+        };
+        let tasks = vec![tokio::spawn(allow_elections), tokio::spawn(proposer.run(ready))];
         Ok(Arc::new(Self {
             group,
             replica,

@@ -1,8 +1,8 @@
 //! Batches the commands of a group into log entries.
 //!
-//! While an entry is in flight, new commands are queued. When it completes, all queued commands
-//! become the next entry. So an idle group responds at once, a busy group writes large entries, and
-//! no command waits for a timer. Entries are proposed in the order of the commands.
+//! While an entry is in flight, new commands are queued, and become the next entry together. So an idle
+//! group responds at once, and a busy group writes large entries. Over a slow network, the next entry
+//! does not wait for the result: see [`pacer`]. Entries are proposed in the order of the commands.
 //!
 //! A [`QueueHold`] keeps new commands in the queue for a moment, so that the state does not change.
 
@@ -11,7 +11,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::{FuturesOrdered, StreamExt};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use parking_lot::Mutex;
@@ -23,17 +22,15 @@ use tokio::time::Instant;
 
 use super::group::RaftHandle;
 use super::type_config::{EntryData, ReplicaLocation, TypeConfig};
-use crate::observability::metrics::Metrics;
 use crate::seams::clock;
+
+mod pacer;
+mod proposer;
+
+pub use proposer::Proposer;
 
 /// The maximum size of an entry with more than one command.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
-/// The maximum number of entries of a group in flight. More would only make them smaller.
-const MAX_ENTRIES_IN_FLIGHT: usize = 1;
-/// Without a majority, an entry stays in flight. Commands that wait behind it for this long are
-/// rejected: their clients have given up, and they occupy memory that writes to other partitions
-/// need.
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Added to the age of retried writes. It covers the way to this node, and the difference between
 /// the clocks of two leaders.
@@ -78,6 +75,8 @@ pub struct Proposals {
     queue: Mutex<Queue>,
     /// Commands have arrived, or a hold has changed.
     arrived: Notify,
+    /// The queued commands fill an entry.
+    filled: Notify,
     /// An entry has its result.
     completed: Notify,
 }
@@ -85,12 +84,21 @@ pub struct Proposals {
 #[derive(Default)]
 struct Queue {
     commands: VecDeque<QueuedCommand>,
+    /// Their size.
+    bytes: usize,
     closed: bool,
     /// The number of entries that were taken from the queue and have no result yet.
     in_flight: usize,
     /// The number of the current hold, and its deadline.
     hold: Option<(u64, Instant)>,
     last_hold: u64,
+}
+
+impl Queue {
+    fn is_held(&mut self) -> bool {
+        self.hold.take_if(|(_, until)| *until <= clock::now());
+        self.hold.is_some()
+    }
 }
 
 /// Keeps new commands in the queue until its deadline, until it is dropped, or until another hold
@@ -152,8 +160,13 @@ impl Proposals {
             bytes,
             reply: PendingReply { reply, queued_at: clock::now(), _reservation: reservation },
         });
+        queue.bytes += bytes;
+        let is_full = queue.bytes >= MAX_ENTRY_BYTES;
         drop(queue);
         self.arrived.notify_one();
+        if is_full {
+            self.filled.notify_one();
+        }
         answer
     }
 
@@ -191,6 +204,7 @@ impl Proposals {
         // The newest settings replace all others.
         let newest = kept.pop_back();
         rejected.append(&mut kept);
+        queue.bytes = newest.as_ref().map_or(0, |kept| kept.bytes);
         queue.commands.extend(newest);
         drop(queue);
         for waiting in rejected {
@@ -204,7 +218,7 @@ impl Proposals {
 
     /// Waits until commands arrive, or until a hold ends.
     async fn wait(&self) {
-        // `take` removes a hold after its deadline.
+        // `ready_bytes` removes a hold after its deadline.
         let hold = self.queue.lock().hold;
         match hold {
             Some((_, until)) => {
@@ -219,11 +233,16 @@ impl Proposals {
         self.completed.notify_waiters();
     }
 
+    /// The size of the queued commands. None if there are none, or while they are held.
+    fn ready_bytes(&self) -> Option<usize> {
+        let mut queue = self.queue.lock();
+        (!queue.is_held() && !queue.commands.is_empty()).then_some(queue.bytes)
+    }
+
     /// Takes the queued commands, up to the maximum size of an entry. None while they are held.
     fn take(&self) -> Option<(Vec<Command>, Vec<PendingReply>)> {
         let mut queue = self.queue.lock();
-        queue.hold.take_if(|(_, until)| *until <= clock::now());
-        if queue.hold.is_some() {
+        if queue.is_held() {
             return None;
         }
         let (mut commands, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -240,48 +259,8 @@ impl Proposals {
             return None;
         }
         queue.in_flight += 1;
+        queue.bytes -= bytes;
         Some((commands, replies))
-    }
-
-    /// Proposes entries until the queue is closed. Each entry waits until `ready` completes.
-    pub async fn run<R: Future<Output = ()>>(
-        self: Arc<Self>,
-        raft: RaftHandle,
-        ready: impl Fn() -> R,
-        stamp: impl Fn() -> u64,
-        metrics: Arc<Metrics>,
-    ) {
-        let mut in_flight = FuturesOrdered::new();
-        loop {
-            while in_flight.len() < MAX_ENTRIES_IN_FLIGHT {
-                let Some((mut commands, replies)) = self.take() else { break };
-                ready().await;
-                add_waiting_times(&mut commands, &replies);
-                metrics.entries_proposed.inc();
-                metrics.commands_proposed.inc_by(commands.len() as u64);
-                let entry = CommandBatch { clock_ms: stamp(), commands };
-                in_flight.push_back(submit(&raft, entry, replies).await);
-            }
-            if in_flight.is_empty() {
-                if self.is_closed() {
-                    return;
-                }
-                self.wait().await;
-                continue;
-            }
-            let full = in_flight.len() >= MAX_ENTRIES_IN_FLIGHT;
-            tokio::select! {
-                biased;
-                completed = in_flight.next() => {
-                    if let Some((written, replies)) = completed {
-                        self.complete_entry();
-                        distribute(written, replies);
-                    }
-                }
-                () = self.arrived.notified(), if !full => {}
-                () = tokio::time::sleep(STALL_TIMEOUT) => self.reject_queued(),
-            }
-        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -33,9 +34,10 @@ use super::network::wire::{decode_snapshot_meta, encode_snapshot_meta};
 use super::type_config::{
     EntryResults, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id_of, position_of,
 };
+use crate::fair_share::MIN_SHARED_BYTES;
 use crate::observability::metrics::Counter;
 use crate::raft::feed::Feed;
-use crate::seams::{fatal, threads};
+use crate::seams::{clock, fatal, threads};
 
 /// The maximum size of a write when many entries are applied at once.
 const MAX_WRITE_BYTES: usize = 4 << 20;
@@ -43,6 +45,11 @@ const MAX_WRITE_BYTES: usize = 4 << 20;
 /// During a write stall, groups apply entries one after another. Otherwise each would wait on a thread of its
 /// own, with all its changes in memory.
 static STALLED_WRITER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+/// Large entries take turns while they are slowed down, so that their rate is that of the whole node.
+static PACED_WRITER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+/// How often a slowed entry checks whether the database has caught up.
+const PACING_INTERVAL: Duration = Duration::from_millis(5);
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFiles>;
 
@@ -343,10 +350,19 @@ impl StateMachine {
         let (mut pending, mut applied, mut bytes) = (Vec::new(), 0, 0);
         let mut turn = None;
         while let Some(next) = entries.next().await {
+            let (entry, responder) = next?;
+            if let EntryPayload::Normal(data) = &entry.payload
+                && self.is_paced(data.0.len())
+            {
+                if !pending.is_empty() || self.state.pending_bytes() > 0 {
+                    self.write(&mut pending)?;
+                }
+                turn = None;
+                pace(&*self.engine, data.0.len()).await;
+            }
             if turn.is_none() && self.engine.is_stalled() {
                 turn = Some(STALLED_WRITER.lock().await);
             }
-            let (entry, responder) = next?;
             self.check_contiguous(entry.log_id)?;
             let commands = match &entry.payload {
                 EntryPayload::Normal(data) => Some(data.0.clone()),
@@ -394,6 +410,11 @@ impl StateMachine {
         self.entries_applied.inc_by(applied);
         self.applied.count(applied, bytes);
         self.write(&mut pending)
+    }
+
+    /// Whether an entry of this size must slow down. The control plane never does.
+    fn is_paced(&self, bytes: usize) -> bool {
+        bytes >= MIN_SHARED_BYTES && self.group != PartitionId::META && self.engine.max_write_rate().is_some()
     }
 
     /// Handles an error after which nothing more can be applied. With damaged state, this waits until the
@@ -564,6 +585,17 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         };
         let data = lazy_snapshot(self.group, &self.bootstrap, flushed.pinned);
         Ok(Snapshot { meta: flushed.meta, snapshot: data })
+    }
+}
+
+/// Waits for as long as the database needs for these bytes. Its own write stall would also stop small writes.
+async fn pace(engine: &dyn StateEngine, bytes: usize) {
+    let _turn = PACED_WRITER.lock().await;
+    let began = clock::now();
+    while let Some(rate) = engine.max_write_rate()
+        && let Some(left) = Duration::from_secs_f64(bytes as f64 / rate as f64).checked_sub(began.elapsed())
+    {
+        tokio::time::sleep(left.min(PACING_INTERVAL)).await;
     }
 }
 

@@ -187,7 +187,7 @@ impl Repair {
         }
         self.flush_sources(&sources).await;
         if needs_restart {
-            self.damage.record_unusable_state("a damaged file is in level 0");
+            self.damage.record_unusable_state("a damaged file is in level 0, or is a blob file");
             return Ok(());
         }
         let failed = suspects.iter().filter(|group| health_of(group) == Health::Failed);

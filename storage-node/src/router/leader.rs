@@ -1,4 +1,5 @@
-//! Runs operations on replicas of this node, and rejects growth while a disk is nearly full.
+//! Runs operations on replicas of this node, and rejects growth while a disk is nearly full or a table
+//! has reached its storage quota.
 
 use std::sync::Arc;
 
@@ -38,14 +39,15 @@ impl Router {
         done.map(|done| done.map(|outcome| insert_rejected(outcome, left_out))).boxed()
     }
 
-    /// Checks for disk space. From a non-atomic batch it removes the operations that would need
+    /// Checks for space. From a non-atomic batch it removes the operations that would need
     /// more; any other operation is rejected as a whole.
     fn take_out_growth(
         &self,
         group: &Group,
         kind: &mut OperationKind,
     ) -> Result<RejectedOperations, Failure> {
-        let Err(failure) = self.check_disk_space(group, kind) else { return Ok(RejectedOperations::new()) };
+        let space = self.check_disk_space(group, kind).and_then(|()| self.check_storage_quota(group, kind));
+        let Err(failure) = space else { return Ok(RejectedOperations::new()) };
         let OperationKind::Batch(batch) = kind else { return Err(failure) };
         let grows = |operation: &Operation| operation.operation.as_ref().is_some_and(OperationKind::may_grow);
         if batch.atomic || batch.operations.iter().all(grows) {
@@ -55,6 +57,16 @@ impl Router {
         let left_out = growing.map(|(index, _)| (index, failure.clone())).collect();
         batch.operations.retain(|operation| !grows(operation));
         Ok(left_out)
+    }
+
+    fn check_storage_quota(&self, group: &Group, kind: &OperationKind) -> Result<(), Failure> {
+        if !self.quotas.has_usage() || !kind.may_grow() || !group.is_leader() {
+            return Ok(());
+        }
+        let Some(owned) = group.applied().descriptor() else { return Ok(()) };
+        let map = self.map();
+        let Some(table) = map.map().tables.get(&owned.table) else { return Ok(()) };
+        self.quotas.check_bytes(table, map.stored_settings(table.id).map_or(0, |settings| settings.max_bytes))
     }
 
     /// Rejects operations that may grow the data while a disk is nearly full on any node with a

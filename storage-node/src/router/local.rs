@@ -53,6 +53,7 @@ impl LocalError {
             GroupError::Unavailable => Self::NoLeader,
             GroupError::Unknown(why) => Self::Failed(failure::outcome_unknown(why)),
             GroupError::Rejected(why) => Self::Failed(failure::internal(why)),
+            GroupError::State(error) if matches!(*error, StateError::WouldBlock) => Self::NoLeader,
             GroupError::State(error) => Self::Failed(match error.is_damage() {
                 true => Failure::new(Code::DataLoss, error.to_string(), None),
                 false => crate::seams::fatal::stop("the state cannot be read", &error),
@@ -103,7 +104,10 @@ fn begin_write(
 ) -> PendingResult {
     let operation = Operation::from(kind);
     let bytes = operation.encoded_len();
-    let Some(reserved) = admission.admit(bytes) else {
+    let Some(owned) = group.applied().descriptor() else {
+        return std::future::ready(Err(LocalError::WrongEpoch)).boxed();
+    };
+    let Some(reserved) = admission.admit(owned.table, bytes) else {
         return std::future::ready(Err(LocalError::Failed(failure::write_queue_full()))).boxed();
     };
     operation.operation.iter().for_each(|kind| group.count_operation(kind, bytes));

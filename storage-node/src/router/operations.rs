@@ -11,7 +11,9 @@ use parking_lot::Mutex;
 use placement::{Bucket, ClusterId, NodeId, Partition, PartitionId, Revision, Table};
 use prost::Message;
 use proto::failure;
-use proto::v1::{Failure, ForwardRequest, Operation, Result as OperationResult, error_detail::Detail};
+use proto::v1::{
+    Failure, ForwardRequest, Operation, Result as OperationResult, TableSettings, error_detail::Detail,
+};
 use proto::{Code, OperationKind, ResultKind, TypedOperation};
 use state_machine::meta::MapCache;
 use tokio::sync::watch;
@@ -23,6 +25,7 @@ use super::limits::Limits;
 use super::local::{LocalError, reads};
 use super::map_refresh::MapRefresh;
 use super::operation_properties::{fill_in, operation_label};
+use super::quotas::Quotas;
 use super::read_memory::ReadMemory;
 use super::read_snapshots::ReadSnapshots;
 use super::redaction::Redaction;
@@ -80,6 +83,7 @@ pub struct Router {
     pub(super) parts: Parts,
     /// The write queue's limit.
     pub admission: Admission,
+    pub quotas: Quotas,
     /// The requests in flight, for a graceful shutdown.
     pub in_flight: InFlightRequests,
     pub(super) leader_hints: Mutex<HashMap<PartitionId, NodeId>>,
@@ -145,6 +149,7 @@ impl Router {
         let refused = parts.metrics.writes_rejected_overload.clone();
         let admission = Admission::new(parts.max_pending_write_bytes, refused);
         Arc::new(Self {
+            quotas: Quotas::new(parts.metrics.rejected_by_quota.clone()),
             read_memory: ReadMemory::new(parts.max_read_bytes),
             parts,
             admission,
@@ -328,10 +333,14 @@ impl Router {
             Err(failure) => return Err(failure.into()),
         };
         fill_in(&mut kind, &table, &self.parts.limits);
-        touch::fill_in(
-            &mut kind,
-            self.map().stored_settings(table.id).map_or(0, |settings| settings.touch_on_read_ms),
-        );
+        let options = |settings: &TableSettings| (settings.max_rate, settings.touch_on_read_ms);
+        let (max_rate, touch_on_read_ms) =
+            self.map().stored_settings(table.id).map(options).unwrap_or_default();
+        // Deletes always work.
+        if max_rate > 0 && (kind.may_grow() || !kind.is_write()) {
+            self.quotas.limit_rate(&table, max_rate, kind.inner().count().max(1), clock::now())?;
+        }
+        touch::fill_in(&mut kind, touch_on_read_ms);
         retry::complete(&mut kind);
         Ok(Prepared { table, kind })
     }
@@ -519,7 +528,8 @@ impl Router {
         writes: bool,
     ) -> Attempt {
         // Reserved until the response has arrived.
-        let reserved = writes.then(|| self.admission.admit(operation.len()));
+        let table = writes.then(|| self.map().partition(partition).map(|known| known.table)).flatten();
+        let reserved = table.map(|table| self.admission.admit(table, operation.len()));
         if let Some(None) = reserved {
             return Attempt::Failed(failure::write_queue_full());
         }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
+use placement::slot::has_tag;
 use placement::{Bucket, BucketRange, ClusterId, Partition, PartitionId, Table, TableId};
 use prost::Message;
 use proto::Right;
@@ -148,17 +149,21 @@ impl Router {
     ) -> Result<QueryResponse, Failure> {
         let table = self.table_or_refresh(context, read.target().0, read.prefix(), Right::Read).await?;
         let valid = read.validate(self, &table)?;
+        let bucket = Some(read.prefix())
+            .filter(|prefix| has_tag(prefix))
+            .map(|prefix| table.buckets.bucket_of_key(prefix));
         let mut boundaries = SnapshotBoundaries::new();
         loop {
             let held = valid.position.as_ref().map(|position| &position.snapshot_id);
             let snapshot = SnapshotHandle::of(held, valid.snapshot_ms);
-            let page = match self.merge::<P>(context, &table, &valid, &snapshot, &boundaries).await {
-                Ok(page) => page,
-                Err(error) => {
-                    self.handle_page_error(context, &table, snapshot, &mut boundaries, error).await?;
-                    continue;
-                }
-            };
+            let page =
+                match self.merge::<P>(context, (table.id, bucket), &valid, &snapshot, &boundaries).await {
+                    Ok(page) => page,
+                    Err(error) => {
+                        self.handle_page_error(context, &table, snapshot, &mut boundaries, error).await?;
+                        continue;
+                    }
+                };
             let cursor = match page.last {
                 Some(after) => {
                     let position = CursorPosition { after, snapshot_id: snapshot.id };
@@ -181,10 +186,11 @@ impl Router {
         }
     }
 
+    /// Reads a page from all buckets of a table, or from the only one that can have its keys.
     async fn merge<P: PagedRead>(
         self: &Arc<Self>,
         context: &Context,
-        table: &Table,
+        (table, bucket): (TableId, Option<Bucket>),
         read: &ValidRead<P::Request>,
         snapshot: &SnapshotHandle,
         boundaries: &SnapshotBoundaries,
@@ -204,7 +210,7 @@ impl Router {
         let (max_items, max_bytes) = (self.limits().page_items, self.limits().page_bytes);
         let limit = if limit == 0 { max_items } else { limit.min(max_items) };
         let map = self.map();
-        let partitions = map.map().partitions_of(table.id);
+        let partitions = map.map().partitions_of(table);
         merged.plan.partitions = partitions.len() as u32;
         let begin = |(partition, buckets)| Part {
             partition,
@@ -214,7 +220,12 @@ impl Router {
             responded: false,
             more: true,
         };
-        let mut parts: Vec<Part> = sections_of(&partitions, boundaries).into_iter().map(begin).collect();
+        let mut sections = sections_of(&partitions, boundaries);
+        if let Some(only) = bucket {
+            sections.retain(|(_, buckets)| buckets.contains(only));
+            sections.iter_mut().for_each(|(_, buckets)| *buckets = BucketRange { first: only, last: only });
+        }
+        let mut parts: Vec<Part> = sections.into_iter().map(begin).collect();
         let among = parts.len().max(1) as u64;
         let limits = (
             (limit.div_ceil(among) + EXTRA_ITEMS_PER_PARTITION).min(limit + 1),

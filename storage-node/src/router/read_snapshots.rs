@@ -263,6 +263,8 @@ pub(super) struct SnapshotSource<'a> {
     pub(super) wanted: Descriptor,
     /// The partition's clock and the current time.
     pub(super) clocks: Clocks,
+    /// Whether the page is read on a thread that may block.
+    pub(super) may_block: bool,
 }
 
 impl SnapshotSource<'_> {
@@ -278,7 +280,8 @@ impl SnapshotSource<'_> {
         let pin = || {
             // Read the revision before the state, so that the state is at least as new.
             let revision = self.group.applied().progress().counter;
-            let (group, state) = (self.group.group, self.group.pin());
+            let state = if self.may_block { self.group.pin() } else { self.group.engine().pin_cached() };
+            let group = self.group.group;
             ReadSnapshot { group, state, owned: self.owned, clock_ms: self.clocks.partition_ms, revision }
         };
         let Some(reference) = self.reference else { return Ok(Arc::new(pin())) };

@@ -45,7 +45,10 @@ impl Router {
     ) -> Result<Table, Failure> {
         context.authorize(&self.parts.access, Action::Keys { table: name, prefix, right }).await?;
         self.parts.access.limit_rate(&context.caller, 1)?;
-        self.find_table_or_refresh(context, name).await
+        let table = self.find_table_or_refresh(context, name).await?;
+        let max_rate = self.map().stored_settings(table.id).map_or(0, |settings| settings.max_rate);
+        self.quotas.limit_rate(&table, max_rate, 1, crate::seams::clock::now())?;
+        Ok(table)
     }
 
     /// As [`Self::find_table`], after a refresh if the map cache does not have the table.

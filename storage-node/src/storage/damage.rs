@@ -29,6 +29,8 @@ const FAILING_WINDOW_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 const MAX_CAUSE_CHARS: usize = 300;
 /// With more damaged files, the whole state is replaced.
 const MAX_FILES: usize = 16;
+/// Stands for a damaged blob file until it is found. RocksDB does not name one that fails its checksum.
+pub const ANY_BLOB_FILE: u64 = 0;
 /// How the system describes `EIO`. RocksDB returns only this text.
 const IO_ERROR: &str = "Input/output error";
 
@@ -101,12 +103,17 @@ impl Damage {
         Self { file: Some(file), clock, state: Mutex::new(state), ..Self::default() }
     }
 
-    /// Records that an SST file of the state fails its checksum or cannot be read.
+    /// Records that an SST or blob file of the state fails its checksum or cannot be read.
     pub fn record_state_file(&self, number: u64, cause: &str) {
         self.change(|state| {
-            if state.stored.state_files.len() >= MAX_FILES {
+            let files = &mut state.stored.state_files;
+            // A damaged file that is known already explains the error.
+            if number == ANY_BLOB_FILE && !files.is_empty() {
+                return;
+            }
+            if files.len() >= MAX_FILES {
                 state.stored.is_state_unusable = true;
-            } else if state.stored.state_files.insert(number) {
+            } else if files.insert(number) && (number == ANY_BLOB_FILE || !files.remove(&ANY_BLOB_FILE)) {
                 self.add_incident(state, cause);
             }
         });

@@ -20,8 +20,8 @@ const MIN_DISK_BYTES: u64 = 512 << 20;
 const MIN_RESTORE_MARGIN_BYTES: u64 = 32 << 20;
 const RESTORE_MARGIN_DIVISOR: u64 = 100;
 /// A buffer of the Raft log has at most this fraction of the disk. The segments of the log take almost
-/// three times the size of a buffer, also when they are empty.
-const LOG_BUFFER_DIVISOR: u64 = 64;
+/// four times the size of a buffer, also when they are empty.
+const LOG_BUFFER_DIVISOR: u64 = 88;
 
 /// The space that the node reserves for itself. The process exits if its log or a compaction runs
 /// out of space.

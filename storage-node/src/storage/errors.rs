@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use state_machine::engine::{StateError, StateResult};
 use state_machine::keys::KeyRange;
 
-use super::damage::{Damage, is_disk_error};
+use super::damage::{ANY_BLOB_FILE, Damage, is_disk_error};
 
 /// The errors of one database. Its snapshots and iterators share this.
 #[derive(Debug)]
@@ -20,20 +20,33 @@ pub(super) struct Errors {
     /// repaired, so there are few.
     removed: Mutex<Vec<KeyRange>>,
     removed_count: AtomicUsize,
+    pub has_blob_files: AtomicBool,
 }
 
 impl Errors {
     pub fn new(path: &Path, damage: Arc<Damage>) -> Self {
-        Self { path: path.to_owned(), damage, removed: Mutex::default(), removed_count: AtomicUsize::new(0) }
+        Self {
+            path: path.to_owned(),
+            damage,
+            removed: Mutex::default(),
+            removed_count: AtomicUsize::new(0),
+            has_blob_files: AtomicBool::new(false),
+        }
     }
 
     /// The error of a read.
     pub fn of(&self, what: &'static str, why: impl Into<String>) -> StateError {
         let why = why.into();
+        if why.starts_with("Result incomplete") {
+            return StateError::WouldBlock;
+        }
         let is_corrupt = why.starts_with("Corruption");
         let is_unreadable = is_corrupt || is_disk_error(&why) && why.contains("While pread");
         match self.file_in(&why) {
             Some(number) if is_unreadable => self.damage.record_state_file(number, &why),
+            None if is_corrupt && !why.contains(".sst") && self.has_blob_files.load(Ordering::Relaxed) => {
+                self.damage.record_state_file(ANY_BLOB_FILE, &why);
+            }
             // Other SST files are those of snapshots.
             None if is_corrupt && !why.contains(".sst") => self.damage.record_unusable_state(&why),
             _ => {
@@ -43,6 +56,13 @@ impl Errors {
                 return StateError::Database { path: self.path.clone(), what, why };
             }
         }
+        StateError::Corrupt { path: self.path.clone(), why }
+    }
+
+    /// The error for damage that is in none of the files that can be replaced.
+    pub fn of_unknown_file(&self) -> StateError {
+        let why = "a read has failed, but all blob files are intact".to_owned();
+        self.damage.record_unusable_state(&why);
         StateError::Corrupt { path: self.path.clone(), why }
     }
 
@@ -94,15 +114,18 @@ impl Errors {
         Err(StateError::Corrupt { path: self.path.clone(), why })
     }
 
-    /// The number of the SST file of this database that a message names.
+    /// The number of the SST or blob file of this database that a message names.
     fn file_in(&self, message: &str) -> Option<u64> {
         let folder = format!("{}/", self.path.display());
         let mut names = message.split(&folder).skip(1);
-        names.find_map(|rest| rest.split_once(".sst")?.0.parse().ok())
+        names.find_map(|rest| {
+            let (number, end) = rest.split_once('.')?;
+            number.parse().ok().filter(|_| end.starts_with("sst") || end.starts_with("blob"))
+        })
     }
 }
 
 /// Whether an error says that a file of the database does not exist.
 pub(super) fn is_missing_file(why: &str) -> bool {
-    why.contains("No such file") && (why.contains("MANIFEST") || why.contains(".sst"))
+    why.contains("No such file") && ["MANIFEST", ".sst", ".blob"].iter().any(|name| why.contains(name))
 }

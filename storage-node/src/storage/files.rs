@@ -1,4 +1,4 @@
-//! The SST files of the state, for scrubs and repairs.
+//! The SST and blob files of the state, for scrubs and repairs.
 
 use std::path::Path;
 
@@ -14,8 +14,9 @@ pub struct StateFile {
     pub bytes: u64,
     /// From its first key to its last one. If the last key ends a range deletion, it is the start of another
     /// group's keys, and not in the file. So the end is excluded here, as in any range.
+    /// A blob file may have any key.
     pub keys: KeyRange,
-    /// Whether it can be removed while the database is open. Files of level 0 cannot.
+    /// Whether it can be removed while the database is open. Files of level 0 and blob files cannot.
     pub is_removable: bool,
 }
 
@@ -44,4 +45,13 @@ pub trait StateFiles: Send + Sync {
     /// Removes a file, and maybe others within its keys. Older values would reappear, so all of its keys must
     /// have been deleted. Returns whether it is gone.
     fn remove(&self, file: &StateFile) -> StateResult<bool>;
+
+    /// Lets compactions free the space of overwritten and deleted large values, if there is enough of it.
+    /// `spare_bytes` may still be written to the disk.
+    fn collect_garbage(&self, _spare_bytes: u64) -> StateResult<()> {
+        Ok(())
+    }
+
+    /// Finds large values that were overwritten or deleted, by a compaction of their keys.
+    fn find_garbage(&self) {}
 }

@@ -7,6 +7,7 @@ use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, DBCompressionType, Options,
     WriteBufferManager,
 };
+use state_machine::keys;
 
 use super::damage::Damage;
 use crate::config::{Compression, MEMTABLE_COUNT};
@@ -36,6 +37,22 @@ const INDEX_PARTITION_BYTES: usize = 64 << 10;
 const PENDING_COMPACTION_DIVISOR: u64 = 4;
 /// RocksDB's default for that limit.
 const MAX_PENDING_COMPACTION_BYTES: u64 = 64 << 30;
+
+/// A value of this size is stored in a blob file, so compactions move only its key.
+pub(super) const MIN_BLOB_BYTES: u64 = 4 << 10;
+/// RocksDB's default for the files in level 0 that slow down writes.
+const LEVEL0_SLOWDOWN_FILES: i32 = 20;
+/// A file is compacted soon if this many of its keys in a row are mostly deleted. Scans step over each of them.
+const DELETION_WINDOW_KEYS: usize = 1_024;
+/// A memtable is flushed if one move of an iterator steps over this many deleted keys in it.
+const MAX_SKIPPED_MEMTABLE_KEYS: usize = 1_000;
+
+/// The limits at which RocksDB slows down all writes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StallLimits {
+    pub level0_files: u64,
+    pub pending_compaction_bytes: u64,
+}
 
 /// The file size on a disk of this size.
 pub(super) fn file_bytes(disk_bytes: u64) -> u64 {
@@ -98,7 +115,9 @@ impl RocksStateOptions {
     /// The same options for RocksDB.
     pub(super) fn database(&self) -> Options {
         let memtables = self.write_buffer_bytes.saturating_mul(MEMTABLE_COUNT as usize);
-        let mut options = Options::default();
+        let flush_trigger = format!("memtable_op_scan_flush_trigger={MAX_SKIPPED_MEMTABLE_KEYS}");
+        let mut options =
+            Options::default().get_options_from_string(flush_trigger).expect("RocksDB has this option");
         let cache = if self.shares_write_buffers {
             let cache = Cache::new_lru_cache(self.block_cache_bytes.saturating_add(memtables));
             // This charges the memtables to the cache. It never flushes one before it is full,
@@ -127,11 +146,18 @@ impl RocksStateOptions {
         options.set_max_background_jobs(2);
         options.set_disable_auto_compactions(self.damage.has_state_damage());
         self.adapt_to_disk_size(&mut options);
-        let has_small_disk = self.disk_bytes.is_some_and(|disk| file_bytes(disk) < FILE_BYTES);
-        if has_small_disk || self.has_little_memory() {
+        options
+            .set_soft_pending_compaction_bytes_limit(self.stall_limits().pending_compaction_bytes as usize);
+        if self.has_low_level0_triggers() {
             options.set_level_zero_slowdown_writes_trigger(LOW_LEVEL0_TRIGGERS.0);
             options.set_level_zero_stop_writes_trigger(LOW_LEVEL0_TRIGGERS.1);
         }
+        self.separate_large_values(&mut options, &cache);
+        options.add_compact_on_deletion_collector_factory(
+            DELETION_WINDOW_KEYS,
+            DELETION_WINDOW_KEYS * 7 / 8,
+            0.0,
+        );
         options.set_bytes_per_sync(1 << 20);
         options.set_max_open_files(4096);
         options.set_paranoid_checks(true);
@@ -150,14 +176,43 @@ impl RocksStateOptions {
         options
     }
 
+    pub(super) fn stall_limits(&self) -> StallLimits {
+        let level0 =
+            if self.has_low_level0_triggers() { LOW_LEVEL0_TRIGGERS.0 } else { LEVEL0_SLOWDOWN_FILES };
+        let pending = self.disk_bytes.map_or(u64::MAX, |disk| disk / PENDING_COMPACTION_DIVISOR);
+        StallLimits {
+            level0_files: level0.unsigned_abs().into(),
+            pending_compaction_bytes: pending.min(MAX_PENDING_COMPACTION_BYTES),
+        }
+    }
+
+    fn has_low_level0_triggers(&self) -> bool {
+        self.disk_bytes.is_some_and(|disk| file_bytes(disk) < FILE_BYTES) || self.has_little_memory()
+    }
+
+    /// No blob file is rewritten until [`collect_garbage`](super::StateFiles::collect_garbage) asks for it.
+    fn separate_large_values(&self, options: &mut Options, cache: &Cache) {
+        options.set_enable_blob_files(true);
+        options.set_min_blob_size(MIN_BLOB_BYTES);
+        options.set_blob_file_size(self.disk_bytes.map_or(FILE_BYTES, file_bytes));
+        options.set_blob_cache(cache);
+        options.set_blob_compression_type(match self.compression {
+            Compression::None => DBCompressionType::None,
+            Compression::Lz4 => DBCompressionType::Lz4,
+            Compression::Zstd => DBCompressionType::Zstd,
+        });
+        options.set_enable_blob_gc(true);
+        options.set_blob_gc_age_cutoff(0.0);
+        options.set_blob_gc_force_threshold(0.0);
+        blob_files::record_sizes(options, keys::PREFIX_BYTES);
+    }
+
     fn has_little_memory(&self) -> bool {
         self.shares_write_buffers && self.write_buffer_bytes < SMALL_MEMTABLE_BYTES
     }
 
     fn adapt_to_disk_size(&self, options: &mut Options) {
         let Some(disk) = self.disk_bytes else { return };
-        let pending = (disk / PENDING_COMPACTION_DIVISOR).min(MAX_PENDING_COMPACTION_BYTES);
-        options.set_soft_pending_compaction_bytes_limit(pending as usize);
         let file = file_bytes(disk);
         if file == FILE_BYTES {
             return;

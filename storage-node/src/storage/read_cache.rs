@@ -203,6 +203,14 @@ impl StateEngine for ReadCache {
         self.engine.pin()
     }
 
+    fn pin_cached(&self) -> Arc<dyn PinnedState> {
+        self.engine.pin_cached()
+    }
+
+    fn max_write_rate(&self) -> Option<u64> {
+        self.engine.max_write_rate()
+    }
+
     fn flush(&self) -> StateResult<()> {
         self.engine.flush()
     }

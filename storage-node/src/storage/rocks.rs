@@ -1,7 +1,6 @@
 //! The state in RocksDB: one column family for all tables, no write-ahead log.
 
 use std::borrow::Borrow;
-use std::collections::VecDeque;
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,24 +9,28 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use encryption::Cipher;
+use parking_lot::Mutex;
 use rocksdb::properties::AGGREGATED_TABLE_PROPERTIES;
 use rocksdb::{
     BottommostLevelCompaction, CompactOptions, DB, ErrorKind, FlushOptions, IngestExternalFileOptions,
-    LiveFile, Options, ReadOptions, SnapshotWithThreadMode, SstFileWriter, WriteBatch, WriteOptions,
+    LiveFile, Options, ReadOptions, SstFileWriter, WriteBatch, WriteOptions,
 };
-use self_cell::self_cell;
 use state_machine::engine::{
-    Change, Changes, Export, PinnedState, StateEngine, StateError, StateIterator, StateResult, StateView,
+    Change, Changes, PinnedState, StateEngine, StateError, StateIterator, StateResult, StateView,
 };
 use state_machine::keys::{self, KeyRange};
 
-use self::iterator::RocksIterator;
+use self::blobs::BlobSizes;
+use self::iterator::{ReadBudget, RocksIterator};
+use self::pinned::{RocksPinned, Shared, bounded};
 use super::errors::Errors;
-use super::options::{RocksStateOptions, file_bytes};
+use super::options::{RocksStateOptions, StallLimits, file_bytes};
 use crate::seams::threads;
 
+mod blobs;
 mod files;
 mod iterator;
+mod pinned;
 
 const FORMAT: u8 = 1;
 /// An attempt to write without waiting needs a copy of the changes. Larger ones get no such attempt.
@@ -40,6 +43,9 @@ const MAX_COMPACTED_FILES: usize = 4;
 const RANGES_FOLDER: &str = ".ranges";
 /// The property with the number of failed flushes and compactions.
 const BACKGROUND_ERRORS: &str = "rocksdb.background-errors";
+
+/// The rates of large writes when one more file in level 0, two more, or three more would slow down all writes.
+const PACED_BYTES_PER_SECOND: [u64; 3] = [2 << 20, 8 << 20, 32 << 20];
 
 /// The state database of a node.
 pub struct RocksState {
@@ -56,9 +62,11 @@ pub struct RocksState {
     delayed_writes: AtomicU64,
     /// The number of running writes that may wait.
     blocking_writes: AtomicU64,
-    options: Options,
+    shared: Arc<Shared>,
     import_options: Options,
-    export_file_bytes: u64,
+    stall_limits: StallLimits,
+    /// The share of the blob files that compactions rewrite.
+    blob_cutoff: Mutex<f64>,
 }
 
 impl RocksState {
@@ -77,7 +85,6 @@ impl RocksState {
         let export_file_bytes = chosen.export_file_bytes.min(chosen.disk_bytes.map_or(u64::MAX, file_bytes));
         let state = Self {
             db,
-            errors,
             cipher: chosen.cipher.clone(),
             compactions: AtomicBool::new(!chosen.damage.has_state_damage()),
             no_wal,
@@ -86,9 +93,12 @@ impl RocksState {
             delayed_writes: AtomicU64::new(0),
             blocking_writes: AtomicU64::new(0),
             import_options: chosen.imports(&options),
-            options,
-            export_file_bytes,
+            stall_limits: chosen.stall_limits(),
+            blob_cutoff: Mutex::new(0.0),
+            errors: Arc::clone(&errors),
+            shared: Arc::new(Shared { errors, options, export_file_bytes, blob_sizes: BlobSizes::default() }),
         };
+        state.update_blob_sizes();
         state.check_format()?;
         Ok(Arc::new(state))
     }
@@ -99,7 +109,13 @@ impl RocksState {
         options.set_paranoid_checks(false);
         let errors = Arc::new(Errors::new(path, Arc::default()));
         let db = DB::open_for_read_only(&options, path, false).map_err(|why| errors.of_open(why))?;
-        Ok(RocksPinned::of(Arc::new(db), errors, options, chosen.export_file_bytes))
+        let (export_file_bytes, blob_sizes) = (chosen.export_file_bytes, BlobSizes::default());
+        blob_sizes.update(&db);
+        Ok(RocksPinned::of(
+            Arc::new(db),
+            Arc::new(Shared { errors, options, export_file_bytes, blob_sizes }),
+            None,
+        ))
     }
 
     fn check_format(&self) -> StateResult<()> {
@@ -129,9 +145,9 @@ impl RocksState {
         self.property("rocksdb.cur-size-all-mem-tables")
     }
 
-    /// The size of the live SST files. Obsolete files are not counted.
+    /// The size of the live SST and blob files. Obsolete files are not counted.
     pub fn file_bytes(&self) -> u64 {
-        self.property("rocksdb.live-sst-files-size")
+        self.property("rocksdb.live-sst-files-size") + self.property("rocksdb.live-blob-file-size")
     }
 
     /// Compacts all files.
@@ -224,8 +240,8 @@ impl StateView for RocksState {
     }
 
     fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
-        let iterator = self.db.raw_iterator_opt(bounded(range));
-        RocksIterator::start(&self.db, iterator, reverse, &self.errors)
+        let inner = self.db.raw_iterator_opt(bounded(ReadOptions::default(), range));
+        RocksIterator { db: &self.db, inner, reverse, errors: &self.errors, budget: None }.start()
     }
 }
 
@@ -264,18 +280,32 @@ impl StateEngine for RocksState {
     }
 
     fn pin(&self) -> Arc<dyn PinnedState> {
-        RocksPinned::of(
-            Arc::clone(&self.db),
-            Arc::clone(&self.errors),
-            self.options.clone(),
-            self.export_file_bytes,
-        )
+        RocksPinned::of(Arc::clone(&self.db), Arc::clone(&self.shared), None)
+    }
+
+    fn pin_cached(&self) -> Arc<dyn PinnedState> {
+        RocksPinned::of(Arc::clone(&self.db), Arc::clone(&self.shared), Some(ReadBudget::default()))
+    }
+
+    fn max_write_rate(&self) -> Option<u64> {
+        let StallLimits { level0_files, pending_compaction_bytes } = self.stall_limits;
+        let compacts = self.compactions.load(Ordering::Relaxed);
+        let level0 = level0_files.saturating_sub(self.level0_files() + 1) as usize;
+        let steps_left = [
+            // RocksDB slows down all writes with three.
+            (self.property("rocksdb.num-immutable-mem-table") >= 2).then_some(1),
+            compacts.then_some(level0),
+            (compacts && self.pending_compaction_bytes() > pending_compaction_bytes / 4 * 3).then_some(1),
+        ];
+        PACED_BYTES_PER_SECOND.get(steps_left.into_iter().flatten().min()?).copied()
     }
 
     fn flush(&self) -> StateResult<()> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        self.db.flush_opt(&options).map_err(self.write_failed("cannot be flushed"))
+        self.db.flush_opt(&options).map_err(self.write_failed("cannot be flushed"))?;
+        self.update_blob_sizes();
+        Ok(())
     }
 
     /// The Rust bindings cannot read a single SST file. So a temporary database ingests hard links
@@ -285,7 +315,7 @@ impl StateEngine for RocksState {
         let Some(folder) = files.first().and_then(|file| file.parent()) else { return Ok(Vec::new()) };
         let folder = folder.join(RANGES_FOLDER);
         let failed = |why| failed_at(&folder, "cannot ingest a snapshot's files", why);
-        let mut options = self.options.clone();
+        let mut options = self.shared.options.clone();
         options.set_disable_auto_compactions(true);
         let db = DB::open(&options, &folder).map_err(failed)?;
         let mut links = Vec::with_capacity(files.len());
@@ -327,7 +357,7 @@ impl StateEngine for RocksState {
     }
 
     fn approximate_bytes(&self, ranges: &[KeyRange]) -> u64 {
-        size_of(&self.db, ranges)
+        size_of(&self.db, &self.shared.blob_sizes, ranges)
     }
 
     /// A delete is a record, until it is compacted with the record that it deletes. RocksDB starts
@@ -347,7 +377,7 @@ impl StateEngine for RocksState {
         starts.sort_unstable();
         let mut bounds = vec![Bytes::new()];
         bounds.extend(starts.into_iter().skip(together).step_by(together));
-        bounds.push(Bytes::from_static(&[0xFF; 16]));
+        bounds.push(keys::all().end);
         let ranges = bounds.iter().zip(bounds.iter().skip(1));
         Ok(ranges.map(|(start, end)| KeyRange { start: start.clone(), end: end.clone() }).collect())
     }
@@ -360,6 +390,7 @@ impl StateEngine for RocksState {
         // Other compactions can range at the same time.
         options.set_exclusive_manual_compaction(false);
         self.db.compact_range_opt(Some(&range.start), Some(&range.end), &options);
+        self.update_blob_sizes();
     }
 
     fn first_part(&self, range: &KeyRange, max_bytes: u64) -> StateResult<KeyRange> {
@@ -383,6 +414,7 @@ impl StateEngine for RocksState {
         self.db.compact_range_opt(Some(&range.start), Some(&range.end), &options);
         // The bindings do not return the result of a compaction.
         if self.property(BACKGROUND_ERRORS) == errors {
+            self.update_blob_sizes();
             return Ok(());
         }
         let why = "a compaction or flush failed, and the file LOG in this folder has the reason";
@@ -402,9 +434,10 @@ fn ingest(db: &DB, files: Vec<PathBuf>) -> Result<(), rocksdb::Error> {
     db.ingest_external_file_opts(&options, files)
 }
 
-fn size_of(db: &DB, ranges: &[KeyRange]) -> u64 {
+fn size_of(db: &DB, blobs: &BlobSizes, ranges: &[KeyRange]) -> u64 {
+    let in_blobs: u64 = ranges.iter().map(|range| blobs.of(range)).sum();
     let ranges: Vec<_> = ranges.iter().map(|range| rocksdb::Range::new(&range.start, &range.end)).collect();
-    db.get_approximate_sizes(&ranges).iter().sum()
+    db.get_approximate_sizes(&ranges).iter().sum::<u64>() + in_blobs
 }
 
 impl fmt::Debug for RocksState {
@@ -420,155 +453,4 @@ impl Drop for RocksState {
             tracing::warn!(%error, "could not flush the state database at shutdown");
         }
     }
-}
-
-type Snapshot<'a> = SnapshotWithThreadMode<'a, DB>;
-
-self_cell!(
-    /// A snapshot, together with the database that it borrows from.
-    struct SnapshotOfDatabase {
-        owner: Arc<DB>,
-        #[not_covariant]
-        dependent: Snapshot,
-    }
-);
-
-struct RocksPinned {
-    snapshot: SnapshotOfDatabase,
-    errors: Arc<Errors>,
-    /// The number of files that were removed before the snapshot.
-    removed_files: usize,
-    options: Options,
-    export_file_bytes: u64,
-}
-
-impl fmt::Debug for RocksPinned {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RocksPinned({})", self.errors.path.display())
-    }
-}
-
-impl StateView for RocksPinned {
-    fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
-        let found = self.snapshot.with_dependent(|_, snapshot| {
-            snapshot.get_pinned(key).map(|found| found.map(|value| Bytes::copy_from_slice(&value)))
-        });
-        self.errors
-            .check_snapshot(self.removed_files, |removed| removed.start <= key && key < removed.end)?;
-        found.map_err(|why| self.errors.of("cannot be read", why))
-    }
-
-    fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
-        self.iterate_with(bounded(range), range, reverse)
-    }
-}
-
-impl PinnedState for RocksPinned {
-    fn export(self: Arc<Self>, ranges: Vec<KeyRange>, folder: &Path) -> Export {
-        Box::new(RocksExport { pinned: self, left: ranges.into(), folder: folder.to_owned(), written: 0 })
-    }
-
-    fn approximate_bytes(&self, ranges: &[KeyRange]) -> u64 {
-        size_of(self.snapshot.borrow_owner(), ranges)
-    }
-
-    fn iterate_uncached<'a>(&'a self, range: &KeyRange) -> StateResult<Box<dyn StateIterator + 'a>> {
-        let mut options = bounded(range);
-        options.fill_cache(false);
-        self.iterate_with(options, range, false)
-    }
-}
-
-/// Exports key ranges of a pinned state. The ranges of the files are contiguous.
-struct RocksExport {
-    pinned: Arc<RocksPinned>,
-    left: VecDeque<KeyRange>,
-    folder: PathBuf,
-    written: usize,
-}
-
-impl Iterator for RocksExport {
-    type Item = StateResult<PathBuf>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let mut range = self.left.pop_front()?;
-        let path = self.folder.join(format!("{:06}.sst", self.written));
-        self.written += 1;
-        let end = match self.pinned.export_file(&range, &path) {
-            Ok(end) => end,
-            Err(error) => return Some(Err(error)),
-        };
-        if end < range.end {
-            range.start = end;
-            self.left.push_front(range);
-        }
-        Some(Ok(path))
-    }
-}
-
-impl RocksPinned {
-    fn of(
-        db: Arc<DB>,
-        errors: Arc<Errors>,
-        options: Options,
-        export_file_bytes: u64,
-    ) -> Arc<dyn PinnedState> {
-        let removed_files = errors.removed_count();
-        let snapshot = SnapshotOfDatabase::new(db, |db| db.snapshot());
-        Arc::new(Self { snapshot, errors, removed_files, options, export_file_bytes })
-    }
-
-    fn iterate_with<'a>(
-        &'a self,
-        mut options: ReadOptions,
-        range: &KeyRange,
-        reverse: bool,
-    ) -> StateResult<Box<dyn StateIterator + 'a>> {
-        let iterator = self.snapshot.with_dependent(|db, snapshot| {
-            options.set_snapshot(snapshot);
-            db.raw_iterator_opt(options)
-        });
-        // An iterator keeps its files from now on.
-        self.errors.check_snapshot(self.removed_files, |removed| removed.overlaps(range))?;
-        RocksIterator::start(self.snapshot.borrow_owner(), iterator, reverse, &self.errors)
-    }
-
-    /// Writes a range to a file until the file is full. Returns where it ends. The file begins with
-    /// a range deletion over its own range. A range deletion does not affect the keys of its own
-    /// file, so ingesting the file replaces the range in one step.
-    fn export_file(&self, range: &KeyRange, path: &Path) -> StateResult<Bytes> {
-        let failed = |why| failed_at(&self.errors.path, "cannot be exported", why);
-        let end = self.end_of_file(range)?;
-        let mut writer = SstFileWriter::create(&self.options);
-        writer.open(path).map_err(failed)?;
-        writer.delete_range(&range.start, &end).map_err(failed)?;
-        let mut walk = self.iterate(&KeyRange { start: range.start.clone(), end: end.clone() }, false)?;
-        while let Some((key, value)) = walk.current() {
-            writer.put(key, value).map_err(failed)?;
-            walk.advance()?;
-        }
-        writer.finish().map_err(failed)?;
-        Ok(end)
-    }
-
-    /// Where a file that begins with this range must end to have about the maximum size.
-    fn end_of_file(&self, range: &KeyRange) -> StateResult<Bytes> {
-        let mut walk = self.iterate(range, false)?;
-        let mut bytes = 0;
-        while let Some((key, value)) = walk.current() {
-            bytes += (key.len() + value.len()) as u64;
-            if bytes > self.export_file_bytes && key != &range.start[..] {
-                return Ok(Bytes::copy_from_slice(key));
-            }
-            walk.advance()?;
-        }
-        Ok(range.end.clone())
-    }
-}
-
-fn bounded(range: &KeyRange) -> ReadOptions {
-    let mut options = ReadOptions::default();
-    options.set_iterate_lower_bound(range.start.to_vec());
-    options.set_iterate_upper_bound(range.end.to_vec());
-    options
 }

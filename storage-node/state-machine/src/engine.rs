@@ -101,6 +101,9 @@ pub enum StateError {
         /// The format that this program knows.
         known: u8,
     },
+    /// A read of [`StateEngine::pin_cached`] needs the disk, or too much time.
+    #[error("the read would block")]
+    WouldBlock,
     /// A record is damaged.
     #[error("{what} in the state database is damaged: {why}")]
     Damaged {
@@ -133,6 +136,28 @@ pub trait StateView: Send + Sync {
 
     /// An iterator over a range of keys. In reverse, it starts at the end.
     fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>>;
+
+    /// A seeker for ranges within this one, if that is cheaper than an iterator for each.
+    fn seeker<'a>(&'a self, _within: &KeyRange) -> StateResult<Option<Box<dyn StateSeeker + 'a>>> {
+        Ok(None)
+    }
+}
+
+/// Finds the first keys of many ranges with one iterator of the database.
+pub trait StateSeeker {
+    /// The first key of a range, or in reverse its last one.
+    fn seek(&mut self, range: &KeyRange, reverse: bool) -> StateResult<SeekResult<'_>>;
+}
+
+/// The result of a seek.
+#[derive(Debug)]
+pub enum SeekResult<'a> {
+    /// The key and its value.
+    Found(&'a [u8], &'a [u8]),
+    /// The range has no key.
+    Empty,
+    /// The range needs an iterator of its own, for example to skip many deleted keys.
+    Unknown,
 }
 
 /// An iterator over keys.
@@ -178,11 +203,23 @@ pub trait StateEngine: StateView + fmt::Debug + 'static {
         false
     }
 
+    /// The bytes per second to which large writes must slow down, so that small ones never meet a write stall.
+    /// None: flushes and compactions keep up.
+    fn max_write_rate(&self) -> Option<u64> {
+        None
+    }
+
     /// The value of a key that a crash now would leave.
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>>;
 
     /// Pins the latest state.
     fn pin(&self) -> Arc<dyn PinnedState>;
+
+    /// The same for a short read on a thread that must not block. Reads fail with [`StateError::WouldBlock`]
+    /// if they miss the caches, or once they have read much.
+    fn pin_cached(&self) -> Arc<dyn PinnedState> {
+        self.pin()
+    }
 
     /// Flushes everything written before the call.
     fn flush(&self) -> StateResult<()>;

@@ -23,7 +23,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use placement::{Bucket, BucketRange, PartitionId, TableId};
 
-const PREFIX: usize = 4 + 2 + 1;
+/// The length of the table, the bucket and the kind.
+pub const PREFIX_BYTES: usize = 4 + 2 + 1;
 const ITEM: u8 = 1;
 const EXPIRY: u8 = 2;
 const CHANGES: u8 = 3;
@@ -76,6 +77,15 @@ impl KeyRange {
         self.start < other.end && other.start < self.end
     }
 
+    /// The part that follows a key, or in reverse the part that precedes it.
+    #[must_use]
+    pub fn after(&self, key: &[u8], reverse: bool) -> Self {
+        match reverse {
+            true => Self { start: self.start.clone(), end: Bytes::copy_from_slice(key) },
+            false => Self { start: [key, &[0]].concat().into(), end: self.end.clone() },
+        }
+    }
+
     /// Whether all keys of the other range are in this one.
     pub fn covers(&self, other: &Self) -> bool {
         self.start <= other.start && other.end <= self.end
@@ -83,7 +93,7 @@ impl KeyRange {
 }
 
 fn head(table: u32, bucket: u16, kind: u8, room: usize) -> BytesMut {
-    let mut key = BytesMut::with_capacity(PREFIX + room);
+    let mut key = BytesMut::with_capacity(PREFIX_BYTES + room);
     key.put_u32(table);
     key.put_u16(bucket);
     key.put_u8(kind);
@@ -99,20 +109,20 @@ pub fn item(table: TableId, bucket: Bucket, key: &[u8]) -> Bytes {
 
 /// Whether it is the key of an item.
 pub fn is_item(key: &[u8]) -> bool {
-    key.get(PREFIX - 1) == Some(&ITEM)
+    key.get(PREFIX_BYTES - 1) == Some(&ITEM)
 }
 
 /// Whether a range may contain items. It contains none if it lies within one bucket and after the
 /// bucket's items.
 pub fn may_have_items(run: &KeyRange) -> bool {
-    let (start, end) = (run.start.get(..PREFIX), run.end.get(..PREFIX));
+    let (start, end) = (run.start.get(..PREFIX_BYTES), run.end.get(..PREFIX_BYTES));
     let (Some([bucket @ .., kind]), Some([same @ .., _])) = (start, end) else { return true };
     bucket != same || *kind <= ITEM
 }
 
 /// The user's key in the key of an item.
 pub fn user_key(item: &[u8]) -> &[u8] {
-    item.get(PREFIX..).unwrap_or_default()
+    item.get(PREFIX_BYTES..).unwrap_or_default()
 }
 
 /// All items of a bucket.
@@ -149,7 +159,7 @@ pub fn due_between(table: TableId, bucket: Bucket, from_ms: u64, expires_at_ms: 
 
 /// The deadline and the user's key in an entry of the expiry index.
 pub fn parse_expiry(entry: &[u8]) -> Option<(u64, &[u8])> {
-    let (deadline, key) = entry.get(PREFIX..)?.split_first_chunk::<8>()?;
+    let (deadline, key) = entry.get(PREFIX_BYTES..)?.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*deadline), key))
 }
 
@@ -190,7 +200,7 @@ pub fn index_entry(table: TableId, bucket: Bucket, index: u32, value: &[u8], key
 
 /// The value and the user's key in an index entry, without a separator.
 pub fn parse_index_entry(entry: &[u8]) -> &[u8] {
-    entry.get(PREFIX + 5..).unwrap_or_default()
+    entry.get(PREFIX_BYTES + 5..).unwrap_or_default()
 }
 
 /// The entries of an index in a bucket between two encoded positions.
@@ -232,6 +242,21 @@ pub fn data_of(table: TableId, buckets: BucketRange) -> KeyRange {
     KeyRange { start: head(table.0, buckets.first.0, 0, 0).freeze(), end }
 }
 
+/// The table of a key.
+pub fn table_of(key: &[u8]) -> Option<TableId> {
+    key.first_chunk().map(|table| TableId(u32::from_be_bytes(*table)))
+}
+
+/// All keys of a table.
+pub fn all_of_table(table: TableId) -> KeyRange {
+    data_of(table, BucketRange { first: Bucket(0), last: Bucket(u16::MAX) })
+}
+
+/// All keys of the database.
+pub fn all() -> KeyRange {
+    KeyRange { start: Bytes::from_static(&[0]), end: Bytes::from_static(&[0xFF; 16]) }
+}
+
 /// The format of the database.
 pub fn format() -> Bytes {
     head(RESERVED_TABLE, 0, FORMAT, 0).freeze()
@@ -253,7 +278,7 @@ pub fn session(group: PartitionId, client: &[u8; 16]) -> Bytes {
 
 /// The client in the key of a session.
 pub fn session_client(key: &[u8]) -> Option<[u8; 16]> {
-    key.get(PREFIX + 9..)?.try_into().ok()
+    key.get(PREFIX_BYTES + 9..)?.try_into().ok()
 }
 
 /// All sessions of a group.
@@ -277,7 +302,7 @@ pub fn history_mark(group: PartitionId, revision: u64) -> Bytes {
 
 /// The revision in the key of a mark.
 pub fn history_mark_revision(key: &[u8]) -> Option<u64> {
-    key.get(PREFIX + 9..)?.try_into().ok().map(u64::from_be_bytes)
+    key.get(PREFIX_BYTES + 9..)?.try_into().ok().map(u64::from_be_bytes)
 }
 
 /// All marks of a group.
@@ -294,7 +319,7 @@ fn all_of(group: PartitionId, record: GroupRecord) -> KeyRange {
 
 /// The key of the same record of another group; `None` if the key is not that of a group's record.
 pub fn record_of_another(key: &[u8], group: PartitionId) -> Option<Bytes> {
-    let record = key.get(PREFIX + 8..).filter(|record| !record.is_empty())?;
+    let record = key.get(PREFIX_BYTES + 8..).filter(|record| !record.is_empty())?;
     let mut out = head(RESERVED_TABLE, 0, GROUP, 8 + record.len());
     out.put_u64(group.0);
     out.put_slice(record);
@@ -303,12 +328,12 @@ pub fn record_of_another(key: &[u8], group: PartitionId) -> Option<Bytes> {
 
 /// The kind of a group's record, see [`GroupRecord`].
 pub fn record_kind(key: &[u8]) -> Option<u8> {
-    key.get(PREFIX + 8).copied()
+    key.get(PREFIX_BYTES + 8).copied()
 }
 
 /// The group of a record's key.
 pub fn record_group(key: &[u8]) -> Option<PartitionId> {
-    let (group, _) = key.get(PREFIX..)?.split_first_chunk::<8>()?;
+    let (group, _) = key.get(PREFIX_BYTES..)?.split_first_chunk::<8>()?;
     Some(PartitionId(u64::from_be_bytes(*group)))
 }
 
@@ -339,7 +364,7 @@ pub fn meta_record(record: &[u8]) -> Bytes {
 
 /// The part of the key that `meta::records` defines.
 pub fn parse_meta_record(key: &[u8]) -> &[u8] {
-    key.get(PREFIX..).unwrap_or_default()
+    key.get(PREFIX_BYTES..).unwrap_or_default()
 }
 
 /// The meta group's whole state.

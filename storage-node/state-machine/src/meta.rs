@@ -39,6 +39,7 @@ pub mod move_records;
 pub mod moves;
 mod nodes;
 pub mod problems;
+pub mod quotas;
 pub mod rebalancing;
 pub mod records;
 pub mod recovery;

@@ -62,9 +62,33 @@ impl Worker {
         }
     }
 
+    /// Writes operations. Those that found the cluster busy wait further, as long as other chunks are written.
+    async fn write(&self, operations: &[Operation]) -> Vec<Result<OperationResult, Error>> {
+        let is_busy = |result: &Result<_, _>| matches!(result, Err(Error::Unavailable(_)));
+        let mut written = self.tracker.counts().acknowledged();
+        let mut results = self.table.batch(operations.to_vec()).await.results;
+        while results.iter().any(is_busy)
+            && !*self.stop.borrow()
+            && std::mem::replace(&mut written, self.tracker.counts().acknowledged()) < written
+        {
+            let busy = operations.iter().zip(&results).filter(|(_, result)| is_busy(result));
+            let retried = self
+                .table
+                .batch(busy.map(|(operation, _)| operation.clone()).collect::<Vec<_>>())
+                .await
+                .results;
+            results
+                .iter_mut()
+                .filter(|result| is_busy(result))
+                .zip(retried)
+                .for_each(|(old, new)| *old = new);
+        }
+        results
+    }
+
     async fn send(&self, chunk: Chunk) {
         let Chunk { number, places, operations, permits: room } = chunk;
-        let mut results = self.table.batch(operations.clone()).await.results;
+        let mut results = self.write(&operations).await;
         // If the batch as a whole exceeds a limit, every operation in it is rejected. Retry only
         // these one by one. Other errors concern a single item, and a retry would reorder the
         // writes of a key.

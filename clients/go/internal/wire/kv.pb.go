@@ -465,6 +465,8 @@ type TableSettings struct {
 	TouchOnReadMs uint64                 `protobuf:"varint,5,opt,name=touch_on_read_ms,json=touchOnReadMs,proto3" json:"touch_on_read_ms,omitempty"`
 	Unwatched     bool                   `protobuf:"varint,6,opt,name=unwatched,proto3" json:"unwatched,omitempty"`
 	BackupAfter   uint64                 `protobuf:"varint,7,opt,name=backup_after,json=backupAfter,proto3" json:"backup_after,omitempty"`
+	MaxBytes      uint64                 `protobuf:"varint,8,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxRate       uint32                 `protobuf:"varint,9,opt,name=max_rate,json=maxRate,proto3" json:"max_rate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -555,12 +557,28 @@ func (x *TableSettings) GetBackupAfter() uint64 {
 	return 0
 }
 
+func (x *TableSettings) GetMaxBytes() uint64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *TableSettings) GetMaxRate() uint32 {
+	if x != nil {
+		return x.MaxRate
+	}
+	return 0
+}
+
 type TableOptions struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	DefaultTtlMs  *uint64                `protobuf:"varint,1,opt,name=default_ttl_ms,json=defaultTtlMs,proto3,oneof" json:"default_ttl_ms,omitempty"`
 	History       *HistorySettings       `protobuf:"bytes,2,opt,name=history,proto3" json:"history,omitempty"`
 	Values        *ValueSettings         `protobuf:"bytes,3,opt,name=values,proto3" json:"values,omitempty"`
 	TouchOnReadMs *uint64                `protobuf:"varint,4,opt,name=touch_on_read_ms,json=touchOnReadMs,proto3,oneof" json:"touch_on_read_ms,omitempty"`
+	MaxBytes      *uint64                `protobuf:"varint,5,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	MaxRate       *uint32                `protobuf:"varint,6,opt,name=max_rate,json=maxRate,proto3,oneof" json:"max_rate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -619,6 +637,20 @@ func (x *TableOptions) GetValues() *ValueSettings {
 func (x *TableOptions) GetTouchOnReadMs() uint64 {
 	if x != nil && x.TouchOnReadMs != nil {
 		return *x.TouchOnReadMs
+	}
+	return 0
+}
+
+func (x *TableOptions) GetMaxBytes() uint64 {
+	if x != nil && x.MaxBytes != nil {
+		return *x.MaxBytes
+	}
+	return 0
+}
+
+func (x *TableOptions) GetMaxRate() uint32 {
+	if x != nil && x.MaxRate != nil {
+		return *x.MaxRate
 	}
 	return 0
 }
@@ -6036,7 +6068,7 @@ var File_trilith_v1_kv_proto protoreflect.FileDescriptor
 const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\n" +
 	"\x13trilith/v1/kv.proto\x12\n" +
-	"trilith.v1\"\xd1\x02\n" +
+	"trilith.v1\"\x89\x03\n" +
 	"\rTableSettings\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x125\n" +
 	"\ahistory\x18\x02 \x01(\v2\x1b.trilith.v1.HistorySettingsR\ahistory\x123\n" +
@@ -6046,14 +6078,21 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x06values\x18\x04 \x01(\v2\x19.trilith.v1.ValueSettingsR\x06values\x12'\n" +
 	"\x10touch_on_read_ms\x18\x05 \x01(\x04R\rtouchOnReadMs\x12\x1c\n" +
 	"\tunwatched\x18\x06 \x01(\bR\tunwatched\x12!\n" +
-	"\fbackup_after\x18\a \x01(\x04R\vbackupAfter\"\xf9\x01\n" +
+	"\fbackup_after\x18\a \x01(\x04R\vbackupAfter\x12\x1b\n" +
+	"\tmax_bytes\x18\b \x01(\x04R\bmaxBytes\x12\x19\n" +
+	"\bmax_rate\x18\t \x01(\rR\amaxRate\"\xd6\x02\n" +
 	"\fTableOptions\x12)\n" +
 	"\x0edefault_ttl_ms\x18\x01 \x01(\x04H\x00R\fdefaultTtlMs\x88\x01\x01\x125\n" +
 	"\ahistory\x18\x02 \x01(\v2\x1b.trilith.v1.HistorySettingsR\ahistory\x121\n" +
 	"\x06values\x18\x03 \x01(\v2\x19.trilith.v1.ValueSettingsR\x06values\x12,\n" +
-	"\x10touch_on_read_ms\x18\x04 \x01(\x04H\x01R\rtouchOnReadMs\x88\x01\x01B\x11\n" +
+	"\x10touch_on_read_ms\x18\x04 \x01(\x04H\x01R\rtouchOnReadMs\x88\x01\x01\x12 \n" +
+	"\tmax_bytes\x18\x05 \x01(\x04H\x02R\bmaxBytes\x88\x01\x01\x12\x1e\n" +
+	"\bmax_rate\x18\x06 \x01(\rH\x03R\amaxRate\x88\x01\x01B\x11\n" +
 	"\x0f_default_ttl_msB\x13\n" +
-	"\x11_touch_on_read_ms\"\x93\x01\n" +
+	"\x11_touch_on_read_msB\f\n" +
+	"\n" +
+	"_max_bytesB\v\n" +
+	"\t_max_rate\"\x93\x01\n" +
 	"\rValueSettings\x12D\n" +
 	"\n" +
 	"constraint\x18\x01 \x01(\x0e2$.trilith.v1.ValueSettings.ConstraintR\n" +

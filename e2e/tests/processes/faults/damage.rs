@@ -130,7 +130,8 @@ async fn watch_from(table: Table, first: usize) -> anyhow::Result<usize> {
 /// All items are in one bucket, so that a node does not read its middle at the start.
 async fn write(table: &Table, items: usize) -> anyhow::Result<()> {
     for item in 0..items {
-        let mut value = vec![0_u8; 4096];
+        // A larger value would be in a blob file.
+        let mut value = vec![0_u8; 4000];
         rand::fill(&mut value[..]);
         table.put(format!("{{tag}}key-{item:04}"), value, PutOptions::default()).await?;
     }

@@ -26,6 +26,7 @@ const MAX_REPAIR_TIME: Duration = Duration::from_secs(300);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
     DataBlock,
+    Blob,
     IndexBlock,
     GroupRecords,
     Level0,
@@ -36,10 +37,10 @@ enum Target {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-faults"]
 async fn each_kind_of_file_is_repaired() -> anyhow::Result<()> {
-    use Target::{DataBlock, GroupRecords, IndexBlock, Level0, LogSegment, Manifest};
+    use Target::{Blob, DataBlock, GroupRecords, IndexBlock, Level0, LogSegment, Manifest};
     let mebibytes = bulk_data::mebibytes_or(64);
     let mut test = Test::start("repair", ClusterOptions::default(), mebibytes).await?;
-    for target in [DataBlock, IndexBlock, GroupRecords, Level0, Manifest, LogSegment] {
+    for target in [DataBlock, Blob, IndexBlock, GroupRecords, Level0, Manifest, LogSegment] {
         let (id, starts) = (test.cluster.id_of(NODE).await?, test.restarts()?);
         let received = test.cluster.metric(NODE, RECEIVED_BYTES).await?;
         let file = test.damage(target).await?;
@@ -66,7 +67,10 @@ async fn each_kind_of_file_is_repaired() -> anyhow::Result<()> {
             "{target:?}, {file}: named after {named:.1?}, repaired {repaired:.1?} later, {copied} MiB of snapshots"
         ));
         ensure!((test.cluster.id_of(NODE).await? != id) == (target == LogSegment), "{target:?}: the id");
-        ensure!((test.restarts()? > starts) == (target == Level0), "{target:?}: restarts by itself");
+        ensure!(
+            (test.restarts()? > starts) == matches!(target, Level0 | Blob),
+            "{target:?}: restarts by itself"
+        );
         test.check_requests()?;
         test.forget_damage().await?;
     }
@@ -77,12 +81,18 @@ async fn each_kind_of_file_is_repaired() -> anyhow::Result<()> {
 #[ignore = "make test-faults"]
 async fn damage_that_a_read_or_a_compaction_finds_is_repaired() -> anyhow::Result<()> {
     let mut test = Test::start("repair without a scrub", ClusterOptions::default(), 8).await?;
-    let file = test.damage(Target::DataBlock).await?;
-    let items = replicas::scan_node(&test.cluster, NODE, BULK).await?.len();
-    ensure!(items == test.items, "the scan that finds the damage returns {items} items");
-    test.await_named(&file).await?;
-    test.await_repair().await?;
-    test.forget_damage().await?;
+    for target in [Target::DataBlock, Target::Blob] {
+        let file = test.damage(target).await?;
+        match replicas::scan_node(&test.cluster, NODE, BULK).await.map(|items| items.len()) {
+            Ok(items) => ensure!(items == test.items, "the scan that finds the damage returns {items} items"),
+            // This scan has no retries, and the node restarts to remove a blob file.
+            Err(error) => ensure!(target == Target::Blob, "{error:#}"),
+        }
+        // RocksDB does not name a blob file that fails its checksum.
+        test.await_named(if target == Target::Blob { "Corruption" } else { &file }).await?;
+        test.await_repair().await?;
+        test.forget_damage().await?;
+    }
 
     let file = test.damage(Target::DataBlock).await?;
     ensure!(test.compact().await?.success().is_err(), "the compaction has read the damaged block");
@@ -176,7 +186,8 @@ impl Test {
         let cluster = Cluster::form(options).await?;
         cluster.create_table(BULK, 8).await?;
         let client = cluster.client()?;
-        let items = bulk_data::write(&client.table(BULK).with_deadline(TIMEOUT), mebibytes).await?;
+        let bulk = client.table(BULK).with_deadline(TIMEOUT);
+        let items = bulk_data::write(&bulk, mebibytes).await? + bulk_data::write_small(&bulk, 4).await?;
         let (table, deadline, seed) =
             ("default".to_owned(), limit::timeout(Duration::from_secs(10)), scenario.seed());
         let load =
@@ -203,6 +214,9 @@ impl Test {
         let flip_middle = |file: PathBuf| files::flip_in_the_middle(&file).map(|_| file);
         let file = match target {
             Target::DataBlock => flip_middle(largest)?,
+            Target::Blob => flip_middle(
+                files::with_extension(&state, "blob")?.first().context("there is no blob file")?.clone(),
+            )?,
             Target::IndexBlock => files::flip_index_block(&largest).map(|()| largest)?,
             // The records of all groups are next to those of the meta group, which have this name.
             Target::GroupRecords => files::flip_text(&by_size, "node-")?.0,

@@ -197,9 +197,10 @@ fn planned<'a>(facts: Facts<'a>, reasons: &[Reason]) -> Option<&'a PlanProblem> 
 }
 
 /// The most severe problem that the storage nodes report, if it is at least this severe. A cluster without
-/// a recent backup works: [`backed_up`] reports that.
+/// a recent backup works: [`backed_up`] reports that. A quota concerns only its table.
 fn reported(view: &ClusterView, at_least: Severity) -> Option<&Problem> {
-    let is_other = |problem: &&Problem| !is_about_backups(problem);
+    let is_other =
+        |problem: &&Problem| !is_about_backups(problem) && reason_of(problem) != Reason::QuotaExceeded;
     view.problems.iter().find(is_other).filter(|problem| problem.severity() >= at_least)
 }
 
@@ -223,6 +224,7 @@ fn reason_of(problem: &Problem) -> Reason {
         Kind::NodeUnreachable => Reason::NodesNotReady,
         Kind::UnderReplicated => Reason::UnderReplicated,
         Kind::SlowOperations | Kind::WriteQueueFull => Reason::Overloaded,
+        Kind::StorageQuotaExceeded | Kind::RateQuotaExceeded => Reason::QuotaExceeded,
         Kind::FrequentRestarts
         | Kind::DiskStalled
         | Kind::DiskFailing

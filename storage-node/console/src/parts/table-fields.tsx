@@ -2,7 +2,7 @@
 
 import type { Schemas } from '../api/client';
 
-type Name = 'ttl' | 'partitions' | 'maxPartitions' | 'replicas' | 'touchOnRead' | 'buckets';
+type Name = 'ttl' | 'partitions' | 'maxPartitions' | 'replicas' | 'touchOnRead' | 'maxBytes' | 'maxRate' | 'buckets';
 export type TableFieldValues = Partial<Record<Name, string>>;
 
 interface Field {
@@ -20,12 +20,14 @@ const FIELDS: Record<Name, Field> = {
   maxPartitions: { label: 'Maximum partitions', empty: 'As many as buckets', max: 1_024 },
   replicas: { label: 'Replicas', empty: '3', hint: '1, 3, 5 or 7', max: 7 },
   touchOnRead: { label: 'Reads extend the TTL to (seconds)', empty: 'No', step: 'any' },
+  maxBytes: { label: 'Storage quota (bytes)', empty: 'None', hint: 'At least 1048576. Above it, only reads and deletes work.' },
+  maxRate: { label: 'Rate quota (operations per second)', empty: 'None' },
   buckets: { label: 'Buckets', empty: '64', hint: 'A power of two up to 1024: the limit for partitions. It can never be changed.', max: 1_024 },
 };
 
 /** The fields that the form for a new table hides at first, and those that can be changed later. */
-export const ADVANCED_FIELDS: Name[] = ['replicas', 'maxPartitions', 'touchOnRead', 'buckets'];
-export const CHANGEABLE_FIELDS: Name[] = ['ttl', 'touchOnRead', 'partitions', 'maxPartitions', 'replicas'];
+export const ADVANCED_FIELDS: Name[] = ['replicas', 'maxPartitions', 'touchOnRead', 'maxBytes', 'maxRate', 'buckets'];
+export const CHANGEABLE_FIELDS: Name[] = ['ttl', 'touchOnRead', 'partitions', 'maxPartitions', 'replicas', 'maxBytes', 'maxRate'];
 
 interface FieldsProps {
   names: Name[];
@@ -59,9 +61,17 @@ export function TableFields({ names, values, change }: FieldsProps) {
 }
 
 /** The current settings of a table. */
-export function valuesOf({ ttl, minPartitions, maxPartitions, replicas, touchOnRead }: Schemas['Table']): TableFieldValues {
+export function valuesOf({ ttl, minPartitions, maxPartitions, replicas, touchOnRead, maxBytes, maxRate }: Schemas['Table']): TableFieldValues {
   const text = (value: number | null | undefined) => (value == null ? '' : String(value));
-  return { ttl: text(ttl), partitions: text(minPartitions), maxPartitions: text(maxPartitions), replicas: text(replicas), touchOnRead: text(touchOnRead) };
+  return {
+    ttl: text(ttl),
+    partitions: text(minPartitions),
+    maxPartitions: text(maxPartitions),
+    replicas: text(replicas),
+    touchOnRead: text(touchOnRead),
+    maxBytes: text(maxBytes),
+    maxRate: text(maxRate),
+  };
 }
 
 /** The members of a request for the fields that differ. An empty field becomes 0, which restores the default. */

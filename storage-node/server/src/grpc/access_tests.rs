@@ -11,6 +11,8 @@ use storage_node::node::Node;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio_stream::wrappers::UnixListenerStream;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Request};
@@ -25,7 +27,7 @@ async fn start(folder: &TempDir) -> (Arc<Node>, Channel) {
     let address = listener.local_addr().unwrap();
     let incoming =
         limit_connections(TcpIncoming::from(listener), Connections::new(10, 1 << 20), Arc::clone(&node.tls));
-    tokio::spawn(super::server(&node).serve_with_incoming(incoming));
+    tokio::spawn(super::serve_clients(&node, Routes::default(), incoming, CancellationToken::new()));
     let channel = Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap();
     (node, channel)
 }

@@ -12,8 +12,8 @@ use storage_node::observability::Protocol;
 use storage_node::security::tls::{ServerStream, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
-use tonic::transport::server::Connected;
 
 use super::requests::Inbox;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation};
@@ -40,13 +40,15 @@ const HEADERS_FRAME: u8 = 1;
 pub struct GrpcConnection {
     /// The memory of the calls.
     pub memory: ConnectionMemory,
+    /// Notified when a large request must wait for its turn.
+    pub(super) has_waiting_request: Arc<Notify>,
     inboxes: Arc<Mutex<Vec<Weak<Mutex<Inbox>>>>>,
 }
 
 /// A connection that counts towards the connection limit until it is dropped.
 pub struct AdmittedStream {
     stream: ServerStream,
-    connection: GrpcConnection,
+    pub(super) connection: GrpcConnection,
     has_written: bool,
     all: Arc<Connections>,
     frames: Frames,
@@ -95,7 +97,16 @@ impl GrpcConnection {
     /// Stands for all connections of a listener without a connection limit.
     pub fn shared(max_bytes: usize) -> Self {
         let permit = Connections::single(ClientConnection::local(Protocol::Grpc), max_bytes);
-        Self { memory: ConnectionMemory::new(permit), inboxes: Arc::default() }
+        Self::new(ConnectionMemory::new(permit))
+    }
+
+    fn new(memory: ConnectionMemory) -> Self {
+        Self { memory, has_waiting_request: Arc::default(), inboxes: Arc::default() }
+    }
+
+    /// A smaller window may leave a stream without room for data. h2 checks that only when data is acknowledged.
+    pub(super) fn update_windows(&self) {
+        self.inboxes.lock().iter().filter_map(Weak::upgrade).for_each(|inbox| inbox.lock().acknowledge(0));
     }
 
     pub(super) fn add_inbox(&self, inbox: &Arc<Mutex<Inbox>>) {
@@ -124,7 +135,7 @@ pub fn limit_connections(
         let admit = |stream: TcpStream| {
             let (stream, client) = ClientConnection::accept(Protocol::Grpc, stream, &tls);
             let memory = ConnectionMemory::new(connections.admit(client)?);
-            let connection = GrpcConnection { memory, inboxes: Arc::default() };
+            let connection = GrpcConnection::new(memory);
             let (all, tables) = (Arc::clone(&connections), connection.memory.empty_reservation());
             let frames = Frames { missing: PREFACE_BYTES, header: Vec::new() };
             Some(AdmittedStream {
@@ -176,14 +187,6 @@ impl AdmittedStream {
             Poll::Ready(()) => Err(io::ErrorKind::ConnectionAborted.into()),
             Poll::Pending => Ok(()),
         }
-    }
-}
-
-impl Connected for AdmittedStream {
-    type ConnectInfo = GrpcConnection;
-
-    fn connect_info(&self) -> GrpcConnection {
-        self.connection.clone()
     }
 }
 

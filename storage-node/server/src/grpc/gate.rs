@@ -125,7 +125,8 @@ impl Service<Request<Body>> for GatedRoutes {
         if gate.audience == Audience::Peers && request.uri().path().starts_with(PEER) {
             return routes.clone().oneshot(request).boxed();
         }
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
+        let body = (body, parts.extensions.remove());
         let (connection, path) = (parts.extensions.get().unwrap_or(&gate.shared), parts.uri.path());
         let headers =
             parts.headers.iter().map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
@@ -168,6 +169,7 @@ impl GatedRoutes {
         if let Some(method) = parts.uri.path().strip_prefix(KV).filter(|_| gate.audience != Audience::Peers) {
             let (operations, metadata) =
                 (gate.operations.with_caller(caller), MetadataMap::from_headers(parts.headers));
+            let requests = requests.with_shares(operations.node(), if method == "Stream" { 2 } else { 0 });
             return KvCall { operations, metadata, memory }.serve(method, requests).await;
         }
         parts.extensions.insert(caller);

@@ -5,6 +5,8 @@
 //!             counts data that     reserves the length of a message before
 //!             is not read yet      it is read, and then its decoded size
 //! ```
+//!
+//! A large message of the service `KV` first waits for the share of its table.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,11 +15,16 @@ use std::time::Duration;
 
 use axum::body::HttpBody as _;
 use bytes::{Bytes, BytesMut};
-use futures::{Stream, StreamExt as _};
+use futures::future::RemoteHandle;
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use parking_lot::Mutex;
 use prost::Message;
+use prost::encoding::{WireType, decode_key, decode_varint};
 use proto::failure;
+use storage_node::fair_share::MIN_SHARED_BYTES;
+use storage_node::node::Node;
 use storage_node::seams::clock;
+use tokio::sync::Notify;
 use tokio::time::Sleep;
 use tonic::Status;
 use tonic::body::Body;
@@ -26,15 +33,34 @@ use super::connection::GrpcConnection;
 use super::decoded_size::MessageType;
 use super::{PREFIX_BYTES, STREAM_WINDOW_BYTES, no_memory, status};
 use crate::connection_memory::MemoryReservation;
+use crate::large_requests::{self, TableLease};
 
 /// Timeout for a message to be complete after its first bytes. 16 MiB take that long at 2 Mbit/s.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// With this much unread data, further data is left to flow control.
 const MAX_BACKLOG_BYTES: usize = 256 << 10;
 
+/// The start of a message, which has the name of its table.
+const HEAD_BYTES: usize = PREFIX_BYTES + 256;
+
+/// Lets the client of a call send more. Without it, the body does that for all data that is taken from it.
+#[derive(Clone)]
+pub struct CallFlow(pub h2::FlowControl);
+
+/// The turn of a large message.
+enum Turn {
+    Unknown,
+    /// A task waits, because a stream is not polled while its client reads no responses.
+    Waiting(RemoteHandle<Option<TableLease>>),
+    Granted,
+}
+
 /// The received data of a call.
 pub struct Inbox {
     body: Body,
+    flow: Option<CallFlow>,
+    /// The size of the data that the reader has taken last.
+    unacknowledged: usize,
     backlog: BytesMut,
     error: Option<Status>,
     memory: MemoryReservation,
@@ -52,6 +78,10 @@ pub struct Requests {
     memory: MemoryReservation,
     /// Set while the rest of a message is awaited.
     timeout: Option<Pin<Box<Sleep>>>,
+    /// The node, and the number of messages around the one whose first field is the table.
+    shares: Option<(Arc<Node>, usize)>,
+    turn: Turn,
+    has_waiting_request: Arc<Notify>,
 }
 
 impl Inbox {
@@ -59,24 +89,41 @@ impl Inbox {
     /// not say how much that is. So the data is taken from it, or else counts as a full window.
     pub fn count_unread(&mut self) {
         let reader = self.reader.clone();
-        while self.backlog.len() < MAX_BACKLOG_BYTES
+        // With a flow of our own, the window limits the backlog.
+        let max_bytes = if self.flow.is_some() { usize::MAX } else { MAX_BACKLOG_BYTES };
+        while self.backlog.len() < max_bytes
             && let Poll::Ready(Some(data)) = self.poll_body(&mut Context::from_waker(&reader))
         {
             self.backlog.extend_from_slice(&data);
         }
-        let window = if self.backlog.len() < MAX_BACKLOG_BYTES { 0 } else { STREAM_WINDOW_BYTES as usize };
-        if let Err(error) = self.memory.resize(self.memory.bytes().max(self.backlog.len() + window)) {
+        let rest =
+            if self.backlog.len() < max_bytes { self.unacknowledged } else { STREAM_WINDOW_BYTES as usize };
+        if let Err(error) = self.memory.resize(self.memory.bytes().max(self.backlog.len() + rest)) {
             (self.body, self.backlog, self.error) = (Body::empty(), BytesMut::new(), Some(no_memory(error)));
+            self.flow = None;
             reader.wake();
         }
     }
 
-    fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
-        if !self.backlog.is_empty() {
-            return Poll::Ready(Some(Ok(std::mem::take(&mut self.backlog).freeze())));
+    /// Lets the client send this many more bytes.
+    pub fn acknowledge(&mut self, bytes: usize) {
+        if let Some(CallFlow(flow)) = &mut self.flow {
+            // This fails only for more than was received.
+            let _ = flow.release_capacity(bytes);
         }
-        let data = self.poll_body(context);
-        if !matches!(data, Poll::Ready(Some(_))) {
+    }
+
+    fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        if let read @ 1.. = std::mem::take(&mut self.unacknowledged) {
+            self.acknowledge(read);
+        }
+        let data = match self.backlog.is_empty() {
+            true => self.poll_body(context),
+            false => Poll::Ready(Some(std::mem::take(&mut self.backlog).freeze())),
+        };
+        if let Poll::Ready(Some(data)) = &data {
+            self.unacknowledged = data.len();
+        } else {
             self.reader.clone_from(context.waker());
             // Releasing memory never fails.
             let _ = self.memory.resize(0);
@@ -98,7 +145,7 @@ impl Inbox {
 impl Requests {
     /// The messages in a body, of at most `max_bytes` each. Without a type, they have no repeated fields.
     pub fn new(
-        body: Body,
+        (body, flow): (Body, Option<CallFlow>),
         connection: &GrpcConnection,
         message_type: Option<MessageType>,
         max_bytes: usize,
@@ -107,6 +154,8 @@ impl Requests {
         let reader = Waker::noop().clone();
         let inbox = Arc::new(Mutex::new(Inbox {
             body,
+            flow,
+            unacknowledged: 0,
             backlog: BytesMut::new(),
             error: None,
             memory: memory(),
@@ -121,7 +170,16 @@ impl Requests {
             message: Vec::new(),
             memory: memory(),
             timeout: None,
+            shares: None,
+            turn: Turn::Unknown,
+            has_waiting_request: Arc::clone(&connection.has_waiting_request),
         }
+    }
+
+    /// Lets large messages wait for the share of their table. It is their first field, or that of a message at
+    /// this depth.
+    pub fn with_shares(self, node: &Arc<Node>, depth: usize) -> Self {
+        Self { shares: Some((Arc::clone(node), depth)), ..self }
     }
 
     /// The message of a call that has only one.
@@ -136,25 +194,55 @@ impl Requests {
     }
 
     /// Moves unread data into the message. Returns whether it is complete.
-    fn fill(&mut self) -> Result<bool, Status> {
+    fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<Result<bool, Status>> {
         self.fill_to(PREFIX_BYTES);
         let Some(&[flags, ref length @ ..]) = self.message.first_chunk::<PREFIX_BYTES>() else {
-            return Ok(false);
+            return Poll::Ready(Ok(false));
         };
         let length = u32::from_be_bytes(*length) as usize;
         if flags != 0 {
-            return Err(Status::unimplemented("compressed messages are not supported"));
+            return Poll::Ready(Err(Status::unimplemented("compressed messages are not supported")));
         }
         if length > self.max_bytes {
             let message =
                 format!("the request is too large: it has {length} bytes; the limit is {}", self.max_bytes);
-            return Err(Status::out_of_range(message));
+            return Poll::Ready(Err(Status::out_of_range(message)));
         }
         let total = PREFIX_BYTES + length;
+        if length >= MIN_SHARED_BYTES && self.shares.is_some() {
+            self.fill_to(HEAD_BYTES);
+            if self.message.len() < HEAD_BYTES {
+                return Poll::Ready(Ok(false));
+            }
+            ready!(self.poll_turn(context, total));
+        }
         self.memory.resize(total).map_err(no_memory)?;
         self.message.reserve_exact(total - self.message.len());
         self.fill_to(total);
-        Ok(self.message.len() == total)
+        Poll::Ready(Ok(self.message.len() == total))
+    }
+
+    /// Waits until the table of the current message may have this many more bytes.
+    fn poll_turn(&mut self, context: &mut Context<'_>, bytes: usize) -> Poll<()> {
+        if let (Turn::Unknown, Some((node, depth))) = (&self.turn, &self.shares) {
+            let table =
+                first_text(self.message.get(PREFIX_BYTES..).unwrap_or_default(), *depth).unwrap_or_default();
+            let mut share = Box::pin(large_requests::await_share(node, table, bytes));
+            self.turn = if let Some(lease) = (&mut share).now_or_never() {
+                self.memory.lease = lease;
+                Turn::Granted
+            } else {
+                self.has_waiting_request.notify_one();
+                let (task, lease) = share.remote_handle();
+                tokio::spawn(task);
+                Turn::Waiting(lease)
+            };
+        }
+        if let Turn::Waiting(task) = &mut self.turn {
+            self.memory.lease = ready!(task.poll_unpin(context));
+            self.turn = Turn::Granted;
+        }
+        Poll::Ready(())
     }
 
     fn fill_to(&mut self, length: usize) {
@@ -189,7 +277,7 @@ impl Stream for Requests {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        while !this.fill()? {
+        while !ready!(this.poll_fill(context))? {
             let data = this.inbox.lock().poll_data(context)?;
             match data {
                 Poll::Ready(Some(data)) => {
@@ -215,9 +303,19 @@ impl Stream for Requests {
                 }
             }
         }
-        this.timeout = None;
+        (this.timeout, this.turn) = (None, Turn::Unknown);
         Poll::Ready(Some(this.take_message()))
     }
+}
+
+/// The text in field 1, if a message begins with it. `depth` is the number of messages around that message.
+fn first_text(mut message: &[u8], depth: usize) -> Option<&[u8]> {
+    let mut last = None;
+    for _ in 0..=depth {
+        last = Some((decode_key(&mut message).ok()?, decode_varint(&mut message).ok()?));
+    }
+    let Some(((1, WireType::LengthDelimited), length)) = last else { return None };
+    message.get(..usize::try_from(length).ok()?)
 }
 
 /// Decodes a message with its prefix.
@@ -230,7 +328,7 @@ pub fn decode<T: Message + Default>(mut message: impl bytes::Buf) -> Result<T, S
 mod tests {
     use std::convert::Infallible;
 
-    use futures::FutureExt as _;
+    use proto::v1::{PutRequest, StreamRequest};
     use tokio::sync::mpsc;
     use tokio_stream::wrappers::ReceiverStream;
     use tonic::Code;
@@ -250,7 +348,16 @@ mod tests {
         let (send, data) = mpsc::channel(1000);
         send.try_send(first).unwrap();
         let body = axum::body::Body::from_stream(ReceiverStream::new(data).map(Ok::<_, Infallible>));
-        (send, Requests::new(Body::new(body), connection, None, 1 << 20))
+        (send, Requests::new((Body::new(body), None), connection, None, 1 << 20))
+    }
+
+    #[test]
+    fn the_table_is_found_at_the_start_of_a_request() {
+        let put = |table: &str| PutRequest { table: table.into(), key: "k".into(), ..PutRequest::default() };
+        assert_eq!(first_text(&put("orders").encode_to_vec(), 0), Some(&b"orders"[..]));
+        assert_eq!(first_text(&put("").encode_to_vec(), 0), None);
+        let stream = StreamRequest { operations: vec![put("orders").into()] };
+        assert_eq!(first_text(&stream.encode_to_vec(), 2), Some(&b"orders"[..]));
     }
 
     #[tokio::test]

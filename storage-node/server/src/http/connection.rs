@@ -31,6 +31,7 @@ use tower::ServiceExt as _;
 use super::Shutdown;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation};
 use crate::connections::{ClientConnection, ConnectionPermit, Duplex, MemoryLimitReached};
+use crate::large_requests::TableLease;
 
 /// The timeout for the headers of a request, and for the next request on an idle connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,6 +59,11 @@ impl MemoryAccount {
     /// Adds to the memory of the request.
     pub fn grow(&self, bytes: usize) -> Result<(), MemoryLimitReached> {
         self.reservation.lock().grow(bytes)
+    }
+
+    /// Keeps the turn of a large request until it has a response.
+    pub fn hold(&self, lease: Option<TableLease>) {
+        self.reservation.lock().lease = lease;
     }
 
     /// Takes all memory out of the account.

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use storage_node::fair_share::MIN_SHARED_BYTES;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
@@ -15,6 +16,7 @@ use super::reply_writer::{READ_BUFFER_BYTES, ReplyTarget, ReplyWriter, SendError
 use super::session::Session;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
 use crate::connections::{ConnectionPermit, Duplex, MemoryLimitReached};
+use crate::large_requests::await_share;
 
 /// The most requests that are parsed before they are executed.
 const MAX_PARSED_REQUESTS: usize = 1000;
@@ -111,15 +113,23 @@ impl From<std::io::Error> for Disconnect {
 
 impl Connection {
     async fn run(&mut self, stop: &CancellationToken) -> Result<(), Disconnect> {
+        // The turn of a large request. The inner value is absent after a timeout.
+        let mut turn = None;
         loop {
             let requests = self.parse_requests().await?;
             if requests.is_empty() {
+                let bytes = self.parser.awaited_bytes();
+                if bytes >= MIN_SHARED_BYTES && turn.is_none() && self.session.has_access() {
+                    let (node, table) = (self.session.server.operations.node(), self.session.table());
+                    turn = stop.run_until_cancelled(await_share(node, table.as_bytes(), bytes)).await;
+                }
                 self.wait_for_input(stop).await?;
                 continue;
             }
             // More requests may have arrived while the replies were sent, so parse again before
             // waiting for input.
             self.execute(requests).await?;
+            turn = None;
         }
     }
 

@@ -23,6 +23,8 @@ pub fn from_failure(failure: &Failure) -> Reply {
         (Some(Detail::OutcomeUnknown(_)), _) => "UNKNOWN",
         (None, Code::Unauthenticated) => "NOAUTH",
         (None, Code::PermissionDenied) => "NOPERM",
+        // As Redis answers at its `maxmemory`.
+        (None, Code::ResourceExhausted) => "OOM",
         // Clients treat this code as a problem that an administrator must solve.
         (Some(Detail::RetryAfter(retry)), Code::ResourceExhausted)
             if retry.milliseconds >= DISK_FULL_RETRY_MS =>

@@ -123,6 +123,11 @@ impl Parser {
         self.held_bytes
     }
 
+    /// The announced length of the part that is incomplete.
+    pub fn awaited_bytes(&self) -> usize {
+        self.length.unwrap_or(0)
+    }
+
     /// The next complete request, if there is one. Empty requests are skipped.
     pub fn next(&mut self, buffer: &mut BytesMut) -> Result<Option<Request>, ProtocolError> {
         loop {

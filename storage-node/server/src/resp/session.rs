@@ -92,6 +92,11 @@ impl Session {
         self.closing
     }
 
+    /// The selected table.
+    pub fn table(&self) -> &str {
+        &self.table
+    }
+
     /// The memory of queued commands, watched keys and subscriptions.
     pub fn held_bytes(&self) -> usize {
         let watched: usize = self.watched.iter().map(|(key, _)| key.len() + size_of::<WatchedKey>()).sum();

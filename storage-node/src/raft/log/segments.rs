@@ -43,7 +43,7 @@ const DATABASE_BUFFER_BYTES: usize = 2 << 20;
 /// steps.
 const SEGMENTS_PER_BUFFER: usize = 4;
 /// This many buffers may wait for a checkpoint. By then, a node has purged most entries.
-const MAX_WAITING_BUFFERS: usize = 2;
+const MAX_WAITING_BUFFERS: usize = 3;
 /// With more than this in the database, it is worth looking for purged entries to delete.
 const MIN_BYTES_TO_FREE: u64 = 64 << 20;
 /// After each write, at least one part in this many of a segment is checkpointed, or twice the size
@@ -86,7 +86,7 @@ struct Segment {
 
 impl Segments {
     /// Opens the log in a folder, or creates it. At least `buffer_bytes` of entries stay in memory
-    /// before any of them go to the database. At most, it is slightly more than twice as much.
+    /// before any of them go to the database. At most, it is slightly more than three times as much.
     ///
     /// A batch is synced before the next one is written. So a crash can only leave the last batch
     /// incomplete. It was never acknowledged, and is overwritten. Anything invalid before a later

@@ -22,6 +22,9 @@ use super::connection::ConnectionKind;
 use super::peers::{NO_ROUTE, Peer, Peers};
 use crate::seams::{clock, runtime};
 
+/// The round trip to a node is the shortest among this number of pings. Longer ones have waited for a processor.
+const ROUND_TRIP_SAMPLES: usize = 16;
+
 /// Identifies a process of another node. It changes with each restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Process(u64);
@@ -47,6 +50,8 @@ struct NodeLiveness {
     ping_in_flight: bool,
     /// Whether the disk is nearly full, by the response to the latest ping. False without one.
     disk_nearly_full: bool,
+    /// The durations of the last pings, the newest first.
+    round_trips: [Option<Duration>; ROUND_TRIP_SAMPLES],
 }
 
 impl Default for Liveness {
@@ -82,6 +87,19 @@ impl Liveness {
         let seen = self.nodes.lock().get(&node).copied()?;
         let (at, process) = seen.last_response?;
         (!seen.ping_failed && at.elapsed() <= within).then_some(Process(process))
+    }
+
+    /// The time that the network needs for a request and its response. None if the node does not respond.
+    pub fn round_trip(&self, node: NodeId) -> Option<Duration> {
+        self.nodes
+            .lock()
+            .get(&node)
+            .filter(|seen| !seen.ping_failed)?
+            .round_trips
+            .iter()
+            .flatten()
+            .min()
+            .copied()
     }
 
     /// The time since the last response of a node. None if there was none.
@@ -133,6 +151,8 @@ impl Liveness {
         seen.disk_nearly_full = answer.is_some_and(|pong| pong.disk_nearly_full);
         if let Some(pong) = answer {
             seen.last_response = Some((sent, pong.process));
+            seen.round_trips.rotate_right(1);
+            seen.round_trips[0] = Some(sent.elapsed());
         }
         self.count_nearly_full(&all);
         drop(all);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use placement::{ClusterId, NodeId, PartitionId, ReplicaId};
+use placement::{ClusterId, NodeId, PartitionId, ReplicaId, TableId};
 use proto::v1::peer_client::PeerClient;
 use tokio::sync::Semaphore;
 use tonic::transport::Channel;
@@ -20,6 +20,7 @@ use super::rpc;
 use super::scratch::Scratch;
 use super::snapshot_transfers::SnapshotTransfers;
 use super::throttle::SnapshotThrottle;
+use crate::fair_share::FairShare;
 use crate::storage::disk::DiskMonitor;
 
 /// The addresses of nodes. They are looked up for each new connection, because they can change.
@@ -70,7 +71,9 @@ impl Default for PeerSettings {
 /// The other nodes. Each connection is opened when it is first used.
 pub struct Peers {
     pub(super) shared: Arc<Shared>,
-    peers: Mutex<HashMap<NodeId, Arc<Peer>>>,
+    by_node: Mutex<HashMap<NodeId, Arc<Peer>>>,
+    /// The large entries that the leaders on this node have in flight.
+    pub entries_in_flight: Arc<FairShare<TableId>>,
 }
 
 /// The state that all peers share.
@@ -124,7 +127,11 @@ impl Peers {
             outgoing_snapshots,
             snapshot_transfers: SnapshotTransfers::default(),
         };
-        Arc::new(Self { shared: Arc::new(shared), peers: Mutex::default() })
+        Arc::new(Self {
+            shared: Arc::new(shared),
+            by_node: Mutex::default(),
+            entries_in_flight: Arc::default(),
+        })
     }
 
     /// The disk on which snapshots are written before they are sent.
@@ -146,14 +153,14 @@ impl Peers {
 
     /// The peer for a node. It stays the same until it is removed.
     pub fn peer(&self, node: NodeId) -> Arc<Peer> {
-        let mut peers = self.peers.lock();
+        let mut peers = self.by_node.lock();
         let peer = peers.entry(node).or_insert_with(|| Arc::new(Peer::new(node, &self.shared)));
         Arc::clone(peer)
     }
 
     /// All nodes that this one has contacted.
     pub fn known(&self) -> Vec<Arc<Peer>> {
-        self.peers.lock().values().cloned().collect()
+        self.by_node.lock().values().cloned().collect()
     }
 
     /// Opens a separate gRPC connection to a node. None if the node is unreachable.
@@ -191,7 +198,7 @@ impl Peers {
 
     /// Closes the connections to a node that has left the cluster.
     pub fn remove(&self, node: NodeId) {
-        let peer = self.peers.lock().remove(&node);
+        let peer = self.by_node.lock().remove(&node);
         if let Some(peer) = peer {
             peer.close();
         }
@@ -200,7 +207,7 @@ impl Peers {
     /// Closes all connections to the current peers. All pending requests fail, and no more are
     /// sent.
     pub fn close(&self) {
-        let peers: Vec<_> = self.peers.lock().values().cloned().collect();
+        let peers: Vec<_> = self.by_node.lock().values().cloned().collect();
         peers.iter().for_each(|peer| peer.close());
     }
 }

@@ -20,6 +20,9 @@ use crate::seams::threads;
 /// cost of a page depends on its items.
 const READS_PER_PAGE: usize = 20;
 
+/// A page with up to this number of items is first tried without another thread, whose wake-up costs as much.
+const MAX_INLINE_ITEMS: u64 = 128;
+
 /// Reads a page. A page of the current state waits for the read barrier. The partition must own the
 /// requested buckets from before the read until after it.
 pub(in crate::router) async fn read_page<P: Send + 'static>(
@@ -27,7 +30,7 @@ pub(in crate::router) async fn read_page<P: Send + 'static>(
     group: &Arc<Group>,
     scope: PageScope,
     deadline: Instant,
-    read: impl FnOnce(&SnapshotSource<'_>) -> Result<P, LocalError> + Send + 'static,
+    read: impl Fn(&SnapshotSource<'_>) -> Result<P, LocalError> + Send + 'static,
 ) -> Result<P, LocalError> {
     let owned = group.applied().descriptor().ok_or(LocalError::WrongEpoch)?;
     let buckets = requested_buckets(scope.buckets, &owned).ok_or(LocalError::WrongEpoch)?;
@@ -35,14 +38,21 @@ pub(in crate::router) async fn read_page<P: Send + 'static>(
     let held = read_snapshots::is_held_already(scope.snapshot.as_ref());
     let clocks = barrier(group, scope.stale || held, deadline).await?;
     let (reader, snapshots) = (Arc::clone(group), Arc::clone(&router.read_snapshots));
-    let turn = tokio::time::timeout_at(deadline, router.read_memory.page_reader(scope.count_only)).await;
-    let turn = turn.map_err(|_| LocalError::Failed(deadline_exceeded()))?;
-    // The turn lasts until the page has left the thread, also if the request is cancelled.
-    let (page, _) = threads::blocking(move || {
+    let is_small =
+        !scope.count_only && scope.snapshot.is_none() && (1..=MAX_INLINE_ITEMS).contains(&scope.limit);
+    let read = move |may_block| {
         let (group, reference) = (&*reader, scope.snapshot.as_ref());
-        (read(&SnapshotSource { group, snapshots: &snapshots, reference, owned, wanted, clocks }), turn)
-    })
-    .await;
+        read(&SnapshotSource { group, snapshots: &snapshots, reference, owned, wanted, clocks, may_block })
+    };
+    // After an error, the second attempt meets it again if it is not caused by the limits of the first.
+    let page = if let Some(Ok(page)) = is_small.then(|| read(false)) {
+        Ok(page)
+    } else {
+        let turn = tokio::time::timeout_at(deadline, router.read_memory.page_reader(scope.count_only)).await;
+        let turn = turn.map_err(|_| LocalError::Failed(deadline_exceeded()))?;
+        // The turn lasts until the page has left the thread, also if the request is cancelled.
+        threads::blocking(move || (read(true), turn)).await.0
+    };
     let page = page.map_err(|error| error.or_other_replica(group))?;
     group.count_reads(READS_PER_PAGE);
     group.operations.count_page(&wanted);

@@ -1,17 +1,18 @@
-//! The SST files of RocksDB.
+//! The SST and blob files of RocksDB.
 
 use std::fs::File;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use encryption::DataFile;
 use rocksdb::WaitForCompactOptions;
 use rocksdb::checkpoint::Checkpoint;
 use rustix::fs::{Advice, fadvise};
 use state_machine::engine::StateResult;
-use state_machine::keys::KeyRange;
+use state_machine::keys::{self, KeyRange};
 
 use super::RocksState;
-use crate::storage::damage::is_disk_error;
+use crate::storage::damage::{ANY_BLOB_FILE, is_disk_error};
 use crate::storage::errors::is_missing_file;
 use crate::storage::{StateFile, StateFiles};
 
@@ -29,20 +30,44 @@ impl StateFiles for RocksState {
                 is_removable: file.level > 0,
             })
         });
-        let mut files: Vec<StateFile> = files.collect();
+        let unnamed = self.errors.is_recorded(ANY_BLOB_FILE).then_some((ANY_BLOB_FILE, 0));
+        let blob_files = blob_files::list(&self.db).into_iter().chain(unnamed);
+        let blob_files = blob_files.map(|(number, bytes)| StateFile {
+            number,
+            bytes,
+            keys: keys::all(),
+            is_removable: false,
+        });
+        let mut files: Vec<StateFile> = files.chain(blob_files).collect();
         files.sort_unstable_by_key(|file| file.number);
         Ok(files)
     }
 
     fn verify(&self, file: &StateFile) -> StateResult<()> {
-        let path = self.errors.path.join(format!("{:06}.sst", file.number));
+        if file.number == ANY_BLOB_FILE {
+            return self.find_damaged_blob_file();
+        }
+        let is_blob_file = file.keys == keys::all();
+        let path = self.errors.path.join(format!(
+            "{:06}.{}",
+            file.number,
+            if is_blob_file { "blob" } else { "sst" }
+        ));
         let verify = |direct_reads| encryption::verify_sst(&path, self.cipher.as_ref(), direct_reads);
         let is_damage = |why: &str| why.starts_with("Corruption") || is_disk_error(why);
-        let verified = verify(true).or_else(|why| if is_damage(&why) { Err(why) } else { verify(false) });
+        let verified = if is_blob_file {
+            // The disk is verified, not the page cache.
+            drop_from_page_cache(&path);
+            DataFile::open(&path, self.cipher.as_ref())
+                .and_then(blob_files::verify)
+                .map_err(|why| why.to_string())
+        } else {
+            verify(true).or_else(|why| if is_damage(&why) { Err(why) } else { verify(false) })
+        };
         match verified {
             Ok(()) if self.errors.is_recorded(file.number) => {
-                // Only the page cache may be damaged. If this fails, the next read finds that again.
-                let _ = File::open(&path).map(|file| fadvise(file, 0, None, Advice::DontNeed));
+                // Only the page cache may be damaged.
+                drop_from_page_cache(&path);
                 Ok(())
             }
             Ok(()) => Ok(()),
@@ -92,6 +117,29 @@ impl StateFiles for RocksState {
         removed.map_err(self.write_failed("cannot remove a file"))?;
         Ok(!self.list()?.iter().any(|live| live.number == file.number))
     }
+
+    fn collect_garbage(&self, spare_bytes: u64) -> StateResult<()> {
+        self.adjust_garbage_collection(spare_bytes)
+    }
+
+    fn find_garbage(&self) {
+        self.compact_keys_of_blobs();
+    }
+}
+
+impl RocksState {
+    /// Records the blob file that a failed read did not name. If all are intact, the damage is elsewhere.
+    fn find_damaged_blob_file(&self) -> StateResult<()> {
+        let mut files =
+            self.list()?.into_iter().filter(|file| file.number != ANY_BLOB_FILE && file.keys == keys::all());
+        files.try_for_each(|file| self.verify(&file))?;
+        Err(self.errors.of_unknown_file())
+    }
+}
+
+/// If this fails, the next read finds any damage again.
+fn drop_from_page_cache(path: &Path) {
+    let _ = File::open(path).map(|file| fadvise(file, 0, None, Advice::DontNeed));
 }
 
 #[cfg(test)]

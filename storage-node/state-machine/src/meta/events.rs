@@ -356,7 +356,11 @@ fn kind_of(problem: problem::Kind) -> Option<Kind> {
         | Cause::NoHealthyReplica
         | Cause::DiskFailing
         | Cause::ReplicasDiffer => Some(Kind::Disk),
-        Cause::WriteQueueFull | Cause::FailedOperations | Cause::SlowOperations => Some(Kind::Operations),
+        Cause::WriteQueueFull
+        | Cause::StorageQuotaExceeded
+        | Cause::RateQuotaExceeded
+        | Cause::FailedOperations
+        | Cause::SlowOperations => Some(Kind::Operations),
         Cause::BackupOverdue
         | Cause::RestoreTestOverdue
         | Cause::ContinuousBackupLate

@@ -51,7 +51,7 @@ struct Rule {
 
 /// All kinds of problems. Among those with the same severity, the first is the most important.
 /// `docs/operating/observability.md` has the same table.
-const RULES: [Rule; 26] = [
+const RULES: [Rule; 28] = [
     Rule {
         kind: Kind::NoMetadataLeader,
         severities: &[(5 * SECOND, Severity::Critical)],
@@ -170,6 +170,20 @@ const RULES: [Rule; 26] = [
         one: "operations on NAME are slow: the p99 latency is over a second",
         several: "tables have a p99 latency of over a second",
         advice: "See `trilith cluster slow`. Often the disks or processors are overloaded.",
+    },
+    Rule {
+        kind: Kind::StorageQuotaExceeded,
+        severities: &[(0, Severity::Warning)],
+        one: "table NAME rejects writes, because it has reached its storage quota",
+        several: "tables reject writes, because they have reached their storage quotas",
+        advice: "Delete data, or raise the quota: `trilith table alter NAME --max-bytes SIZE`.",
+    },
+    Rule {
+        kind: Kind::RateQuotaExceeded,
+        severities: &[(0, Severity::Info), (MINUTE, Severity::Warning)],
+        one: "table NAME rejects operations, because clients exceed its rate quota",
+        several: "tables reject operations, because clients exceed their rate quotas",
+        advice: "Slow the clients, or raise the quota: `trilith table alter NAME --max-rate N`.",
     },
     Rule {
         kind: Kind::BackupFailed,
@@ -383,11 +397,15 @@ impl ProblemList {
         &self.problems
     }
 
+    /// Whether the metadata leader is new, and lacks reports. Everything would seem to be broken.
+    pub fn awaits_reports(&self, state: &MetaState, observed: &ObservedReports<'_>) -> bool {
+        observed.now_ms.saturating_sub(self.started_at_ms) <= observed.alive_within_ms
+            && members(state.map()).any(|node| observed.reports.last_report(node.id).is_none())
+    }
+
     /// Updates the list from the current state and reports.
     pub fn update(&mut self, state: &MetaState, observed: &ObservedReports<'_>) -> &[Problem] {
-        // A new metadata leader has no reports yet, and everything would seem to be broken.
-        let collects = observed.now_ms.saturating_sub(self.started_at_ms) <= observed.alive_within_ms;
-        if collects && members(state.map()).any(|node| observed.reports.last_report(node.id).is_none()) {
+        if self.awaits_reports(state, observed) {
             return &self.problems;
         }
         self.update_from(find(state, observed), state.map(), observed.now_ms);
@@ -581,6 +599,7 @@ fn find(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<Symptom> {
     }
     symptoms.extend(operation_symptoms(map, reports.operations(&alive)));
     symptoms.extend(damage::symptoms(state, reports));
+    symptoms.extend(super::quotas::symptoms(state, observed));
     let mut starting: Option<BTreeSet<PartitionId>> = None;
     for partition in map.partitions.values().filter(|partition| !state.is_being_restored(partition.table)) {
         let health = PartitionHealth::new(map, partition, &groups, &alive, observed.max_lag);

@@ -11,6 +11,8 @@ use crate::json::schema::MAX_SCHEMA_BYTES;
 
 /// The maximum TTL that a read can give to an item: 100 years.
 const MAX_TOUCH_MS: u64 = 100 * 365 * 24 * 3_600_000;
+/// The sizes of files say little about smaller tables.
+const MIN_QUOTA_BYTES: u64 = 1 << 20;
 /// The supported retention times of a table's history.
 const HISTORY_RETENTION_MS: std::ops::RangeInclusive<u64> = 1_000..=30 * 24 * 3_600_000;
 /// The supported sizes of the history in each partition.
@@ -27,6 +29,9 @@ pub fn with_options(
     options.values.iter().try_for_each(check_values)?;
     if options.touch_on_read_ms() > MAX_TOUCH_MS {
         return Err(Rejection::Invalid("touch on read is limited to 100 years".to_owned()));
+    }
+    if (1..MIN_QUOTA_BYTES).contains(&options.max_bytes()) {
+        return Err(Rejection::Invalid("a storage quota must be at least 1 MiB".to_owned()));
     }
     let (default_ttl_ms, mut settings) = options.applied_to(table);
     settings.version += u64::from(settings != table.settings.clone().unwrap_or_default());

@@ -1,96 +1,203 @@
 //! Merges the sorted keys of buckets, for scans and queries.
+//!
+//! A short page needs only the first key of most buckets. One seeker finds them all, because an iterator costs
+//! several times as much as a seek. A long page has an iterator for each bucket.
 
 use bytes::Bytes;
 
-use crate::engine::{StateIterator, StateResult, StateView};
+use crate::engine::{SeekResult, StateIterator, StateResult, StateSeeker, StateView};
 use crate::keys::KeyRange;
+
+/// A seek copies values up to this size. Most of them are not on the page.
+const MAX_COPIED_VALUE_BYTES: usize = 2 << 10;
+/// With more keys from each range, iterators are cheaper than seeks.
+const MAX_SEEKS_PER_RANGE: usize = 3;
 
 /// One iterator over a range in each of many buckets. `F` returns the part of a key that determines the order.
 pub struct MergingIterator<'a, F> {
     state: &'a dyn StateView,
     reverse: bool,
     sort_key: F,
-    /// The ranges with further keys.
-    sources: Vec<(KeyRange, Position<'a>)>,
-    /// The source of the last result.
-    current: Option<usize>,
+    /// The ranges with further keys, as a binary heap: the first one has the next key.
+    heap: Vec<Source<'a>>,
+    /// Whether that key was returned already.
+    has_started: bool,
+    seeker: Option<Box<dyn StateSeeker + 'a>>,
+    seeks_left: usize,
+}
+
+struct Source<'a> {
+    /// The keys that are left, or more.
+    range: KeyRange,
+    position: Position<'a>,
 }
 
 enum Position<'a> {
     Open(Box<dyn StateIterator + 'a>),
-    /// The iterator took too much memory. It is opened again when this key is the next one.
+    /// The key and the value that a seek has found, and the length of the key.
+    Copied(Vec<u8>, usize),
+    /// The value or the iterator takes too much memory. An iterator is opened when this key is the next one.
     Closed(Bytes),
 }
 
 impl<'a, F: Fn(&[u8]) -> &[u8]> MergingIterator<'a, F> {
-    /// Creates an iterator without ranges.
-    pub fn new(state: &'a dyn StateView, reverse: bool, sort_key: F) -> Self {
-        Self { state, reverse, sort_key, sources: Vec::new(), current: None }
-    }
-
-    /// Adds the rest of an iterator over a range.
-    pub fn add(&mut self, iterator: Box<dyn StateIterator + 'a>, range: KeyRange) {
-        self.sources.push((range, Position::Open(iterator)));
-        self.close_if_needed(self.sources.len() - 1);
+    /// Merges ranges, which must be in order. The caller reads about `expected_keys`.
+    pub fn new(
+        state: &'a dyn StateView,
+        ranges: Vec<KeyRange>,
+        reverse: bool,
+        expected_keys: u64,
+        sort_key: F,
+    ) -> StateResult<Self> {
+        let seeks_left = ranges.len() * (1 + MAX_SEEKS_PER_RANGE);
+        let seeker = match &ranges[..] {
+            [first, .., last] if expected_keys <= (ranges.len() * MAX_SEEKS_PER_RANGE) as u64 => {
+                state.seeker(&KeyRange { start: first.start.clone(), end: last.end.clone() })?
+            }
+            _ => None,
+        };
+        let heap = Vec::with_capacity(ranges.len());
+        let mut merged = Self { state, reverse, sort_key, heap, has_started: false, seeker, seeks_left };
+        for range in ranges {
+            let position = merged.first_of(&range)?;
+            merged.heap.extend(position.map(|position| Source { range, position }));
+        }
+        (0..merged.heap.len() / 2).rev().for_each(|index| merged.sift_down(index));
+        Ok(merged)
     }
 
     /// The next key and value.
     pub fn next(&mut self) -> StateResult<Option<(&[u8], &[u8])>> {
-        if let Some(last) = self.current.take()
-            && let Some((_, Position::Open(iterator))) = self.sources.get_mut(last)
-        {
-            iterator.advance()?;
-            self.close_if_needed(last);
+        if std::mem::replace(&mut self.has_started, true) {
+            self.advance()?;
         }
-        loop {
-            self.current = self.first_source();
-            let source = self.current.and_then(|next| self.sources.get_mut(next));
-            let Some((range, position)) = source else { break };
-            let Position::Closed(key) = position else { break };
+        while let Some(Source { range, position: Position::Closed(key) }) = self.heap.first_mut() {
             match self.reverse {
                 true => range.end = [key, &[0][..]].concat().into(),
                 false => range.start = key.clone(),
             }
-            *position = Position::Open(self.state.iterate(range, self.reverse)?);
+            let iterator = self.state.iterate(range, self.reverse)?;
+            self.replace_first(iterator.current().is_some().then_some(Position::Open(iterator)));
         }
-        Ok(match self.current.and_then(|next| self.sources.get(next)) {
-            Some((_, Position::Open(iterator))) => iterator.current(),
-            _ => None,
+        Ok(self.heap.first().and_then(|first| match &first.position {
+            Position::Open(iterator) => iterator.current(),
+            Position::Copied(entry, key_bytes) => entry.split_at_checked(*key_bytes),
+            Position::Closed(_) => None,
+        }))
+    }
+
+    fn advance(&mut self) -> StateResult<()> {
+        let Some(Source { range, position }) = self.heap.first_mut() else { return Ok(()) };
+        let next = if let Position::Open(iterator) = position {
+            iterator.advance()?;
+            match iterator.current() {
+                Some((key, _)) if iterator.exceeds_cache() => {
+                    Some(Position::Closed(Bytes::copy_from_slice(key)))
+                }
+                Some(_) => {
+                    self.sift_down(0);
+                    return Ok(());
+                }
+                None => None,
+            }
+        } else {
+            let range = range.after(position.key(), self.reverse);
+            self.first_of(&range)?
+        };
+        self.replace_first(next);
+        Ok(())
+    }
+
+    /// The position at the start of a range. None: it has no keys.
+    fn first_of(&mut self, range: &KeyRange) -> StateResult<Option<Position<'a>>> {
+        if range.start >= range.end {
+            return Ok(None);
+        }
+        if let Some(seeker) = self.seeker.as_mut().filter(|_| self.seeks_left > 0) {
+            self.seeks_left -= 1;
+            match seeker.seek(range, self.reverse)? {
+                SeekResult::Found(key, value) if value.len() <= MAX_COPIED_VALUE_BYTES => {
+                    return Ok(Some(Position::Copied([key, value].concat(), key.len())));
+                }
+                SeekResult::Found(key, _) => return Ok(Some(Position::Closed(Bytes::copy_from_slice(key)))),
+                SeekResult::Empty => return Ok(None),
+                SeekResult::Unknown => {}
+            }
+        }
+        let iterator = self.state.iterate(range, self.reverse)?;
+        Ok(match iterator.current() {
+            Some((key, _)) if iterator.exceeds_cache() => Some(Position::Closed(Bytes::copy_from_slice(key))),
+            Some(_) => Some(Position::Open(iterator)),
+            None => None,
         })
     }
 
-    fn first_source(&self) -> Option<usize> {
-        let keys = self.sources.iter().enumerate().filter_map(|(index, (_, position))| {
-            let key = match position {
-                Position::Open(iterator) => iterator.current()?.0,
-                Position::Closed(key) => key,
-            };
-            Some(((self.sort_key)(key), index))
-        });
-        if self.reverse { keys.max() } else { keys.min() }.map(|(_, index)| index)
+    fn replace_first(&mut self, position: Option<Position<'a>>) {
+        match (self.heap.first_mut(), position) {
+            (Some(first), Some(position)) => first.position = position,
+            (Some(_), None) => drop(self.heap.swap_remove(0)),
+            (None, _) => {}
+        }
+        self.sift_down(0);
     }
 
-    fn close_if_needed(&mut self, index: usize) {
-        let Some((_, position)) = self.sources.get_mut(index) else { return };
-        let Position::Open(iterator) = position else { return };
-        match iterator.current() {
-            None => drop(self.sources.swap_remove(index)),
-            Some((key, _)) if iterator.exceeds_cache() => {
-                *position = Position::Closed(Bytes::copy_from_slice(key));
+    /// Moves a source down the heap, until its key precedes those below it.
+    fn sift_down(&mut self, mut index: usize) {
+        loop {
+            let keys = [index, 2 * index + 1, 2 * index + 2].into_iter();
+            let keys = keys.filter_map(|at| Some(((self.sort_key)(self.heap.get(at)?.position.key()), at)));
+            match if self.reverse { keys.max() } else { keys.min() } {
+                Some((_, first)) if first != index => {
+                    self.heap.swap(std::mem::replace(&mut index, first), first);
+                }
+                _ => return,
             }
-            Some(_) => {}
+        }
+    }
+}
+
+impl Position<'_> {
+    fn key(&self) -> &[u8] {
+        match self {
+            Self::Open(iterator) => iterator.current().map_or(&[], |(key, _)| key),
+            Self::Copied(entry, key_bytes) => entry.get(..*key_bytes).unwrap_or_default(),
+            Self::Closed(key) => key,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
     use super::*;
     use crate::engine::{Changes, StateEngine};
     use crate::memory::MemoryState;
 
-    /// An iterator that must be closed at its second key.
-    struct Large<'a>(Box<dyn StateIterator + 'a>, bool);
+    /// A state whose iterators must be closed at some keys, and whose seeker gives up at others.
+    struct Difficult<'a>(&'a MemoryState);
+    struct Large<'a>(Box<dyn StateIterator + 'a>);
+    struct Seeker<'a>(&'a MemoryState, Option<Box<dyn StateIterator + 'a>>);
+
+    impl StateView for Difficult<'_> {
+        fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+            self.0.get(key)
+        }
+
+        fn iterate<'a>(
+            &'a self,
+            range: &KeyRange,
+            reverse: bool,
+        ) -> StateResult<Box<dyn StateIterator + 'a>> {
+            Ok(Box::new(Large(self.0.iterate(range, reverse)?)))
+        }
+
+        fn seeker<'a>(&'a self, _: &KeyRange) -> StateResult<Option<Box<dyn StateSeeker + 'a>>> {
+            Ok(Some(Box::new(Seeker(self.0, None))))
+        }
+    }
 
     impl StateIterator for Large<'_> {
         fn current(&self) -> Option<(&[u8], &[u8])> {
@@ -98,28 +205,43 @@ mod tests {
         }
 
         fn advance(&mut self) -> StateResult<()> {
-            assert!(!std::mem::replace(&mut self.1, true), "the iterator is still open");
             self.0.advance()
         }
 
         fn exceeds_cache(&self) -> bool {
-            self.1
+            self.current().is_some_and(|(key, _)| key[1] % 3 == 0)
         }
     }
 
-    #[test]
-    fn closed_iterators_continue_at_their_key() {
-        let (state, mut changes) = (MemoryState::new(), Changes::default());
-        (0..12).for_each(|key| changes.put(vec![key % 3, key].into(), vec![key].into()));
-        state.write(changes).unwrap();
-        for reverse in [false, true] {
-            let mut merged = MergingIterator::new(&*state, reverse, |key| &key[1..]);
-            for bucket in 0..4 {
-                let range = KeyRange { start: vec![bucket].into(), end: vec![bucket + 1].into() };
-                merged.add(Box::new(Large(state.iterate(&range, reverse).unwrap(), false)), range);
+    impl StateSeeker for Seeker<'_> {
+        fn seek(&mut self, range: &KeyRange, reverse: bool) -> StateResult<SeekResult<'_>> {
+            Ok(match self.1.insert(self.0.iterate(range, reverse)?).current() {
+                Some((key, _)) if key[1] % 7 == 0 => SeekResult::Unknown,
+                Some((key, value)) => SeekResult::Found(key, value),
+                None => SeekResult::Empty,
+            })
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn all_keys_are_returned_in_order(keys: BTreeSet<u8>, buckets in 1..9_u8, reverse: bool, is_short: bool) {
+            let value_of = |key: u8| vec![key; if key.is_multiple_of(5) { MAX_COPIED_VALUE_BYTES + 1 } else { 1 }];
+            let (state, mut changes) = (MemoryState::new(), Changes::default());
+            for key in &keys {
+                changes.put(vec![key % buckets, *key].into(), value_of(*key).into());
             }
-            let values = std::iter::from_fn(|| Some(merged.next().unwrap()?.1[0]));
-            assert!(values.eq((0..12).map(|key| if reverse { 11 - key } else { key })));
+            state.write(changes).unwrap();
+            let ranges = (0..9).map(|bucket| KeyRange { start: vec![bucket].into(), end: vec![bucket + 1].into() });
+            let (state, expected) = (Difficult(&state), if is_short { 1 } else { 1_000 });
+            let mut merged = MergingIterator::new(&state, ranges.collect(), reverse, expected, |key| &key[1..]).unwrap();
+            let mut values = Vec::new();
+            while let Some((_, value)) = merged.next().unwrap() {
+                values.insert(if reverse { 0 } else { values.len() }, value.to_vec());
+                let mut others = merged.heap.iter().skip(1).map(|source| &source.position);
+                assert!(!others.any(|other| matches!(other, Position::Open(open) if open.exceeds_cache())));
+            }
+            assert_eq!(values, keys.into_iter().map(value_of).collect::<Vec<_>>());
         }
     }
 }

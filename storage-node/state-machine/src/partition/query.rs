@@ -43,11 +43,11 @@ pub fn index_page(
     let mut bytes = 0;
     let reverse = question.request.reverse;
     for (start, end) in question.remaining_ranges() {
-        let mut entries = MergingIterator::new(state, reverse, keys::parse_index_entry);
-        for bucket in descriptor.buckets.iter() {
-            let range = keys::index_entries(descriptor.table, bucket, question.definition.id, &start, &end);
-            entries.add(state.iterate(&range, reverse)?, range);
-        }
+        let range =
+            |bucket| keys::index_entries(descriptor.table, bucket, question.definition.id, &start, &end);
+        let ranges = descriptor.buckets.iter().map(range).collect();
+        let mut entries =
+            MergingIterator::new(state, ranges, reverse, question.request.limit, keys::parse_index_entry)?;
         while let Some((entry, value)) = entries.next()? {
             let request = question.request;
             let full = page.hits.len() as u64 == request.limit || bytes >= request.max_bytes;

@@ -8,7 +8,7 @@ use super::descriptor::Descriptor;
 use super::merging_iterator::MergingIterator;
 use super::overlay::{damaged, read_item};
 use super::selection::Selection;
-use crate::engine::{PinnedState, StateIterator, StateResult, StateView};
+use crate::engine::{PinnedState, StateResult, StateView};
 use crate::item::{self, StoredItem};
 use crate::keys::{self, KeyRange};
 
@@ -74,15 +74,15 @@ pub fn scan_page(
     clocks: Clocks,
 ) -> StateResult<ScanPage> {
     let only = request.bucket.and_then(|bucket| u16::try_from(bucket).ok()).map(Bucket);
-    let mut items = MergingIterator::new(state, request.reverse, keys::user_key);
+    let mut ranges = Vec::new();
     for bucket in descriptor.buckets.iter().filter(|bucket| only.is_none_or(|only| only == *bucket)) {
         let range = scan_range(descriptor, bucket, request);
-        let mut iterator = state.iterate(&range, request.reverse)?;
-        if let Some(hash) = request.after_hash.filter(|_| only.is_some()) {
-            iterator = after_hash(state, descriptor, bucket, request, iterator, hash)?;
-        }
-        items.add(iterator, range);
+        ranges.push(match request.after_hash.filter(|_| only.is_some()) {
+            Some(hash) => after_hash(state, range, request.reverse, hash)?,
+            None => range,
+        });
     }
+    let mut items = MergingIterator::new(state, ranges, request.reverse, request.limit, keys::user_key)?;
     let mut page = ScanPage::default();
     let mut selection = match Selection::of_page(request) {
         Ok(selection) => selection,
@@ -193,25 +193,17 @@ pub fn key_hash(key: &[u8]) -> u64 {
     ((hash ^ hash >> KEY_HASH_BITS) & ((1 << KEY_HASH_BITS) - 1)).max(1)
 }
 
-/// An iterator that starts after the first key with this hash. If there is none, the key has been
-/// deleted meanwhile, and the iterator starts at the beginning: repeating items is better than
-/// skipping some.
-fn after_hash<'a>(
-    state: &'a dyn StateView,
-    descriptor: &Descriptor,
-    bucket: Bucket,
-    request: &ScanPageRequest,
-    mut iterator: Box<dyn StateIterator + 'a>,
-    hash: u64,
-) -> StateResult<Box<dyn StateIterator + 'a>> {
+/// The rest of a range after the first key with this hash. If there is none, the key has been
+/// deleted meanwhile, and the whole range is left: repeating items is better than skipping some.
+fn after_hash(state: &dyn StateView, range: KeyRange, reverse: bool, hash: u64) -> StateResult<KeyRange> {
+    let mut iterator = state.iterate(&range, reverse)?;
     while let Some((key, _)) = iterator.current() {
-        let found = key_hash(keys::user_key(key)) == hash;
-        iterator.advance()?;
-        if found {
-            return Ok(iterator);
+        if key_hash(keys::user_key(key)) == hash {
+            return Ok(range.after(key, reverse));
         }
+        iterator.advance()?;
     }
-    state.iterate(&scan_range(descriptor, bucket, request), request.reverse)
+    Ok(range)
 }
 
 /// The part of a bucket that a scan covers.

@@ -159,7 +159,8 @@ async fn batch(api: Api, request: Request) -> ApiResult {
             "a batch has no condition in a header: add conditions to its operations",
         ));
     }
-    let body = body::read(&parts, body, Api::max_json_bytes(api.config().max_batch_bytes)).await?;
+    let body =
+        body::read_for(&api, &table, &parts, body, Api::max_json_bytes(api.config().max_batch_bytes)).await?;
     let kinds = parse_operations(&body, ttl, api.config().max_batch_operations)?;
     let retry = api.idempotency_keys().retry(&parts, &body)?;
     drop(body);

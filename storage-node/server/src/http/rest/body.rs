@@ -7,10 +7,13 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
+use storage_node::fair_share::MIN_SHARED_BYTES;
 use storage_node::seams::clock;
 
+use super::Api;
 use super::problem::{Kind, Problem};
 use crate::http::connection::MemoryAccount;
+use crate::large_requests::await_share;
 
 /// The timeout for a client that stops sending.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,6 +65,28 @@ pub async fn read(parts: &Parts, body: Body, max_bytes: usize) -> Result<Bytes, 
     read_with_timeout(parts, body, max_bytes, IDLE_TIMEOUT).await
 }
 
+/// As [`read`], for a write to a table. A large body first waits for the table's share.
+pub async fn read_for(
+    api: &Api,
+    table: &str,
+    parts: &Parts,
+    body: Body,
+    max_bytes: usize,
+) -> Result<Bytes, Problem> {
+    let announced = announced_bytes(parts);
+    if let Some(account) = parts.extensions.get::<MemoryAccount>()
+        && (MIN_SHARED_BYTES..=max_bytes).contains(&announced)
+    {
+        account.hold(await_share(api.shared.operations.node(), table.as_bytes(), announced).await);
+    }
+    read(parts, body, max_bytes).await
+}
+
+fn announced_bytes(parts: &Parts) -> usize {
+    let announced = parts.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok());
+    announced.and_then(|length| length.parse().ok()).unwrap_or(0)
+}
+
 async fn read_with_timeout(
     parts: &Parts,
     mut body: Body,
@@ -71,8 +96,7 @@ async fn read_with_timeout(
     let too_large =
         || Problem::over_limit(Kind::BodyTooLarge, "length of the body in bytes", max_bytes as u64);
     let too_slow = || Problem::new(Kind::BodyTooSlow, "the body did not arrive in time");
-    let announced = parts.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok());
-    let announced: usize = announced.and_then(|length| length.parse().ok()).unwrap_or(0);
+    let announced = announced_bytes(parts);
     if announced > max_bytes {
         return Err(too_large());
     }

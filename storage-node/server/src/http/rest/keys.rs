@@ -218,13 +218,15 @@ async fn put(api: &Api, parts: &Parts, body: Body, key: Bytes, query: &Query) ->
     let most = api.config().max_value_bytes;
     let body = match media {
         // The body is the value, so a body over the limit is reported as a value over the limit.
-        Media::Bytes => body::read(parts, body, most).await.map_err(|problem| match problem.kind {
-            Kind::BodyTooLarge => {
-                Problem::over_limit(Kind::ValueTooLarge, "length of the value in bytes", most as u64)
-            }
-            _ => problem,
-        })?,
-        Media::Json => body::read(parts, body, Api::max_json_bytes(most)).await?,
+        Media::Bytes => {
+            body::read_for(api, &table, parts, body, most).await.map_err(|problem| match problem.kind {
+                Kind::BodyTooLarge => {
+                    Problem::over_limit(Kind::ValueTooLarge, "length of the value in bytes", most as u64)
+                }
+                _ => problem,
+            })?
+        }
+        Media::Json => body::read_for(api, &table, parts, body, Api::max_json_bytes(most)).await?,
     };
     let query_ttl = query.parsed::<f64>("ttl", "a number of seconds")?;
     let (StoredValue { bytes: value, content }, ttl) = match media {

@@ -67,6 +67,14 @@ pub struct TableInput {
     #[schema(minimum = 0.001, maximum = 3_153_600_000.0_f64)]
     #[serde(rename = "touchOnRead")]
     touch_on_read: Option<f64>,
+    /// The storage quota in bytes, at least 1 MiB. Above it, only reads and deletes work.
+    #[schema(minimum = 1_048_576)]
+    #[serde(rename = "maxBytes")]
+    max_bytes: Option<u64>,
+    /// The quota of operations per second, over all nodes. Deletes are exempt.
+    #[schema(maximum = 4_294_967_295_u32)]
+    #[serde(rename = "maxRate")]
+    max_rate: Option<u32>,
     /// The indexes.
     #[serde(default)]
     #[schema(max_items = 16)]
@@ -102,6 +110,14 @@ pub struct TableChangeInput {
     #[schema(minimum = 0, maximum = 3_153_600_000.0_f64)]
     #[serde(rename = "touchOnRead")]
     touch_on_read: Option<f64>,
+    /// The storage quota in bytes, at least 1 MiB; 0 for none. Above it, only reads and deletes work.
+    #[schema(minimum = 0)]
+    #[serde(rename = "maxBytes")]
+    max_bytes: Option<u64>,
+    /// The quota of operations per second, over all nodes; 0 for none. Deletes are exempt.
+    #[schema(maximum = 4_294_967_295_u32)]
+    #[serde(rename = "maxRate")]
+    max_rate: Option<u32>,
 }
 
 /// The table in the path.
@@ -166,6 +182,8 @@ async fn create(api: Api, request: Request) -> ApiResult {
             history: given.history.map(HistoryInput::settings).transpose()?,
             values: given.constraint.map(ConstraintInput::settings),
             touch_on_read_ms: given.touch_on_read.map(values::ttl_ms).transpose()?,
+            max_bytes: given.max_bytes,
+            max_rate: given.max_rate,
         }),
     };
     let created = api.admin(request).await?;
@@ -218,6 +236,8 @@ async fn alter(api: Api, request: Request) -> ApiResult {
             history,
             values: given.constraint.map(ConstraintInput::settings),
             touch_on_read_ms,
+            max_bytes: given.max_bytes,
+            max_rate: given.max_rate,
         }),
         ..AlterTableRequest::default()
     };

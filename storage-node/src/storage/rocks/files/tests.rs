@@ -8,7 +8,6 @@ use bytes::Bytes;
 use encryption::{Cipher, OpenedKey, UserKeys};
 use placement::{Bucket, BucketRange, TableId};
 use state_machine::engine::{Changes, StateEngine, StateView};
-use state_machine::keys;
 use tempfile::TempDir;
 
 use super::*;

@@ -73,7 +73,7 @@ pub enum Kind {
     UnsupportedMediaType,
     /// The idempotency key was already used for another request.
     IdempotencyKeyReused,
-    /// Too many requests are waiting, or the disk is nearly full.
+    /// A quota or a rate limit is reached, or the disk is nearly full.
     ResourceExhausted,
     /// An internal error, which is a bug.
     Internal,
@@ -219,7 +219,7 @@ impl Kind {
             Self::ResourceExhausted => (
                 "resource-exhausted",
                 429,
-                "Too many requests are waiting, or a node has no room for more data or replicas; the request had no effect",
+                "A quota or a rate limit is reached, or a node has no room for more data or replicas; the request had no effect",
             ),
             Self::Internal => ("internal", 500, "Internal error"),
             Self::NotSupported => ("not-supported", 501, "The metadata leader runs an older version"),

@@ -1,0 +1,23 @@
+//! Compiles the C++ part with the headers of RocksDB.
+
+use std::path::PathBuf;
+use std::{env, fs};
+
+/// The private definitions that `sizes.cc` repeats.
+const DEFINITIONS: [&str; 2] =
+    ["struct rocksdb_t {\n  DB* rep;\n};", "struct rocksdb_options_t {\n  Options rep;\n};"];
+
+fn main() {
+    println!("cargo::rerun-if-changed=src/sizes.cc");
+    let rocksdb =
+        PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR").expect("librocksdb-sys exports its folder"));
+    let api =
+        fs::read_to_string(rocksdb.join("rocksdb/db/c.cc")).expect("librocksdb-sys includes its sources");
+    assert!(
+        DEFINITIONS.iter().all(|known| api.contains(known)),
+        "RocksDB has changed its C API: adapt sizes.cc"
+    );
+    let mut build = cc::Build::new();
+    build.cpp(true).std("c++20").define("NDEBUG", None).warnings(false);
+    build.include(rocksdb.join("rocksdb/include")).file("src/sizes.cc").compile("trilith_blob_files");
+}

@@ -1,0 +1,187 @@
+//! The HTTP/2 connections of gRPC clients.
+//!
+//! They use h2 without hyper, which offers no control over the flow of requests. The data of a call is
+//! acknowledged only once it is read. While large requests of a connection wait for their turn, its streams get
+//! a small window. So the rest of these requests stays with the client, and small calls pass them.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::body::HttpBody;
+use axum::http::{Request, Response};
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _};
+use h2::server::SendResponse;
+use h2::{Ping, PingPong, Reason, RecvStream};
+use http_body_util::BodyExt as _;
+use hyper::body::Frame;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tonic::body::Body;
+use tower::ServiceExt as _;
+
+use super::connection::{AdmittedStream, GrpcConnection};
+use super::gate::GatedRoutes;
+use super::requests::CallFlow;
+use super::{KEEPALIVE_INTERVAL, MAX_STREAMS, STREAM_WINDOW_BYTES};
+use crate::connections::ACCEPT_RETRY_DELAY;
+
+/// The window of each stream while requests wait.
+const SMALL_WINDOW_BYTES: u32 = 32 << 10;
+/// Unread data of some calls must never stop the others. It counts towards the memory limit instead.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
+const MAX_HEADER_BYTES: u32 = 16 << 10;
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Serves connections until `stop`, and then until their calls have ended.
+pub async fn serve(
+    routes: GatedRoutes,
+    incoming: impl Stream<Item = io::Result<AdmittedStream>>,
+    stop: CancellationToken,
+) {
+    let mut connections = JoinSet::new();
+    {
+        let mut incoming = pin!(incoming.take_until(stop.cancelled()));
+        loop {
+            tokio::select! {
+                accepted = incoming.next() => match accepted {
+                    Some(Ok(stream)) => drop(connections.spawn(serve_connection(routes.clone(), stream, stop.clone()))),
+                    Some(Err(_)) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
+                    None => break,
+                },
+                Some(_) = connections.join_next() => {}
+            }
+        }
+    }
+    while connections.join_next().await.is_some() {}
+}
+
+/// After an error, the client sees that the connection is closed.
+async fn serve_connection(
+    routes: GatedRoutes,
+    stream: AdmittedStream,
+    stop: CancellationToken,
+) -> Option<()> {
+    let shared = stream.connection.clone();
+    let handshake = h2::server::Builder::new()
+        .max_concurrent_streams(MAX_STREAMS)
+        // A client whose deadlines pass cancels all its calls at once.
+        .max_pending_accept_reset_streams(MAX_STREAMS as usize)
+        .max_header_list_size(MAX_HEADER_BYTES)
+        .initial_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .handshake(stream);
+    let mut connection = stop.run_until_cancelled(handshake).await?.ok()?;
+    let (pings, connection) = (connection.ping_pong()?, Mutex::new(connection));
+    let (mut stopped, mut is_stopping) = (pin!(stop.cancelled()), false);
+    let calls = poll_fn(|context| {
+        let mut connection = connection.lock();
+        if !is_stopping && stopped.as_mut().poll(context).is_ready() {
+            is_stopping = true;
+            connection.graceful_shutdown();
+        }
+        while let Some(Ok((request, respond))) = ready!(connection.poll_accept(context)) {
+            tokio::spawn(serve_call(routes.clone(), with_body(request, &shared), respond));
+        }
+        Poll::Ready(())
+    });
+    let set_window = |bytes| connection.lock().set_initial_window_size(bytes).is_ok();
+    tokio::select! {
+        biased;
+        () = calls => None,
+        ended = adapt_windows(&shared, pings, set_window) => ended,
+    }
+}
+
+/// Keeps the windows small while requests wait. Ends when the client no longer responds to pings.
+async fn adapt_windows(
+    shared: &GrpcConnection,
+    mut pings: PingPong,
+    set_window: impl Fn(u32) -> bool,
+) -> Option<()> {
+    let mut window = STREAM_WINDOW_BYTES;
+    loop {
+        let has_waited =
+            tokio::time::timeout(KEEPALIVE_INTERVAL, shared.has_waiting_request.notified()).await.is_ok();
+        let wanted = if has_waited { SMALL_WINDOW_BYTES } else { STREAM_WINDOW_BYTES };
+        let is_changed = wanted != window && set_window(wanted);
+        if is_changed {
+            window = wanted;
+        } else if has_waited {
+            continue;
+        }
+        // The first ping may overtake the settings. After the second, the client has acknowledged them.
+        for _ in 0..=u8::from(is_changed) {
+            tokio::time::timeout(PING_TIMEOUT, pings.ping(Ping::opaque())).await.ok()?.ok()?;
+        }
+        if is_changed {
+            shared.update_windows();
+        }
+    }
+}
+
+fn with_body(request: Request<RecvStream>, connection: &GrpcConnection) -> Request<Body> {
+    let (mut parts, mut stream) = request.into_parts();
+    parts.extensions.insert(connection.clone());
+    parts.extensions.insert(CallFlow(stream.flow_control().clone()));
+    Request::from_parts(parts, Body::new(RequestBody(stream)))
+}
+
+/// Runs a call and sends its response. Both end when the client cancels the call.
+async fn serve_call(
+    routes: GatedRoutes,
+    request: Request<Body>,
+    mut respond: SendResponse<Bytes>,
+) -> Option<()> {
+    let (parts, mut body) = tokio::select! {
+        biased;
+        Ok(response) = routes.oneshot(request) => response.into_parts(),
+        _ = poll_fn(|context| respond.poll_reset(context)) => return None,
+    };
+    let is_complete = body.is_end_stream();
+    let mut stream =
+        respond.send_response(Response::from_parts(parts, ()), is_complete).ok().filter(|_| !is_complete)?;
+    loop {
+        let frame = tokio::select! {
+            biased;
+            frame = body.frame() => frame,
+            _ = poll_fn(|context| stream.poll_reset(context)) => return None,
+        };
+        match frame.map(|frame| frame.map(Frame::into_data)) {
+            Some(Ok(Ok(data))) => {
+                // The library would buffer any amount for a client that does not read.
+                stream.reserve_capacity(1);
+                while stream.capacity() == 0 {
+                    poll_fn(|context| stream.poll_capacity(context)).await?.ok()?;
+                }
+                stream.send_data(data, false).ok()?;
+            }
+            Some(Ok(Err(other))) => return stream.send_trailers(other.into_trailers().ok()?).ok(),
+            Some(Err(_)) => {
+                stream.send_reset(Reason::INTERNAL_ERROR);
+                return None;
+            }
+            None => return stream.send_data(Bytes::new(), true).ok(),
+        }
+    }
+}
+
+/// The data of a call. Its reader acknowledges it through [`CallFlow`].
+struct RequestBody(RecvStream);
+
+impl HttpBody for RequestBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        self.0.poll_data(context).map(|data| Some(data?.map(Frame::data).map_err(Status::from)))
+    }
+}

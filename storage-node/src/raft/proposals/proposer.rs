@@ -1,0 +1,134 @@
+//! The task that turns the queued commands of a group into entries, in their order.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{FuturesOrdered, StreamExt};
+use openraft::async_runtime::watch::WatchReceiver;
+use placement::TableId;
+use proto::v1::CommandBatch;
+use tokio::time::{Instant, sleep_until};
+
+use super::pacer::{MAX_ENTRIES_IN_FLIGHT, Pacer};
+use super::{MAX_ENTRY_BYTES, Proposals, add_waiting_times, distribute, submit};
+use crate::fair_share::{Lease, MIN_SHARED_BYTES};
+use crate::observability::metrics::Metrics;
+use crate::raft::group::RaftHandle;
+use crate::raft::network::peers::Peers;
+use crate::seams::clock;
+
+/// Without a majority, an entry stays in flight. Commands that wait behind it for this long are rejected: their
+/// clients have given up, and they occupy memory that writes to other partitions need.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// No entry follows one that is this late, and it no longer counts towards the share of its table. Its group has
+/// probably lost its majority, and each further entry would have an unknown outcome.
+const OVERDUE_AFTER: Duration = Duration::from_millis(500);
+/// The large entries in flight for each thread of this node. The peer connections, the logs and the state
+/// machines of all nodes have at most about this much queued before a small entry.
+const IN_FLIGHT_BYTES_PER_THREAD: usize = 2 * MAX_ENTRY_BYTES;
+/// Further bytes in flight fill a network of this speed during its round trip.
+const NETWORK_BYTES_PER_MICROSECOND: usize = 256;
+/// How often the round trip is looked up.
+const ROUND_TRIP_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Proposes the entries of a group.
+pub struct Proposer {
+    pub proposals: Arc<Proposals>,
+    pub raft: RaftHandle,
+    /// None for the meta group, which never waits for a share.
+    pub table: Option<TableId>,
+    pub peers: Arc<Peers>,
+    /// The clock for the timestamps of entries.
+    pub stamp: Arc<dyn Fn() -> u64 + Send + Sync>,
+    pub metrics: Arc<Metrics>,
+}
+
+impl Proposer {
+    /// Proposes entries until the queue is closed. Each entry waits until `ready` completes.
+    pub async fn run<R: Future<Output = ()>>(self, ready: impl Fn() -> R) {
+        let proposals = &*self.proposals;
+        let (mut results, mut in_flight) =
+            (FuturesOrdered::new(), VecDeque::<(Instant, Option<Lease<TableId>>)>::new());
+        let (mut pacer, mut next_lookup) = (Pacer::new(clock::now()), clock::now());
+        let mut stall = Box::pin(sleep_until(clock::now()));
+        loop {
+            let (queued, now) = (proposals.ready_bytes(), clock::now());
+            if in_flight.is_empty() && proposals.is_closed() {
+                return;
+            }
+            if now >= next_lookup {
+                (pacer.round_trip, next_lookup) = (self.round_trip(), now + ROUND_TRIP_INTERVAL);
+            }
+            let (round_trip, oldest) = (pacer.round_trip, in_flight.front().map(|(at, _)| *at));
+            let is_blocked = in_flight.len() >= MAX_ENTRIES_IN_FLIGHT as usize
+                || oldest.is_some_and(|at| now > at + round_trip + OVERDUE_AFTER);
+            let start = match oldest {
+                _ if is_blocked => None,
+                // A full entry gains nothing by waiting.
+                Some(_) if queued.is_none_or(|bytes| bytes < MAX_ENTRY_BYTES) => pacer.next_entry_at(),
+                _ => Some(now),
+            };
+            let is_due = queued.is_some() && start.is_some_and(|at| at <= now);
+            let due = async {
+                match (start, queued) {
+                    (None, _) => proposals.filled.notified().await,
+                    (Some(_), None) => proposals.wait().await,
+                    // The next command may arrive before the timer fires.
+                    (Some(at), Some(_)) => {
+                        drop(tokio::time::timeout_at(at, proposals.arrived.notified()).await);
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                Some((written, replies)) = results.next() => {
+                    in_flight.pop_front().inspect(|(at, _)| pacer.record_latency(at.elapsed()));
+                    proposals.complete_entry();
+                    distribute(written, replies);
+                    stall.as_mut().reset(clock::now() + STALL_TIMEOUT);
+                }
+                lease = self.share(round_trip), if is_due => {
+                    let Some((mut commands, replies)) = proposals.take() else { continue };
+                    ready().await;
+                    add_waiting_times(&mut commands, &replies);
+                    self.metrics.entries_proposed.inc();
+                    self.metrics.commands_proposed.inc_by(commands.len() as u64);
+                    let now = clock::now();
+                    if in_flight.is_empty() {
+                        stall.as_mut().reset(now + STALL_TIMEOUT);
+                    }
+                    pacer.record_proposal(now);
+                    in_flight.push_back((now, lease));
+                    let entry = CommandBatch { clock_ms: (self.stamp)(), commands };
+                    results.push_back(submit(&self.raft, entry, replies).await);
+                }
+                () = due, if !is_due => {}
+                () = &mut stall, if oldest.is_some() => {
+                    proposals.reject_queued();
+                    stall.as_mut().reset(clock::now() + STALL_TIMEOUT);
+                }
+            }
+        }
+    }
+
+    /// Waits until the table may have the next entry in flight.
+    async fn share(&self, round_trip: Duration) -> Option<Lease<TableId>> {
+        let bytes = || self.proposals.ready_bytes().unwrap_or(0).min(MAX_ENTRY_BYTES);
+        let table = self.table.filter(|_| bytes() >= MIN_SHARED_BYTES)?;
+        let threads = tokio::runtime::Handle::current().metrics().num_workers();
+        let capacity = threads * IN_FLIGHT_BYTES_PER_THREAD
+            + round_trip.as_micros() as usize * NETWORK_BYTES_PER_MICROSECOND;
+        Some(self.peers.entries_in_flight.acquire(table, capacity, round_trip + OVERDUE_AFTER, bytes).await)
+    }
+
+    /// The round trip to the farthest voter that a commit needs.
+    fn round_trip(&self) -> Duration {
+        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let nodes = membership.voter_ids().filter_map(|voter| membership.get_node(&voter));
+        let mut others: Vec<Duration> =
+            nodes.filter_map(|place| self.peers.liveness().round_trip(place.node)).collect();
+        others.sort_unstable();
+        others.into_iter().take(membership.voter_ids().count() / 2).next_back().unwrap_or_default()
+    }
+}
