@@ -90,12 +90,14 @@ pub async fn run(arguments: CompareArguments) -> anyhow::Result<()> {
     for section in sections.iter().filter(is_selected) {
         let mut systems = section.systems.to_vec();
         systems.retain(|system| arguments.systems.is_empty() || arguments.systems.contains(system));
-        for round in 1..=arguments.rounds.unwrap_or(default_rounds) {
+        let rounds = arguments.rounds.unwrap_or(default_rounds);
+        for round in (1..=rounds).take(if section.has_one_cluster { 1 } else { rounds }) {
+            let last_round = if section.has_one_cluster { rounds } else { round };
             if round == 1 {
                 results.records.retain(|record| record.section != section.name);
             }
             for &system in &systems {
-                match (Run { section, system, round }).measure(&arguments.launcher).await {
+                match (Run { section, system, round, last_round }).measure(&arguments.launcher).await {
                     Ok((version, records)) => {
                         results.add_version(version);
                         results.records.extend(records);

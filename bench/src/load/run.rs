@@ -39,7 +39,7 @@ pub struct LoadResult {
     pub operations: u64,
     /// The time from the end of the warm-up to the last response.
     pub seconds: f64,
-    /// Operations per second.
+    /// Operations per second that ended within the measured time. After it, the number of clients falls.
     pub per_second: f64,
     /// Successful operations, including the warm-up. Compare it with server counters that were read
     /// before and after the load.
@@ -80,6 +80,7 @@ pub async fn run<T: Target>(target: &Arc<T>, load: &Load) -> Result<LoadResult, 
             model: load.model,
             timeout: load.timeout,
             measure_from,
+            end,
         };
         clients.spawn(worker.run());
     }
@@ -108,7 +109,7 @@ fn summarise(
     Ok(LoadResult {
         operations: total.measured,
         seconds: elapsed.as_secs_f64(),
-        per_second: total.measured as f64 / elapsed.as_secs_f64(),
+        per_second: total.completed as f64 / elapsed.min(load.duration).as_secs_f64(),
         succeeded: total.succeeded,
         missing: total.missing,
         failed: total.failed,

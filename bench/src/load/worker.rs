@@ -33,6 +33,8 @@ pub struct Tally {
     pub latencies: Latencies,
     /// Successful operations that started within the measured time.
     pub measured: u64,
+    /// Successful operations that ended within it.
+    pub completed: u64,
     /// Successful operations, including the warm-up.
     pub succeeded: u64,
     /// Reads among them of keys that do not exist.
@@ -53,6 +55,7 @@ impl Tally {
         Ok(Self {
             latencies: Latencies::new()?,
             measured: 0,
+            completed: 0,
             succeeded: 0,
             missing: 0,
             failed: 0,
@@ -66,6 +69,7 @@ impl Tally {
     pub fn merge(&mut self, other: Self) -> Result<(), HistogramError> {
         self.latencies.merge(&other.latencies)?;
         self.measured += other.measured;
+        self.completed += other.completed;
         self.succeeded += other.succeeded;
         self.missing += other.missing;
         self.failed += other.failed;
@@ -98,6 +102,8 @@ pub struct Worker<T: Target> {
     pub timeout: Duration,
     /// The end of the warm-up. Operations that start earlier are not measured.
     pub measure_from: Instant,
+    /// The end of the measured time.
+    pub end: Instant,
 }
 
 impl<T: Target> Worker<T> {
@@ -207,6 +213,7 @@ impl<T: Target> Worker<T> {
             }
             tally.succeeded += 1;
             tally.missing += u64::from(outcome == Outcome::Missing);
+            tally.completed += u64::from((self.measure_from..=self.end).contains(&now));
             tally.timeline.record(now);
             if ticket.start >= self.measure_from {
                 tally.measured += 1;

@@ -39,6 +39,8 @@ pub struct Run<'a> {
     pub system: System,
     /// The round, from 1.
     pub round: usize,
+    /// The rounds up to this one follow on the same cluster.
+    pub last_round: usize,
 }
 
 impl Run<'_> {
@@ -67,9 +69,24 @@ impl Run<'_> {
         let program = if self.system == System::TrilithStream { System::Trilith } else { self.system };
         let version = format!("{program} {}", cluster.reported_version().await?);
         let mut records = Vec::new();
+        for round in self.round..=self.last_round {
+            records.extend(Self { round, ..*self }.steps(cluster, program, round > self.round).await?);
+        }
+        started.cluster.shut_down().await?;
+        Ok((version, records))
+    }
+
+    async fn steps<C: UnderTest>(
+        &self,
+        cluster: &mut C,
+        program: System,
+        is_prepared: bool,
+    ) -> anyhow::Result<Vec<Record>> {
+        let mut records = Vec::new();
         for step in &self.section.steps {
             let first = records.len();
             match step {
+                Step::Table(..) | Step::Prepare(_) if is_prepared => {}
                 Step::Prepare(case) | Step::Measure(case)
                     if case.only.is_some_and(|only| only != program) => {}
                 Step::Table(name, partitions) => cluster.add_table(name, *partitions).await?,
@@ -101,8 +118,7 @@ impl Run<'_> {
             }
             records.iter().skip(first).for_each(|record| self.report(record));
         }
-        started.cluster.shut_down().await?;
-        Ok((version, records))
+        Ok(records)
     }
 
     /// Measures loads at the same time. Resource usage is read after the servers are idle again, so that it
@@ -239,7 +255,12 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_disturbed_load_is_repeated() {
-        let run = Run { section: &sections::all(Duration::ZERO, 1_000)[0], system: System::Etcd, round: 1 };
+        let run = Run {
+            section: &sections::all(Duration::ZERO, 1_000)[0],
+            system: System::Etcd,
+            round: 1,
+            last_round: 1,
+        };
         let record =
             |percent: u8| Record { other_cpu_percent: percent.into(), ..run.record("", BTreeMap::new()) };
         for (percents, counted) in [(vec![5, 1], 5), (vec![40, 5, 1], 5), (vec![60, 50, 40, 30, 20, 1], 20)] {

@@ -31,6 +31,8 @@ pub struct Section {
     pub round_trip: Option<Duration>,
     /// The memory limit of each node of Trilith.
     pub memory: Option<&'static str>,
+    /// Whether all rounds run on one cluster, because it takes minutes to prepare.
+    pub has_one_cluster: bool,
     pub steps: Vec<Step>,
     /// The figures on the page. The first one decides which system leads.
     pub figures: &'static [Figure],
@@ -90,6 +92,7 @@ impl Section {
             systems,
             round_trip: None,
             memory: None,
+            has_one_cluster: false,
             steps,
             figures,
             goals: Vec::new(),
@@ -122,7 +125,7 @@ impl Case {
 
     /// Writes each key once.
     fn fill(keys: u64, value_bytes: usize) -> Self {
-        Self::counted("", 256, keys, workload(keys, value_bytes, Distribution::Sequential, 0.0))
+        Self::counted("", 1_024, keys, workload(keys, value_bytes, Distribution::Sequential, 0.0))
     }
 
     fn on(self, table: &str) -> Self {
@@ -272,14 +275,15 @@ fn ranges(time: Duration, keys: u64) -> Section {
     let steps = vec![
         Step::Prepare(Case::fill(keys, 256)),
         Step::Measure(case("get", keys, Read::Get)),
+        Step::Measure(case("range of 10 keys, first seconds", keys, Read::Range(10, 10))),
         Step::Measure(case(RANGE, keys, Read::Range(10, 10))),
         Step::Measure(case(FROM, keys, Read::From(10))),
         Step::Measure(case("range of 1,000 keys", keys, Read::Range(1_000, 1_000))),
         Step::Prepare(Case::counted("", 256, keys / 10 * 9, deletes).only_trilith()),
         Step::Measure(case("10 keys behind 90,000 deleted ones", 1, Read::From(10)).only_trilith()),
     ];
-    let description = "16 clients read from 100,000 keys with values of 256 bytes. For a range without an end, etcd \
-                       also counts all keys after the start.";
+    let description = "16 clients read from 100,000 keys with values of 256 bytes. In the first seconds, Trilith fills \
+                       its order cache. For a range without an end, etcd also counts all keys after the start.";
     Section {
         goals: vec![
             goal("range of 10 keys, beside etcd", (Throughput, RANGE), Baseline::Etcd, (Some(1.2), 2.0)),
@@ -351,10 +355,13 @@ fn flood(time: Duration) -> Section {
     };
     let large = |name, clients, time| Case::new(name, clients, time, puts(2_000, 256 << 10));
     let steps = vec![
-        Step::Table("quiet".to_owned(), 3),
-        Step::Measure(quiet(ALONE, 2 * time)),
+        // An empty database has nothing to compact, which would favour the first load.
+        Step::Prepare(large("", 8, 3 * time)),
+        // The best rate is that without a neighbour.
         Step::Measure(large(MODERATE[0], 8, 2 * time)),
         Step::Measure(large(MODERATE[1], 32, 2 * time)),
+        Step::Table("quiet".to_owned(), 3),
+        Step::Measure(quiet(ALONE, 2 * time)),
         Step::Together(quiet(QUIET, 4 * time), Box::new(large(FLOOD, 400, 4 * time))),
     ];
     let description = "One table gets 200 small puts a second, and has a leader on each node. Another one gets \
@@ -407,12 +414,14 @@ fn many_keys(time: Duration, keys: u64) -> Section {
         Step::Table("many".to_owned(), 1),
         Step::Prepare(Case::fill(keys, 100).on("many")),
         Step::Prepare(Case::fill(10_000, 100)),
+        Step::Prepare(Case::new("", 64, 4 * time, reads(keys, Read::Get)).on("many")),
         Step::Measure(Case::new(MANY, 64, 2 * time, reads(keys, Read::Get)).on("many")),
         Step::Measure(Case::new(FEW, 64, time, reads(10_000, Read::Get))),
     ];
     let name = "gets over 10 million keys, beside 10,000";
     Section {
         systems: &[Trilith],
+        has_one_cluster: true,
         figures: &[Throughput, P99, CpuTime],
         goals: vec![goal(name, (Throughput, MANY), Baseline::Own(&[FEW]), (Some(0.55), 0.7))],
         ..Section::new(
