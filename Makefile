@@ -226,6 +226,10 @@ bench-node: optimised ## Measure one node by gRPC, the Redis protocol and REST, 
 bench-scaling: optimised ## Grow a cluster with processor quotas from 3 to 9 nodes under load; needs root
 	@'$(OPTIMISED)/trilith-bench' scaling $(ARGS)
 
+.PHONY: bench-overload
+bench-overload: optimised ## Overload a small cluster tenfold for five minutes, and check that it recovers; needs root
+	@'$(OPTIMISED)/trilith-bench' overload $(ARGS)
+
 # Without Docker, the images contain the programs that are built on this machine.
 .PHONY: images
 images: ## Build the images of the node, the operator, the command line and the shop as archives

@@ -3,11 +3,13 @@
 mod backups;
 mod clients;
 mod compare;
+mod delay;
 mod idle;
 mod indexes;
 mod load;
 mod node;
 mod noop;
+mod overload;
 mod protocols;
 mod restart;
 mod scaling;
@@ -63,6 +65,10 @@ pub enum Command {
     Backups(backups::BackupsArguments),
     /// Grow a cluster with processor quotas from 3 to 9 nodes under load; needs root.
     Scaling(scaling::ScalingArguments),
+    /// Overload a cluster with a processor quota for five minutes, and check that it recovers; needs root.
+    Overload(overload::OverloadArguments),
+    /// Run a TCP proxy that adds a delay, as between zones.
+    Delay(delay::DelayArguments),
     /// Run a no-op server, to measure the overhead of tonic itself.
     Noop(noop::NoopArguments),
 }
@@ -84,6 +90,8 @@ impl Command {
             Self::Security(arguments) => security::run(arguments).await,
             Self::Backups(arguments) => backups::run(arguments).await,
             Self::Scaling(arguments) => scaling::run(arguments).await,
+            Self::Overload(arguments) => overload::run(arguments).await,
+            Self::Delay(arguments) => delay::run(arguments).await,
             Self::Noop(arguments) => noop::run(arguments).await,
         }
     }

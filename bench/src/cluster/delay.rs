@@ -4,7 +4,7 @@
 
 use std::{
     io::{self, Read as _, Write as _},
-    net::{Shutdown, TcpListener, TcpStream},
+    net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -20,25 +20,33 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// With this many chunks on their way in one direction, the proxy stops reading.
 const MAX_CHUNKS: usize = 1_024;
 
-/// A proxy on loopback. It stops accepting connections on drop.
+/// A proxy. It stops accepting connections on drop.
 #[derive(Debug)]
 pub struct DelayProxy {
-    pub port: u16,
+    pub address: SocketAddr,
     is_stopped: Arc<AtomicBool>,
 }
 
 impl DelayProxy {
     /// Forwards connections to a port on loopback, and adds this time to each round trip.
     pub fn start(target: u16, round_trip: Duration) -> Result<Self, ClusterError> {
+        Self::between((Ipv4Addr::LOCALHOST, 0).into(), (Ipv4Addr::LOCALHOST, target).into(), round_trip)
+    }
+
+    /// The same between any two addresses.
+    pub fn between(
+        listen: SocketAddr,
+        target: SocketAddr,
+        round_trip: Duration,
+    ) -> Result<Self, ClusterError> {
         let cannot = || ClusterError::io("cannot start a proxy");
-        let listener = TcpListener::bind(("127.0.0.1", 0)).map_err(cannot())?;
-        let proxy =
-            Self { port: listener.local_addr().map_err(cannot())?.port(), is_stopped: Arc::default() };
+        let listener = TcpListener::bind(listen).map_err(cannot())?;
+        let proxy = Self { address: listener.local_addr().map_err(cannot())?, is_stopped: Arc::default() };
         let is_stopped = Arc::clone(&proxy.is_stopped);
         thread::spawn(move || {
             for client in listener.incoming().take_while(|_| !is_stopped.load(Ordering::Relaxed)).flatten() {
                 // If the target is down, the client sees its connection closed.
-                let _ = TcpStream::connect(("127.0.0.1", target)).and_then(|server| {
+                let _ = TcpStream::connect(target).and_then(|server| {
                     forward(client.try_clone()?, server.try_clone()?, round_trip / 2)?;
                     forward(server, client, round_trip / 2)
                 });
@@ -52,7 +60,7 @@ impl Drop for DelayProxy {
     fn drop(&mut self) {
         self.is_stopped.store(true, Ordering::Relaxed);
         // Wakes the thread. This fails only if it has ended already.
-        let _ = TcpStream::connect(("127.0.0.1", self.port));
+        let _ = TcpStream::connect(self.address);
     }
 }
 
@@ -94,7 +102,7 @@ mod tests {
             let (stream, _) = echo.accept()?;
             io::copy(&mut &stream, &mut &stream)
         });
-        let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).unwrap();
+        let mut client = TcpStream::connect(proxy.address).unwrap();
         let sent: Vec<u8> = (0..=u8::MAX).cycle().take(3 * CHUNK_BYTES).collect();
         let (began, mut received) = (Instant::now(), vec![0; sent.len()]);
         client.write_all(&sent).unwrap();

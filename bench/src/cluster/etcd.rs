@@ -53,7 +53,7 @@ impl EtcdCluster {
         let proxies = peer_ports.iter().filter_map(|port| Some(DelayProxy::start(*port, round_trip?)));
         let proxies: Vec<DelayProxy> = proxies.collect::<Result<_, _>>()?;
         let advertised = |number: usize, port: u16| {
-            format!("{scheme}://127.0.0.1:{}", proxies.get(number).map_or(port, |proxy| proxy.port))
+            format!("{scheme}://127.0.0.1:{}", proxies.get(number).map_or(port, |proxy| proxy.address.port()))
         };
         let initial: Vec<String> = peer_ports
             .iter()

@@ -61,7 +61,7 @@ impl QuotaCluster {
             let address = self.address(7402, node);
             let ready = async || is_ready(&address).await.then_some(());
             let waited = wait_until("a new node to be ready", START_TIMEOUT, ready).await;
-            self.nodes.iter_mut().try_for_each(|(process, _)| process.check())?;
+            self.check()?;
             waited?;
         }
         Ok(())
@@ -70,6 +70,16 @@ impl QuotaCluster {
     /// The gRPC address of each node.
     pub fn endpoints(&self) -> Vec<String> {
         (0..self.nodes.len()).map(|node| self.address(7400, node)).collect()
+    }
+
+    /// The HTTP address of each node.
+    pub fn http_addresses(&self) -> Vec<String> {
+        (0..self.nodes.len()).map(|node| self.address(7402, node)).collect()
+    }
+
+    /// Fails if a node has exited.
+    pub fn check(&mut self) -> Result<(), ClusterError> {
+        self.nodes.iter_mut().try_for_each(|(process, _)| process.check())
     }
 
     pub fn process_ids(&self) -> Vec<u32> {

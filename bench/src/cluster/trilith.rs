@@ -77,10 +77,8 @@ impl TrilithOptions {
         let node = std::path::absolute(self.program.with_file_name("trilith-node"))?;
         let mut script = vec!["#!/bin/sh".to_owned()];
         script.extend(self.memory.map(|memory| format!("export TRILITH_MEMORY={memory}")));
-        script.extend(proxies.iter().zip(1..).map(|(DelayProxy { port, .. }, number)| {
-            format!(
-                "case $* in *'--name node-{number} '*) export TRILITH_ADVERTISE_PEER=127.0.0.1:{port} ;; esac"
-            )
+        script.extend(proxies.iter().zip(1..).map(|(DelayProxy { address, .. }, number)| {
+            format!("case $* in *'--name node-{number} '*) export TRILITH_ADVERTISE_PEER={address} ;; esac")
         }));
         script.push(format!("exec '{}' \"$@\"\n", node.display()));
         let (program, wrapper) = (self.folder.join("trilith"), self.folder.join("trilith-node"));
