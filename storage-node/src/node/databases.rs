@@ -67,7 +67,8 @@ pub(super) fn blocking<T: Send + 'static, W: FnOnce(&Node) -> T + Send + 'static
     threads::blocking(move || work(&node))
 }
 
-/// The size of the read cache for single items. It is one eighth of the block cache setting.
+/// The size of the read cache for single items, and also of the order cache. Each is one eighth of the block cache
+/// setting.
 fn read_cache_bytes(config: &NodeConfig) -> usize {
     config.block_cache_bytes / 8
 }
@@ -139,7 +140,7 @@ impl Storage for OnDisk {
 fn state_options(node: &Node) -> RocksStateOptions {
     let config = &node.config;
     RocksStateOptions {
-        block_cache_bytes: config.block_cache_bytes - read_cache_bytes(config),
+        block_cache_bytes: config.block_cache_bytes - 2 * read_cache_bytes(config),
         write_buffer_bytes: config.write_buffer_bytes,
         // Memtables and block cache can share memory only if there is a total limit.
         shares_write_buffers: config.memory.is_some(),

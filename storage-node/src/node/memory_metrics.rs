@@ -59,11 +59,15 @@ pub fn export_usage(registry: &Registry, log: &Arc<Log>, state: &Arc<RocksState>
     );
 }
 
-/// Exports the memory usage of the read cache until the state is closed.
+/// Exports the memory usage of the read cache and the order cache until the state is closed.
 pub fn export_read_cache(registry: &Registry, cache: &Arc<ReadCache>) {
-    let items = Arc::downgrade(cache);
-    let bytes = move || items.upgrade().map_or(0, |items| items.bytes());
-    registry.gauge_fn(USED, USED_HELP, &[("part", "read_cache")], bytes);
+    let export = |part, read: fn(&ReadCache) -> usize| {
+        let cache = Arc::downgrade(cache);
+        let bytes = move || cache.upgrade().map_or(0, |cache| read(&cache));
+        registry.gauge_fn(USED, USED_HELP, &[("part", part)], bytes);
+    };
+    export("read_cache", ReadCache::bytes);
+    export("order_cache", ReadCache::order_bytes);
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ impl Router {
             Ok(left_out) => left_out,
             Err(failure) => return std::future::ready(Err(LocalError::Failed(failure))).boxed(),
         };
-        let done = local::begin(group, kind, &self.admission, deadline);
+        let done = local::begin(self, group, kind, deadline);
         if left_out.is_empty() {
             return done;
         }

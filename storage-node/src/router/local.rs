@@ -13,6 +13,7 @@ use state_machine::engine::StateError;
 use state_machine::partition::CommandResult;
 use tokio::time::Instant;
 
+use super::Router;
 use super::admission::Admission;
 use crate::raft::{Group, GroupError};
 
@@ -83,16 +84,11 @@ impl From<StateError> for LocalError {
 pub type PendingResult = BoxFuture<'static, Result<ResultKind, LocalError>>;
 
 /// Begins an operation on a group. A write is in the group's queue when this returns.
-pub fn begin(
-    group: &Arc<Group>,
-    kind: OperationKind,
-    admission: &Admission,
-    deadline: Instant,
-) -> PendingResult {
+pub fn begin(router: &Router, group: &Arc<Group>, kind: OperationKind, deadline: Instant) -> PendingResult {
     if kind.is_write() {
-        begin_write(group, kind, admission, deadline)
+        begin_write(group, kind, &router.admission, deadline)
     } else {
-        reads::begin(group, kind, deadline)
+        reads::begin(group, kind, &router.read_memory, deadline)
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use proto::failure;
 use proto::v1::Failure;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -11,6 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const SMALL_READ_BYTES: usize = 16 << 10;
 /// The memory that the read of one page is assumed to take.
 const PAGE_READ_BYTES: usize = 16 << 20;
+/// The same for the read of one item from the disk.
+const ITEM_READ_BYTES: usize = 8 << 20;
 /// A stream between nodes holds this many responses: in its codec, in the HTTP/2 library and in a channel.
 const RESPONSES_PER_STREAM: usize = 3;
 
@@ -24,6 +27,7 @@ pub struct ReadMemory {
     page_reads: Arc<Semaphore>,
     /// Counts take much longer than pages, and must not delay them.
     counts: Arc<Semaphore>,
+    item_reads: Arc<Semaphore>,
 }
 
 /// The partial results of one request. Dropping it releases their memory.
@@ -47,6 +51,7 @@ impl ReadMemory {
             max_event_bytes,
             page_reads: readers(),
             counts: readers(),
+            item_reads: Arc::new(Semaphore::new((max_bytes / ITEM_READ_BYTES).max(1))),
         }
     }
 
@@ -62,6 +67,11 @@ impl ReadMemory {
             permit: None,
             bytes: 0,
         }
+    }
+
+    /// Waits until another thread may read items from the disk.
+    pub fn item_reader(&self) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
+        Arc::clone(&self.item_reads).acquire_owned().map(Result::ok)
     }
 
     /// Waits until another thread may read a page.

@@ -20,7 +20,7 @@ pub enum Access {
     AfterWrite,
 }
 
-/// A state in memory, with an observer.
+/// A state in memory, with an observer. It reports a slow disk, and no cache.
 pub struct ObservedState<W> {
     state: Arc<MemoryState>,
     watcher: W,
@@ -29,7 +29,12 @@ pub struct ObservedState<W> {
 impl<W: Fn(Access, &MemoryState) + Send + Sync + 'static> ObservedState<W> {
     /// An empty state.
     pub fn with_observer(watcher: W) -> Arc<dyn StateEngine> {
-        Arc::new(Self { state: MemoryState::new(), watcher })
+        Self::over(MemoryState::new(), watcher)
+    }
+
+    /// An existing state.
+    pub fn over(state: Arc<MemoryState>, watcher: W) -> Arc<dyn StateEngine> {
+        Arc::new(Self { state, watcher })
     }
 }
 
@@ -57,6 +62,14 @@ impl<W: Fn(Access, &MemoryState) + Send + Sync + 'static> StateEngine for Observ
         self.state.write(changes)?;
         (self.watcher)(Access::AfterWrite, &self.state);
         Ok(())
+    }
+
+    fn has_slow_reads(&self) -> bool {
+        true
+    }
+
+    fn is_cached(&self, _key: &[u8]) -> bool {
+        false
     }
 
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>> {

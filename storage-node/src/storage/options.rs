@@ -46,6 +46,11 @@ const LEVEL0_SLOWDOWN_FILES: i32 = 20;
 const DELETION_WINDOW_KEYS: usize = 1_024;
 /// A memtable is flushed if one move of an iterator steps over this many deleted keys in it.
 const MAX_SKIPPED_MEMTABLE_KEYS: usize = 1_000;
+/// Flushes and compactions have about this much on its way to the disk. A sync of the Raft log waits behind it.
+const WRITE_STEP_BYTES: u64 = 256 << 10;
+/// The part of a memtable for its bloom filter: about ten bits for each small item. A read of an older item then
+/// skips the memtable.
+const MEMTABLE_FILTER_RATIO: f64 = 0.01;
 
 /// The limits at which RocksDB slows down all writes.
 #[derive(Debug, Clone, Copy)]
@@ -115,9 +120,10 @@ impl RocksStateOptions {
     /// The same options for RocksDB.
     pub(super) fn database(&self) -> Options {
         let memtables = self.write_buffer_bytes.saturating_mul(MEMTABLE_COUNT as usize);
-        let flush_trigger = format!("memtable_op_scan_flush_trigger={MAX_SKIPPED_MEMTABLE_KEYS}");
+        let without_setter =
+            format!("memtable_op_scan_flush_trigger={MAX_SKIPPED_MEMTABLE_KEYS};strict_bytes_per_sync=true");
         let mut options =
-            Options::default().get_options_from_string(flush_trigger).expect("RocksDB has this option");
+            Options::default().get_options_from_string(without_setter).expect("RocksDB has these options");
         let cache = if self.shares_write_buffers {
             let cache = Cache::new_lru_cache(self.block_cache_bytes.saturating_add(memtables));
             // This charges the memtables to the cache. It never flushes one before it is full,
@@ -158,7 +164,10 @@ impl RocksStateOptions {
             DELETION_WINDOW_KEYS * 7 / 8,
             0.0,
         );
-        options.set_bytes_per_sync(1 << 20);
+        options.set_bytes_per_sync(WRITE_STEP_BYTES);
+        options.set_writable_file_max_buffer_size(WRITE_STEP_BYTES);
+        options.set_memtable_whole_key_filtering(true);
+        options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
         options.set_max_open_files(4096);
         options.set_paranoid_checks(true);
         options.set_keep_log_file_num(4);

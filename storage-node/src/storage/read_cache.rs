@@ -6,6 +6,8 @@
 //! The cache is never stale. A write invalidates the key first, and a read that overlaps a write in
 //! the same shard is not cached. Written items are not cached either: most of them are never read,
 //! and all three replicas would spend memory on them.
+//!
+//! All writes pass through here, so the [`OrderCache`] of scans is kept current here as well.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -16,9 +18,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use state_machine::engine::{
-    Change, Changes, PinnedState, StateEngine, StateIterator, StateResult, StateView,
+    Change, Changes, Export, PinnedState, StateEngine, StateIterator, StateResult, StateSeeker, StateView,
 };
 use state_machine::keys::{self, KeyRange};
+use state_machine::order_cache::{OrderCache, OrderView};
 
 /// So that concurrent reads and writes rarely wait for the same lock.
 const SHARDS: usize = 64;
@@ -28,12 +31,23 @@ const ITEM_OVERHEAD_BYTES: usize = 160;
 /// A generation must have room for this many items. A larger item is not cached, because it would
 /// evict too many others.
 const MIN_ITEMS_PER_GENERATION: usize = 16;
+/// Once a shard is full, it admits one of this many missed items. Popular ones still get in soon, and reads of far
+/// more items than fit do not each pay for an eviction.
+const MISSES_PER_ADMISSION: u64 = 8;
 
 /// A state database with a read cache.
 pub struct ReadCache {
     engine: Arc<dyn StateEngine>,
     shards: [Mutex<Shard>; SHARDS],
     hasher: RandomState,
+    order: Arc<OrderCache>,
+}
+
+/// A snapshot with its view of the order cache.
+#[derive(Debug)]
+struct OrderedSnapshot {
+    order: OrderView,
+    state: Arc<dyn PinnedState>,
 }
 
 /// A part of the cache, with two generations. When the young one is full, it replaces the old one.
@@ -48,6 +62,7 @@ struct Shard {
     /// The number of writes that have begun. If it changes during a read from the database, the
     /// value may be stale.
     writes_begun: u64,
+    misses: u64,
 }
 
 #[derive(Default)]
@@ -102,6 +117,13 @@ impl Shard {
         self.young.insert(key, value);
     }
 
+    /// Counts a miss. Returns whether the item should be cached.
+    fn admits(&mut self) -> bool {
+        self.misses += 1;
+        let has_room = self.young.bytes + self.old.bytes < self.max_generation_bytes;
+        self.writes_in_progress == 0 && (has_room || self.misses.is_multiple_of(MISSES_PER_ADMISSION))
+    }
+
     /// Begins a write of this key, or of any key if it is `None`.
     fn begin(&mut self, key: Option<&[u8]>) {
         for kept in [&mut self.young, &mut self.old] {
@@ -116,17 +138,27 @@ impl Shard {
 }
 
 impl ReadCache {
-    /// Caches the items of a database in at most this many bytes.
+    /// Caches the items of a database in at most this many bytes, and their order in as many.
     pub fn of(engine: Arc<dyn StateEngine>, bytes: usize) -> Arc<Self> {
         let half = bytes / SHARDS / 2;
         let shards =
             std::array::from_fn(|_| Mutex::new(Shard { max_generation_bytes: half, ..Shard::default() }));
-        Arc::new(Self { engine, shards, hasher: RandomState::new() })
+        Arc::new(Self { engine, shards, hasher: RandomState::new(), order: OrderCache::new(bytes) })
     }
 
     /// The memory in use.
     pub fn bytes(&self) -> usize {
         self.shards.iter().map(|shard| shard.lock()).map(|shard| shard.young.bytes + shard.old.bytes).sum()
+    }
+
+    /// The memory that the order cache uses.
+    pub fn order_bytes(&self) -> usize {
+        self.order.bytes()
+    }
+
+    fn with_order(&self, pin: impl FnOnce() -> Arc<dyn PinnedState>) -> Arc<dyn PinnedState> {
+        let order = self.order.view();
+        Arc::new(OrderedSnapshot { order, state: pin() })
     }
 
     fn shard(&self, key: &[u8]) -> &Mutex<Shard> {
@@ -155,7 +187,7 @@ impl StateView for ReadCache {
             if let Some(value) = shard.find(key) {
                 return Ok(Some(value));
             }
-            (shard.writes_in_progress == 0).then_some(shard.writes_begun)
+            shard.admits().then_some(shard.writes_begun)
         };
         let found = self.engine.get(key)?;
         if let (Some(value), Some(begun)) = (&found, begun) {
@@ -190,9 +222,23 @@ impl StateEngine for ReadCache {
                 _ => {}
             }
         }
+        let _running = self.order.begin_write(&changes);
         let written = self.engine.write(changes);
+        if written.is_err() {
+            // The order cache has removed keys that still exist.
+            drop(self.order.begin_any_write());
+        }
         end(begun);
         written
+    }
+
+    fn has_slow_reads(&self) -> bool {
+        self.engine.has_slow_reads()
+    }
+
+    fn is_cached(&self, key: &[u8]) -> bool {
+        let is_here = self.shard(key).lock().find(key).is_some();
+        is_here || self.engine.is_cached(key)
     }
 
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
@@ -200,11 +246,11 @@ impl StateEngine for ReadCache {
     }
 
     fn pin(&self) -> Arc<dyn PinnedState> {
-        self.engine.pin()
+        self.with_order(|| self.engine.pin())
     }
 
     fn pin_cached(&self) -> Arc<dyn PinnedState> {
-        self.engine.pin_cached()
+        self.with_order(|| self.engine.pin_cached())
     }
 
     fn max_write_rate(&self) -> Option<u64> {
@@ -220,14 +266,15 @@ impl StateEngine for ReadCache {
     }
 
     fn replace(&self, files: &[PathBuf]) -> StateResult<()> {
-        let begun = self.begin_any().collect();
+        let (begun, _running) = (self.begin_any().collect(), self.order.begin_any_write());
         let replaced = self.engine.replace(files);
         end(begun);
         replaced
     }
 
     fn import(&self, sorted: &[(Bytes, Bytes)], folder: &Path) -> StateResult<()> {
-        // New keys are not cached: only existing items are.
+        // The cache of items has only existing ones, and these are new.
+        let _running = self.order.begin_any_write();
         self.engine.import(sorted, folder)
     }
 
@@ -249,6 +296,38 @@ impl StateEngine for ReadCache {
 
     fn rewrite_range(&self, range: &KeyRange) -> StateResult<()> {
         self.engine.rewrite_range(range)
+    }
+}
+
+impl StateView for OrderedSnapshot {
+    fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        self.state.get(key)
+    }
+
+    fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
+        self.state.iterate(range, reverse)
+    }
+
+    fn seeker<'a>(&'a self, within: &KeyRange) -> StateResult<Option<Box<dyn StateSeeker + 'a>>> {
+        self.state.seeker(within)
+    }
+
+    fn order_cache(&self) -> Option<&OrderView> {
+        Some(&self.order)
+    }
+}
+
+impl PinnedState for OrderedSnapshot {
+    fn export(self: Arc<Self>, ranges: Vec<KeyRange>, folder: &Path) -> Export {
+        Arc::clone(&self.state).export(ranges, folder)
+    }
+
+    fn approximate_bytes(&self, ranges: &[KeyRange]) -> u64 {
+        self.state.approximate_bytes(ranges)
+    }
+
+    fn iterate_uncached<'a>(&'a self, range: &KeyRange) -> StateResult<Box<dyn StateIterator + 'a>> {
+        self.state.iterate_uncached(range)
     }
 }
 

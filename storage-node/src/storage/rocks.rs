@@ -23,14 +23,16 @@ use state_machine::keys::{self, KeyRange};
 use self::blobs::BlobSizes;
 use self::iterator::{ReadBudget, RocksIterator};
 use self::pinned::{RocksPinned, Shared, bounded};
+use self::read_latency::ReadLatency;
 use super::errors::Errors;
 use super::options::{RocksStateOptions, StallLimits, file_bytes};
-use crate::seams::threads;
+use crate::seams::{clock, threads};
 
 mod blobs;
 mod files;
 mod iterator;
 mod pinned;
+mod read_latency;
 
 const FORMAT: u8 = 1;
 /// An attempt to write without waiting needs a copy of the changes. Larger ones get no such attempt.
@@ -67,6 +69,7 @@ pub struct RocksState {
     stall_limits: StallLimits,
     /// The share of the blob files that compactions rewrite.
     blob_cutoff: Mutex<f64>,
+    read_latency: ReadLatency,
 }
 
 impl RocksState {
@@ -95,6 +98,7 @@ impl RocksState {
             import_options: chosen.imports(&options),
             stall_limits: chosen.stall_limits(),
             blob_cutoff: Mutex::new(0.0),
+            read_latency: ReadLatency::default(),
             errors: Arc::clone(&errors),
             shared: Arc::new(Shared { errors, options, export_file_bytes, blob_sizes: BlobSizes::default() }),
         };
@@ -235,7 +239,9 @@ fn batch_of(changes: impl ExactSizeIterator<Item: Borrow<Change>>, bytes: usize)
 
 impl StateView for RocksState {
     fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        let began = clock::now();
         let found = self.db.get_pinned(key).map_err(self.failed("cannot be read"))?;
+        self.read_latency.record(began.elapsed(), found.as_ref().map_or(0, |value| value.len()));
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
 
@@ -268,6 +274,16 @@ impl StateEngine for RocksState {
 
     fn is_stalled(&self) -> bool {
         self.blocking_writes.load(Ordering::Relaxed) > 0
+    }
+
+    fn has_slow_reads(&self) -> bool {
+        self.read_latency.is_high()
+    }
+
+    fn is_cached(&self, key: &[u8]) -> bool {
+        let mut options = ReadOptions::default();
+        options.set_read_tier(rocksdb::ReadTier::BlockCache);
+        self.db.get_pinned_opt(key, &options).is_ok()
     }
 
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>> {

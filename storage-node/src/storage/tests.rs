@@ -8,7 +8,7 @@ use bytes::Bytes;
 use placement::{Bucket, BucketRange, PartitionId, TableId};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use state_machine::engine::{Changes, PinnedState, StateEngine, StateView};
+use state_machine::engine::{Changes, PinnedState, StateEngine, StateError, StateView};
 use state_machine::keys::{self, GroupRecord, KeyRange};
 use state_machine::memory::MemoryState;
 use tempfile::TempDir;
@@ -428,4 +428,24 @@ fn the_space_of_deleted_keys_is_freed_without_further_writes() {
     ranges.iter().for_each(|range| state.compact_range(range));
     assert!(state.file_bytes() < full / 10, "{} of {full}", state.file_bytes());
     assert_eq!(state.ranges_to_compact(1, full).unwrap(), []);
+}
+
+/// A scan skips a key of the order cache that its snapshot lacks. A key on disk must not look like that.
+#[test]
+fn a_read_that_must_not_block_fails_for_a_key_in_a_file() {
+    let folder = TempDir::new().unwrap();
+    let state = open(folder.path(), 1 << 20);
+    let [small, large] = [b"s", b"l"].map(|key| keys::item(TABLE, Bucket(1), key));
+    write(&*state, [small.clone()], b"value");
+    write(&*state, [large.clone()], &[7; 8 << 10]);
+    assert!(state.is_cached(&small));
+    state.flush().unwrap();
+    // The second key is in a cached block by then, but its blob is not.
+    for key in [small, large] {
+        let read = state.pin_cached().get(&key);
+        assert!(matches!(read, Err(StateError::WouldBlock)) && !state.is_cached(&key), "{read:?}");
+        let value = state.get(&key).unwrap();
+        assert!(value.is_some() && state.is_cached(&key));
+        assert_eq!(state.pin_cached().get(&key).unwrap(), value);
+    }
 }

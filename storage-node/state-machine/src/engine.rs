@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::keys::KeyRange;
+use crate::order_cache::OrderView;
 
 /// Changes that are written atomically.
 #[derive(Debug, Default)]
@@ -141,6 +142,11 @@ pub trait StateView: Send + Sync {
     fn seeker<'a>(&'a self, _within: &KeyRange) -> StateResult<Option<Box<dyn StateSeeker + 'a>>> {
         Ok(None)
     }
+
+    /// The order cache, if this is a snapshot of a database that has one.
+    fn order_cache(&self) -> Option<&OrderView> {
+        None
+    }
 }
 
 /// Finds the first keys of many ranges with one iterator of the database.
@@ -207,6 +213,16 @@ pub trait StateEngine: StateView + fmt::Debug + 'static {
     /// None: flushes and compactions keep up.
     fn max_write_rate(&self) -> Option<u64> {
         None
+    }
+
+    /// Whether recent reads have waited for the disk.
+    fn has_slow_reads(&self) -> bool {
+        false
+    }
+
+    /// Whether a key can be read without a file.
+    fn is_cached(&self, _key: &[u8]) -> bool {
+        true
     }
 
     /// The value of a key that a crash now would leave.

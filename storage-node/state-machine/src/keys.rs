@@ -71,7 +71,42 @@ pub struct KeyRange {
     pub end: Bytes,
 }
 
+/// The same range of keys in each of several buckets.
+#[derive(Debug, Clone)]
+pub struct MultiBucketRange {
+    /// The table.
+    pub table: TableId,
+    /// The buckets.
+    pub buckets: BucketRange,
+    /// The keys, without the table and the bucket.
+    pub keys: KeyRange,
+}
+
+impl MultiBucketRange {
+    /// The range in each bucket.
+    pub fn in_each_bucket(&self) -> Vec<KeyRange> {
+        let bound = |bucket, key: &Bytes| join(self.table, bucket, key);
+        let KeyRange { start, end } = &self.keys;
+        self.buckets
+            .iter()
+            .map(|bucket| KeyRange { start: bound(bucket, start), end: bound(bucket, end) })
+            .collect()
+    }
+}
+
 impl KeyRange {
+    /// Whether no key can be in the range.
+    pub fn is_empty(&self) -> bool {
+        self.start >= self.end
+    }
+
+    /// A range in one bucket, without the table and the bucket.
+    #[must_use]
+    pub fn within_bucket(&self) -> Self {
+        let bound = |key: &Bytes| key.slice_ref(within_bucket(key));
+        Self { start: bound(&self.start), end: bound(&self.end) }
+    }
+
     /// Whether the ranges have a key in common.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.start < other.end && other.start < self.end
@@ -98,6 +133,23 @@ fn head(table: u32, bucket: u16, kind: u8, room: usize) -> BytesMut {
     key.put_u16(bucket);
     key.put_u8(kind);
     key
+}
+
+/// The table of a key, its bucket, and the rest of it.
+pub fn split(key: &[u8]) -> Option<(TableId, Bucket, &[u8])> {
+    let (table, key) = key.split_first_chunk()?;
+    let (bucket, key) = key.split_first_chunk()?;
+    Some((TableId(u32::from_be_bytes(*table)), Bucket(u16::from_be_bytes(*bucket)), key))
+}
+
+/// The inverse of [`split`].
+pub fn join(table: TableId, bucket: Bucket, rest: &[u8]) -> Bytes {
+    [&table.0.to_be_bytes()[..], &bucket.0.to_be_bytes(), rest].concat().into()
+}
+
+/// A key without its table and its bucket. It determines the order of scans and queries.
+pub fn within_bucket(key: &[u8]) -> &[u8] {
+    key.get(PREFIX_BYTES - 1..).unwrap_or_default()
 }
 
 /// The key of an item.
@@ -207,6 +259,12 @@ pub fn parse_index_entry(entry: &[u8]) -> &[u8] {
 pub fn index_entries(table: TableId, bucket: Bucket, index: u32, start: &[u8], end: &[u8]) -> KeyRange {
     let bound = |value| index_entry(table, bucket, index, value, b"");
     KeyRange { start: bound(start), end: bound(end) }
+}
+
+/// All entries of an index in a bucket.
+pub fn all_index_entries(table: TableId, bucket: Bucket, index: u32) -> KeyRange {
+    let bound = |part| index_head(table, bucket, index, part, 0).freeze();
+    KeyRange { start: bound(INDEX_ENTRY), end: bound(INDEX_ENTRY + 1) }
 }
 
 /// The claim on a unique value. It holds the key that owns the value within its `{tag}`.

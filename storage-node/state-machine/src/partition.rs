@@ -21,6 +21,7 @@ pub mod merge;
 mod merging_iterator;
 pub mod modify;
 pub mod operations;
+mod ordered_keys;
 pub mod overlay;
 pub mod parts;
 pub mod patching;

@@ -1,14 +1,16 @@
-//! Reads through the router of a node that is isolated.
+//! Reads through the router of a node that is isolated, or has a slow disk.
 
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proto::v1::{GetRequest, GetResponse};
 use state_machine::access::SecurityMode;
 use state_machine::meta::MapCache;
 use tokio::sync::watch;
 
-use super::host::Host;
+use super::host::{Host, open_groups};
 use super::splitting::{PARENT, TestCluster};
 use super::{DEADLINE, eventually};
 use crate::observability::Protocol;
@@ -21,6 +23,7 @@ use crate::router::{Context, Limits, Router};
 use crate::seams::clock::WallClock;
 use crate::security::access::{AccessControl, Caller};
 use crate::storage::disk::DiskMonitor;
+use crate::storage::observed::{Access, ObservedState};
 
 /// The router of a node with this map.
 pub(super) fn router_of(
@@ -80,4 +83,29 @@ async fn a_replica_without_a_leader_serves_only_stale_reads() {
     let rejected = get(false, Duration::from_millis(100)).await;
     assert!(rejected.is_err(), "{rejected:?}");
     survivor.stop().await;
+}
+
+#[tokio::test]
+async fn a_worker_thread_does_not_wait_for_a_slow_disk() {
+    let mut world = TestCluster::with_partitions(3, 1).await;
+    world.write(PARENT, "key", "value").await;
+    let map = watch::Sender::new(Arc::new(world.map()));
+    let host = &mut world.hosts[0];
+    eventually("the node has applied the write", || host.value("key").is_some()).await;
+    host.stop().await;
+    let readers = Arc::new(Mutex::new(Vec::new()));
+    let engine = ObservedState::over(Arc::clone(&host.state), {
+        let readers = Arc::clone(&readers);
+        move |access, _| readers.lock().extend((access == Access::Read).then(|| thread::current().id()))
+    });
+    host.groups = open_groups(&host.node, &host.log, &engine).await;
+    let router = router_of(host, &map, AccessControl::new(SecurityMode::Open));
+
+    readers.lock().clear();
+    let get =
+        GetRequest { table: "orders".to_owned(), key: "key".into(), stale: true, ..GetRequest::default() };
+    let found = router.run(&Context::with_timeout(Protocol::Grpc, DEADLINE, Caller::System), get).await;
+    assert_eq!(found.unwrap().item.unwrap().value, "value");
+    assert!(readers.lock().iter().any(|reader| *reader != thread::current().id()));
+    host.stop().await;
 }

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
 use proto::failure;
 use proto::v1::{BatchRequest, BatchResponse, ExistsResponse, Failure, GetResponse};
 use proto::{OperationKind, ResultKind};
 use state_machine::engine::{StateEngine, StateResult};
 use state_machine::item::StoredItem;
+use state_machine::keys;
 use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::operations::{MAX_OPERATION_READ_BYTES, read_limit_failure};
 use state_machine::partition::parts;
@@ -17,11 +19,27 @@ use tokio::time::Instant;
 use super::{LocalError, PendingResult};
 use crate::raft::{Group, ReadOutcome};
 use crate::router::operations::deadline_exceeded;
+use crate::router::read_memory::ReadMemory;
+use crate::seams::threads;
 
 /// Begins a read. All reads of a batch share one read barrier.
-pub(super) fn begin(group: &Arc<Group>, kind: OperationKind, deadline: Instant) -> PendingResult {
+pub(super) fn begin(
+    group: &Arc<Group>,
+    kind: OperationKind,
+    memory: &ReadMemory,
+    deadline: Instant,
+) -> PendingResult {
     let (group, replica) = (Arc::clone(group), Arc::clone(group));
+    let cold = cold_items(&group, &kind);
+    let turn = (!cold.is_empty()).then(|| memory.item_reader());
     async move {
+        if let Some(turn) = turn {
+            let turn = tokio::time::timeout_at(deadline, turn).await;
+            let turn = turn.map_err(|_| LocalError::Failed(deadline_exceeded()))?;
+            let reader = Arc::clone(&group);
+            // The turn lasts until the thread is done, also if the request is cancelled.
+            drop(threads::blocking(move || (prefetch(reader.engine(), &cold), turn)).await);
+        }
         let read = |engine: &dyn StateEngine, clock_ms, now_ms| read(&group, &kind, engine, clock_ms, now_ms);
         let outcome = if kind.is_stale() {
             let clock_ms = group.applied().progress().clock_ms;
@@ -39,6 +57,30 @@ pub(super) fn begin(group: &Arc<Group>, kind: OperationKind, deadline: Instant) 
     .boxed()
 }
 
+/// The database keys of the items for which an operation would wait for the disk.
+fn cold_items(group: &Group, kind: &OperationKind) -> Vec<Bytes> {
+    if !group.engine().has_slow_reads() {
+        return Vec::new();
+    }
+    let Some(owned) = group.applied().descriptor() else { return Vec::new() };
+    let items =
+        kind.keys().into_iter().filter_map(|key| Some(keys::item(owned.table, owned.bucket_of(key)?, key)));
+    items.filter(|item| !group.engine().is_cached(item)).collect()
+}
+
+/// Loads items into the caches. On a worker thread, each wait for the disk would stop all other requests, and the
+/// disk would get only one read at a time. The operation itself meets an error again.
+fn prefetch(engine: &dyn StateEngine, items: &[Bytes]) -> StateResult<()> {
+    let mut bytes = 0;
+    for item in items {
+        bytes += engine.get(item)?.map_or(0, |value| value.len());
+        if bytes > MAX_OPERATION_READ_BYTES {
+            break;
+        }
+    }
+    Ok(())
+}
+
 /// Counts the reads of an operation as load of the partition.
 fn count(group: &Group, kind: &OperationKind, result: &ResultKind) {
     group.count_operation(kind, result.encoded_len());
@@ -48,10 +90,10 @@ fn count(group: &Group, kind: &OperationKind, result: &ResultKind) {
     });
 }
 
-/// Serves reads that need not wait: the leader lease is valid, the partition owns the keys, and no
-/// item that is found is about to expire. That is the common case.
+/// Serves reads that need not wait: the leader lease is valid, the partition owns the keys, no
+/// item is on a slow disk, and none is about to expire. That is the common case.
 pub fn read_at_once(group: &Group, kind: &OperationKind) -> Option<ResultKind> {
-    if kind.is_write() || kind.is_stale() {
+    if kind.is_write() || kind.is_stale() || !cold_items(group, kind).is_empty() {
         return None;
     }
     let read = |engine: &dyn StateEngine, clock_ms, now_ms| read(group, kind, engine, clock_ms, now_ms);

@@ -1,4 +1,4 @@
-//! Merges the sorted keys of buckets, for scans and queries.
+//! Merges the sorted keys of buckets.
 //!
 //! A short page needs only the first key of most buckets. One seeker finds them all, because an iterator costs
 //! several times as much as a seek. A long page has an iterator for each bucket.
@@ -6,18 +6,17 @@
 use bytes::Bytes;
 
 use crate::engine::{SeekResult, StateIterator, StateResult, StateSeeker, StateView};
-use crate::keys::KeyRange;
+use crate::keys::{self, KeyRange};
 
 /// A seek copies values up to this size. Most of them are not on the page.
 const MAX_COPIED_VALUE_BYTES: usize = 2 << 10;
 /// With more keys from each range, iterators are cheaper than seeks.
 const MAX_SEEKS_PER_RANGE: usize = 3;
 
-/// One iterator over a range in each of many buckets. `F` returns the part of a key that determines the order.
-pub struct MergingIterator<'a, F> {
+/// One iterator over a range in each of many buckets.
+pub struct MergingIterator<'a> {
     state: &'a dyn StateView,
     reverse: bool,
-    sort_key: F,
     /// The ranges with further keys, as a binary heap: the first one has the next key.
     heap: Vec<Source<'a>>,
     /// Whether that key was returned already.
@@ -40,14 +39,13 @@ enum Position<'a> {
     Closed(Bytes),
 }
 
-impl<'a, F: Fn(&[u8]) -> &[u8]> MergingIterator<'a, F> {
+impl<'a> MergingIterator<'a> {
     /// Merges ranges, which must be in order. The caller reads about `expected_keys`.
     pub fn new(
         state: &'a dyn StateView,
         ranges: Vec<KeyRange>,
         reverse: bool,
         expected_keys: u64,
-        sort_key: F,
     ) -> StateResult<Self> {
         let seeks_left = ranges.len() * (1 + MAX_SEEKS_PER_RANGE);
         let seeker = match &ranges[..] {
@@ -57,7 +55,7 @@ impl<'a, F: Fn(&[u8]) -> &[u8]> MergingIterator<'a, F> {
             _ => None,
         };
         let heap = Vec::with_capacity(ranges.len());
-        let mut merged = Self { state, reverse, sort_key, heap, has_started: false, seeker, seeks_left };
+        let mut merged = Self { state, reverse, heap, has_started: false, seeker, seeks_left };
         for range in ranges {
             let position = merged.first_of(&range)?;
             merged.heap.extend(position.map(|position| Source { range, position }));
@@ -110,7 +108,7 @@ impl<'a, F: Fn(&[u8]) -> &[u8]> MergingIterator<'a, F> {
 
     /// The position at the start of a range. None: it has no keys.
     fn first_of(&mut self, range: &KeyRange) -> StateResult<Option<Position<'a>>> {
-        if range.start >= range.end {
+        if range.is_empty() {
             return Ok(None);
         }
         if let Some(seeker) = self.seeker.as_mut().filter(|_| self.seeks_left > 0) {
@@ -144,8 +142,9 @@ impl<'a, F: Fn(&[u8]) -> &[u8]> MergingIterator<'a, F> {
     /// Moves a source down the heap, until its key precedes those below it.
     fn sift_down(&mut self, mut index: usize) {
         loop {
-            let keys = [index, 2 * index + 1, 2 * index + 2].into_iter();
-            let keys = keys.filter_map(|at| Some(((self.sort_key)(self.heap.get(at)?.position.key()), at)));
+            let family = [index, 2 * index + 1, 2 * index + 2].into_iter();
+            let keys =
+                family.filter_map(|at| Some((keys::within_bucket(self.heap.get(at)?.position.key()), at)));
             match if self.reverse { keys.max() } else { keys.min() } {
                 Some((_, first)) if first != index => {
                     self.heap.swap(std::mem::replace(&mut index, first), first);
@@ -170,6 +169,7 @@ impl Position<'_> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use placement::{Bucket, BucketRange, TableId};
     use proptest::prelude::*;
 
     use super::*;
@@ -209,14 +209,14 @@ mod tests {
         }
 
         fn exceeds_cache(&self) -> bool {
-            self.current().is_some_and(|(key, _)| key[1] % 3 == 0)
+            self.current().is_some_and(|(key, _)| key[6] % 3 == 0)
         }
     }
 
     impl StateSeeker for Seeker<'_> {
         fn seek(&mut self, range: &KeyRange, reverse: bool) -> StateResult<SeekResult<'_>> {
             Ok(match self.1.insert(self.0.iterate(range, reverse)?).current() {
-                Some((key, _)) if key[1] % 7 == 0 => SeekResult::Unknown,
+                Some((key, _)) if key[6] % 7 == 0 => SeekResult::Unknown,
                 Some((key, value)) => SeekResult::Found(key, value),
                 None => SeekResult::Empty,
             })
@@ -229,12 +229,12 @@ mod tests {
             let value_of = |key: u8| vec![key; if key.is_multiple_of(5) { MAX_COPIED_VALUE_BYTES + 1 } else { 1 }];
             let (state, mut changes) = (MemoryState::new(), Changes::default());
             for key in &keys {
-                changes.put(vec![key % buckets, *key].into(), value_of(*key).into());
+                changes.put(keys::join(TableId(1), Bucket((key % buckets).into()), &[*key]), value_of(*key).into());
             }
             state.write(changes).unwrap();
-            let ranges = (0..9).map(|bucket| KeyRange { start: vec![bucket].into(), end: vec![bucket + 1].into() });
+            let ranges = (0..9).map(|bucket| keys::data_of(TableId(1), BucketRange { first: Bucket(bucket), last: Bucket(bucket) }));
             let (state, expected) = (Difficult(&state), if is_short { 1 } else { 1_000 });
-            let mut merged = MergingIterator::new(&state, ranges.collect(), reverse, expected, |key| &key[1..]).unwrap();
+            let mut merged = MergingIterator::new(&state, ranges.collect(), reverse, expected).unwrap();
             let mut values = Vec::new();
             while let Some((_, value)) = merged.next().unwrap() {
                 values.insert(if reverse { 0 } else { values.len() }, value.to_vec());

@@ -1,6 +1,6 @@
 //! Queries of a partition's indexes. They do not go through the log.
 //!
-//! The value ranges are read one after another. Each is merged from one sorted iterator per bucket,
+//! The value ranges are read one after another. Each is read across all buckets,
 //! as in a scan. To return keys or a count, the index entry is enough, except for items with
 //! several values and for long strings: there the item itself is read.
 
@@ -9,7 +9,7 @@ use proto::v1::{ContentKind, IndexHit, IndexPage, IndexPageRequest, IndexPositio
 
 use super::descriptor::Descriptor;
 use super::indexes::{ENTRY_IS_ONE_OF_MANY, ENTRY_IS_TRUNCATED, parse_entry};
-use super::merging_iterator::MergingIterator;
+use super::ordered_keys::OrderedKeys;
 use super::overlay::read_item;
 use super::read::Clocks;
 use crate::engine::{StateError, StateResult, StateView};
@@ -17,7 +17,7 @@ use crate::index::extract::extract;
 use crate::index::value::length_in;
 use crate::index::{Definition, ValueRange};
 use crate::item::{StoredItem, is_due};
-use crate::keys;
+use crate::keys::{self, MultiBucketRange};
 
 /// A page ends after this many entries, whether they match or not.
 const MAX_PAGE_ENTRIES: u64 = 50_000;
@@ -42,18 +42,17 @@ pub fn index_page(
     let mut page = IndexPage::default();
     let mut bytes = 0;
     let reverse = question.request.reverse;
+    let (table, buckets, index) = (descriptor.table, descriptor.buckets, question.definition.id);
     for (start, end) in question.remaining_ranges() {
-        let range =
-            |bucket| keys::index_entries(descriptor.table, bucket, question.definition.id, &start, &end);
-        let ranges = descriptor.buckets.iter().map(range).collect();
-        let mut entries =
-            MergingIterator::new(state, ranges, reverse, question.request.limit, keys::parse_index_entry)?;
+        let keys = keys::index_entries(table, buckets.first, index, &start, &end).within_bucket();
+        let range = MultiBucketRange { table, buckets, keys };
+        let mut entries = OrderedKeys::new(state, range, reverse, question.request.limit);
         while let Some((entry, value)) = entries.next()? {
             let request = question.request;
             let full = page.hits.len() as u64 == request.limit || bytes >= request.max_bytes;
             if page.entries == MAX_PAGE_ENTRIES || (full && !request.count_only) {
                 page.more = true;
-                return Ok(page);
+                break;
             }
             page.entries += 1;
             let position = question.parse_position(keys::parse_index_entry(entry), descriptor)?;
@@ -67,6 +66,10 @@ pub fn index_page(
                 }
             }
             page.last = Some(position);
+        }
+        entries.finish(|| keys::all_index_entries(table, buckets.first, index).within_bucket());
+        if page.more {
+            break;
         }
     }
     Ok(page)

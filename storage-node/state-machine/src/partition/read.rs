@@ -1,16 +1,16 @@
 //! Reads of a partition's items. They do not go through the log.
 
 use bytes::Bytes;
-use placement::Bucket;
+use placement::{Bucket, BucketRange};
 use proto::v1::{ScanPage, ScanPageRequest};
 
 use super::descriptor::Descriptor;
-use super::merging_iterator::MergingIterator;
+use super::ordered_keys::OrderedKeys;
 use super::overlay::{damaged, read_item};
 use super::selection::Selection;
 use crate::engine::{PinnedState, StateResult, StateView};
 use crate::item::{self, StoredItem};
-use crate::keys::{self, KeyRange};
+use crate::keys::{self, KeyRange, MultiBucketRange};
 
 /// The result of a read by the partition's clock.
 #[derive(Debug, PartialEq)]
@@ -74,15 +74,17 @@ pub fn scan_page(
     clocks: Clocks,
 ) -> StateResult<ScanPage> {
     let only = request.bucket.and_then(|bucket| u16::try_from(bucket).ok()).map(Bucket);
-    let mut ranges = Vec::new();
-    for bucket in descriptor.buckets.iter().filter(|bucket| only.is_none_or(|only| only == *bucket)) {
-        let range = scan_range(descriptor, bucket, request);
-        ranges.push(match request.after_hash.filter(|_| only.is_some()) {
-            Some(hash) => after_hash(state, range, request.reverse, hash)?,
-            None => range,
-        });
+    if only.is_some_and(|only| !descriptor.buckets.contains(only)) {
+        return Ok(ScanPage::default());
     }
-    let mut items = MergingIterator::new(state, ranges, request.reverse, request.limit, keys::user_key)?;
+    let table = descriptor.table;
+    let buckets = only.map_or(descriptor.buckets, |only| BucketRange { first: only, last: only });
+    let mut range = scan_range(descriptor, buckets.first, request);
+    if let Some(hash) = request.after_hash.filter(|_| only.is_some()) {
+        range = after_hash(state, range, request.reverse, hash)?;
+    }
+    let range = MultiBucketRange { table, buckets, keys: range.within_bucket() };
+    let mut items = OrderedKeys::new(state, range, request.reverse, request.limit);
     let mut page = ScanPage::default();
     let mut selection = match Selection::of_page(request) {
         Ok(selection) => selection,
@@ -97,7 +99,7 @@ pub fn scan_page(
             if full || selection.is_exhausted() {
                 page.more = true;
                 page.last_examined_key = last_examined_key.into();
-                return Ok(page);
+                break;
             }
             let stored = StoredItem::decode(Bytes::copy_from_slice(value))
                 .map_err(|why| damaged(descriptor.table, key, &why))?;
@@ -125,6 +127,7 @@ pub fn scan_page(
             }
         }
     }
+    items.finish(|| keys::items_of(table, buckets.first).within_bucket());
     Ok(page)
 }
 
