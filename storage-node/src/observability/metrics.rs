@@ -44,7 +44,9 @@ pub struct Metrics {
     pub forwarded_here: Counter,
     /// Raft entries that this node proposed.
     pub entries_proposed: Counter,
-    /// Commands in those entries. An entry holds several commands when they are batched.
+    /// Those of them that did not wait for the entry before.
+    pub entries_pipelined: Counter,
+    /// Commands in all these entries. An entry holds several commands when they are batched.
     pub commands_proposed: Counter,
     /// Raft entries that were applied.
     pub entries_applied: Counter,
@@ -52,7 +54,7 @@ pub struct Metrics {
     pub leaderships_won: Counter,
     /// Bytes of writes in this node's queue.
     pub pending_write_bytes: Gauge,
-    /// Writes that were rejected because the write queue was full.
+    /// Requests that were rejected because the write queue was full, or the processors were overloaded.
     pub writes_rejected_overload: Counter,
     /// Writes that were rejected because a disk was nearly full.
     pub writes_rejected_disk: Counter,
@@ -108,6 +110,10 @@ impl Metrics {
                 "trilith_entries_proposed_total",
                 "Raft entries proposed by this node.",
             ),
+            entries_pipelined: counter(
+                "trilith_entries_pipelined_total",
+                "Raft entries proposed while an earlier one of their group was in flight.",
+            ),
             commands_proposed: counter(
                 "trilith_commands_proposed_total",
                 "Commands in the Raft entries proposed by this node.",
@@ -120,7 +126,7 @@ impl Metrics {
             pending_write_bytes: gauge("trilith_pending_write_bytes", "Bytes of writes in the write queue."),
             writes_rejected_overload: counter(
                 "trilith_writes_rejected_overload_total",
-                "Writes rejected because the write queue was full.",
+                "Requests rejected because the write queue was full, or the processors were overloaded.",
             ),
             writes_rejected_disk: counter(
                 "trilith_writes_rejected_disk_total",

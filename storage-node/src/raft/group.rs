@@ -226,7 +226,7 @@ impl Group {
         } = start;
         let failed = |why: String| StartError::Raft { group, replica, why };
         let mut machine = StateMachine::load(group, bootstrap, Arc::clone(&engine))?;
-        machine.set_entry_counter(metrics.entries_applied.clone());
+        machine.set_counters(metrics.entries_applied.clone(), Arc::clone(&peers.recent_writes));
         machine.set_ownership(ownership);
         if let Some(split_children) = split_children {
             machine.set_split_children(split_children);

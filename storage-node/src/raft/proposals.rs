@@ -24,10 +24,14 @@ use super::group::RaftHandle;
 use super::type_config::{EntryData, ReplicaLocation, TypeConfig};
 use crate::seams::clock;
 
+mod entry_slots;
 mod pacer;
 mod proposer;
+mod recent_writes;
 
+pub use entry_slots::EntrySlots;
 pub use proposer::Proposer;
+pub use recent_writes::RecentWrites;
 
 /// The maximum size of an entry with more than one command.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
@@ -239,15 +243,15 @@ impl Proposals {
         (!queue.is_held() && !queue.commands.is_empty()).then_some(queue.bytes)
     }
 
-    /// Takes the queued commands, up to the maximum size of an entry. None while they are held.
-    fn take(&self) -> Option<(Vec<Command>, Vec<PendingReply>)> {
+    /// Takes the queued commands, up to `max_bytes` unless the first is larger. None while they are held.
+    fn take(&self, max_bytes: usize) -> Option<(Vec<Command>, Vec<PendingReply>)> {
         let mut queue = self.queue.lock();
         if queue.is_held() {
             return None;
         }
         let (mut commands, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some(next) = queue.commands.pop_front() {
-            if !commands.is_empty() && bytes + next.bytes > MAX_ENTRY_BYTES {
+            if !commands.is_empty() && bytes + next.bytes > max_bytes {
                 queue.commands.push_front(next);
                 break;
             }
@@ -350,7 +354,7 @@ mod tests {
             drop(proposals.push(Command { command }, None));
         }
         tokio::time::advance(Duration::from_millis(waited_ms)).await;
-        let (mut commands, replies) = proposals.take().unwrap();
+        let (mut commands, replies) = proposals.take(MAX_ENTRY_BYTES).unwrap();
         add_waiting_times(&mut commands, &replies);
 
         let sessions = Sessions::from_watermark(applied_at_ms);

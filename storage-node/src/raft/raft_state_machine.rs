@@ -31,6 +31,7 @@ use super::groups::{Ownership, SplitChildren, descriptor_in};
 use super::health::{Health, PinnedEntry, ReplicaHealth};
 use super::network::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource};
 use super::network::wire::{decode_snapshot_meta, encode_snapshot_meta};
+use super::proposals::RecentWrites;
 use super::type_config::{
     EntryResults, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id_of, position_of,
 };
@@ -244,6 +245,7 @@ pub struct StateMachine {
     /// False while the log is replayed at the start of the replica.
     started: Arc<AtomicBool>,
     entries_applied: Counter,
+    recent_writes: Arc<RecentWrites>,
     /// Creates replicas of partitions that are split off.
     split_children: Option<Arc<SplitChildren>>,
     ownership: Ownership,
@@ -283,6 +285,7 @@ impl StateMachine {
             flushed: Arc::default(),
             started: Arc::default(),
             entries_applied: Counter::default(),
+            recent_writes: Arc::default(),
             split_children: None,
             ownership: Ownership::default(),
         })
@@ -298,9 +301,9 @@ impl StateMachine {
         self.ownership = ownership;
     }
 
-    /// Counts the applied entries in this metric from now on.
-    pub fn set_entry_counter(&mut self, entries_applied: Counter) {
-        self.entries_applied = entries_applied;
+    /// Records the applied entries there from now on.
+    pub fn set_counters(&mut self, entries_applied: Counter, recent_writes: Arc<RecentWrites>) {
+        (self.entries_applied, self.recent_writes) = (entries_applied, recent_writes);
     }
 
     /// The applied state, for the rest of the node.
@@ -409,6 +412,9 @@ impl StateMachine {
         }
         self.entries_applied.inc_by(applied);
         self.applied.count(applied, bytes);
+        if let Some(owned) = self.state.descriptor().filter(|_| bytes > 0) {
+            self.recent_writes.record(owned.table, clock::now());
+        }
         self.write(&mut pending)
     }
 

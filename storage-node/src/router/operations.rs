@@ -46,6 +46,8 @@ use crate::storage::disk::DiskMonitor;
 const FORWARDED_READ_TIMEOUT: Duration = Duration::from_secs(1);
 const MIN_RETRY_DELAY_MS: u64 = 4;
 const MAX_RETRY_DELAY_MS: u64 = 100;
+/// The shortest retry delay for a client of an overloaded node.
+const OVERLOAD_RETRY_DELAY_MS: u64 = 1_000;
 
 /// Everything that the router needs.
 pub struct Parts {
@@ -444,6 +446,17 @@ impl Router {
                 self.begin_attempt(&context, partition.id, target, &prepared.kind)
             });
         }
+    }
+
+    /// Rejects a request while the processors of this node are overloaded. The delay is long, because each retry
+    /// costs processor time too.
+    pub fn check_overload(&self) -> Result<(), Failure> {
+        if !self.parts.peers.entry_slots.is_overloaded() {
+            return Ok(());
+        }
+        self.parts.metrics.writes_rejected_overload.inc();
+        let delay_ms = runtime::random_between(OVERLOAD_RETRY_DELAY_MS, 2 * OVERLOAD_RETRY_DELAY_MS);
+        Err(failure::retry_after("this node is overloaded; nothing was done", delay_ms))
     }
 
     /// The error of a node that is shutting down: nothing was done, and the leader is another node.

@@ -21,6 +21,7 @@ use super::scratch::Scratch;
 use super::snapshot_transfers::SnapshotTransfers;
 use super::throttle::SnapshotThrottle;
 use crate::fair_share::FairShare;
+use crate::raft::proposals::{EntrySlots, RecentWrites};
 use crate::storage::disk::DiskMonitor;
 
 /// The addresses of nodes. They are looked up for each new connection, because they can change.
@@ -74,6 +75,10 @@ pub struct Peers {
     by_node: Mutex<HashMap<NodeId, Arc<Peer>>>,
     /// The large entries that the leaders on this node have in flight.
     pub entries_in_flight: Arc<FairShare<TableId>>,
+    /// The tables that compete with these entries.
+    pub recent_writes: Arc<RecentWrites>,
+    /// The number of all entries that the leaders on this node have in flight.
+    pub entry_slots: EntrySlots,
 }
 
 /// The state that all peers share.
@@ -131,6 +136,8 @@ impl Peers {
             shared: Arc::new(shared),
             by_node: Mutex::default(),
             entries_in_flight: Arc::default(),
+            recent_writes: Arc::default(),
+            entry_slots: EntrySlots::default(),
         })
     }
 

@@ -173,7 +173,7 @@ impl SnapshotSender {
             }
         };
         let scratch = Arc::clone(&self.shared().scratch);
-        let first = threads::blocking(move || RemainingFiles::begin(snapshot, scratch)?.next());
+        let first = threads::background(move || RemainingFiles::begin(snapshot, scratch)?.next());
         let first = tokio::select! {
             first = first => first,
             rejected = rejected => return Err(rejected),
@@ -190,7 +190,7 @@ impl SnapshotSender {
         rest: RemainingFiles,
         pieces: &mpsc::Sender<SnapshotChunk>,
     ) -> Result<(Option<PreparedFile>, RemainingFiles), SendError> {
-        let next = threads::blocking(move || rest.next());
+        let next = threads::background(move || rest.next());
         tokio::pin!(next);
         loop {
             tokio::select! {

@@ -24,19 +24,30 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// No entry follows one that is this late, and it no longer counts towards the share of its table. Its group has
 /// probably lost its majority, and each further entry would have an unknown outcome.
 const OVERDUE_AFTER: Duration = Duration::from_millis(500);
-/// The large entries in flight for each thread of this node. The peer connections, the logs and the state
-/// machines of all nodes have at most about this much queued before a small entry.
-const IN_FLIGHT_BYTES_PER_THREAD: usize = 2 * MAX_ENTRY_BYTES;
+/// A table that has the node to itself keeps the disks and the network busy.
+const LIMITS_ALONE: Limits = Limits { entry_bytes: MAX_ENTRY_BYTES, in_flight_bytes: 2 * MAX_ENTRY_BYTES };
+/// The writes of other tables wait behind these bytes: in the peer connections, the logs and the state machines.
+const LIMITS_WITH_NEIGHBOUR: Limits = Limits { entry_bytes: 256 << 10, in_flight_bytes: 128 << 10 };
 /// Further bytes in flight fill a network of this speed during its round trip.
 const NETWORK_BYTES_PER_MICROSECOND: usize = 256;
 /// How often the round trip is looked up.
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_millis(200);
 
+/// What an entry in flight holds: a part of its table's share if it is large, and a slot of the node.
+type Turn = (Option<Lease<TableId>>, Lease<()>);
+
+#[derive(Debug, Clone, Copy)]
+struct Limits {
+    entry_bytes: usize,
+    /// A further large entry is proposed while less than this is in flight, for each thread of this node.
+    in_flight_bytes: usize,
+}
+
 /// Proposes the entries of a group.
 pub struct Proposer {
     pub proposals: Arc<Proposals>,
     pub raft: RaftHandle,
-    /// None for the meta group, which never waits for a share.
+    /// None for the meta group, which never waits for its turn.
     pub table: Option<TableId>,
     pub peers: Arc<Peers>,
     /// The clock for the timestamps of entries.
@@ -49,7 +60,7 @@ impl Proposer {
     pub async fn run<R: Future<Output = ()>>(self, ready: impl Fn() -> R) {
         let proposals = &*self.proposals;
         let (mut results, mut in_flight) =
-            (FuturesOrdered::new(), VecDeque::<(Instant, Option<Lease<TableId>>)>::new());
+            (FuturesOrdered::new(), VecDeque::<(Instant, Option<Turn>)>::new());
         let (mut pacer, mut next_lookup) = (Pacer::new(clock::now()), clock::now());
         let mut stall = Box::pin(sleep_until(clock::now()));
         loop {
@@ -61,12 +72,13 @@ impl Proposer {
                 (pacer.round_trip, next_lookup) = (self.round_trip(), now + ROUND_TRIP_INTERVAL);
             }
             let (round_trip, oldest) = (pacer.round_trip, in_flight.front().map(|(at, _)| *at));
+            let limits = self.limits(queued, now);
             let is_blocked = in_flight.len() >= MAX_ENTRIES_IN_FLIGHT as usize
                 || oldest.is_some_and(|at| now > at + round_trip + OVERDUE_AFTER);
             let start = match oldest {
                 _ if is_blocked => None,
                 // A full entry gains nothing by waiting.
-                Some(_) if queued.is_none_or(|bytes| bytes < MAX_ENTRY_BYTES) => pacer.next_entry_at(),
+                Some(_) if queued.is_none_or(|bytes| bytes < limits.entry_bytes) => pacer.next_entry_at(),
                 _ => Some(now),
             };
             let is_due = queued.is_some() && start.is_some_and(|at| at <= now);
@@ -88,8 +100,8 @@ impl Proposer {
                     distribute(written, replies);
                     stall.as_mut().reset(clock::now() + STALL_TIMEOUT);
                 }
-                lease = self.share(round_trip), if is_due => {
-                    let Some((mut commands, replies)) = proposals.take() else { continue };
+                turn = self.turn(limits, round_trip), if is_due => {
+                    let Some((mut commands, replies)) = proposals.take(limits.entry_bytes) else { continue };
                     ready().await;
                     add_waiting_times(&mut commands, &replies);
                     self.metrics.entries_proposed.inc();
@@ -97,9 +109,11 @@ impl Proposer {
                     let now = clock::now();
                     if in_flight.is_empty() {
                         stall.as_mut().reset(now + STALL_TIMEOUT);
+                    } else {
+                        self.metrics.entries_pipelined.inc();
                     }
                     pacer.record_proposal(now);
-                    in_flight.push_back((now, lease));
+                    in_flight.push_back((now, turn));
                     let entry = CommandBatch { clock_ms: (self.stamp)(), commands };
                     results.push_back(submit(&self.raft, entry, replies).await);
                 }
@@ -112,14 +126,26 @@ impl Proposer {
         }
     }
 
-    /// Waits until the table may have the next entry in flight.
-    async fn share(&self, round_trip: Duration) -> Option<Lease<TableId>> {
-        let bytes = || self.proposals.ready_bytes().unwrap_or(0).min(MAX_ENTRY_BYTES);
-        let table = self.table.filter(|_| bytes() >= MIN_SHARED_BYTES)?;
+    fn limits(&self, queued: Option<usize>, now: Instant) -> Limits {
+        let table = self.table.filter(|_| queued >= Some(MIN_SHARED_BYTES));
+        match table.is_some_and(|table| self.peers.recent_writes.has_neighbour(table, now)) {
+            true => LIMITS_WITH_NEIGHBOUR,
+            false => LIMITS_ALONE,
+        }
+    }
+
+    /// Waits until the table and the node may have the next entry in flight.
+    async fn turn(&self, limits: Limits, round_trip: Duration) -> Option<Turn> {
+        let (table, lifetime) = (self.table?, round_trip + OVERDUE_AFTER);
         let threads = tokio::runtime::Handle::current().metrics().num_workers();
-        let capacity = threads * IN_FLIGHT_BYTES_PER_THREAD
+        let bytes = || self.proposals.ready_bytes().unwrap_or(0).min(limits.entry_bytes);
+        let capacity = threads * limits.in_flight_bytes
             + round_trip.as_micros() as usize * NETWORK_BYTES_PER_MICROSECOND;
-        Some(self.peers.entries_in_flight.acquire(table, capacity, round_trip + OVERDUE_AFTER, bytes).await)
+        let share = match bytes() >= MIN_SHARED_BYTES {
+            true => Some(self.peers.entries_in_flight.acquire(table, capacity, lifetime, bytes).await),
+            false => None,
+        };
+        Some((share, self.peers.entry_slots.acquire(threads, round_trip, lifetime).await))
     }
 
     /// The round trip to the farthest voter that a commit needs.

@@ -13,7 +13,7 @@ use rustix::fs::OFlags;
 /// Disks have blocks of this size, or of a fraction of it.
 pub const BLOCK_BYTES: usize = 4096;
 /// The size of the buffer that is kept for the next batch. Few batches are larger.
-pub const MAX_KEPT_BUFFER_BYTES: usize = 1 << 20;
+pub const MAX_KEPT_BUFFER_BYTES: usize = 3 << 20;
 
 /// The file, with a buffer for aligned writes.
 #[derive(Debug)]
