@@ -3,6 +3,7 @@
 //! Nodes are numbered from 0; their names are `node-1`, `node-2`, and so on. Queries are in
 //! [`ask`].
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
@@ -40,6 +41,8 @@ pub struct ClusterOptions {
     /// Whether faults can be injected into the clocks and disks of the nodes. This needs a C
     /// compiler.
     pub fault_injection: bool,
+    /// The time that proxies add to each round trip between nodes. This needs network namespaces.
+    pub round_trip_ms: Option<u64>,
 }
 
 /// A cluster. Dropping it kills its processes and deletes its data folders.
@@ -51,6 +54,7 @@ pub struct Cluster {
     network: Network,
     /// The library that injects faults, if the cluster uses it.
     fault_library: Option<PathBuf>,
+    round_trip_ms: Option<u64>,
     nodes: Vec<Node>,
     /// Whether anonymous clients have no rights, so that queries use the admin sockets.
     requires_security: bool,
@@ -64,6 +68,8 @@ struct Node {
     data: PathBuf,
     log: PathBuf,
     faults: Option<FaultInjection>,
+    /// The address at which other nodes reach this one, if that is a proxy.
+    proxy: Option<(SocketAddr, Process)>,
     process: Option<Process>,
     paused: bool,
 }
@@ -76,8 +82,27 @@ impl Default for ClusterOptions {
             arguments: Vec::new(),
             network: Network::Loopback,
             fault_injection: false,
+            round_trip_ms: None,
         }
     }
+}
+
+/// Starts a proxy for the peer port of a node. It is in the node's namespace, so network faults affect it too.
+fn start_proxy(
+    node: &NodeAddresses,
+    round_trip_ms: u64,
+    log: &Path,
+) -> anyhow::Result<(SocketAddr, Process)> {
+    let address = SocketAddr::new(node.peer.ip(), node.peer.port() + 10);
+    let mut command = node.command_prefix.clone();
+    command.extend([
+        programs::find("trilith-bench")?.display().to_string(),
+        "delay".to_owned(),
+        format!("--listen={address}"),
+        format!("--target={}", node.peer),
+        format!("--round-trip-ms={round_trip_ms}"),
+    ]);
+    Ok((address, Process::start("proxy", &command, &log.with_extension("proxy"))?))
 }
 
 impl Cluster {
@@ -111,6 +136,7 @@ impl Cluster {
             folder,
             arguments: shape.arguments,
             network: shape.network,
+            round_trip_ms: shape.round_trip_ms,
             nodes: Vec::new(),
             requires_security: false,
             finished: false,
@@ -155,7 +181,8 @@ impl Cluster {
         let file = self.folder.path().join(format!("{name}.tampering"));
         let faults =
             self.fault_library.clone().map(|library| FaultInjection::new(library, file)).transpose()?;
-        self.nodes.push(Node { name, addresses, data, log, faults, process: None, paused: false });
+        let proxy = self.round_trip_ms.map(|ms| start_proxy(&addresses, ms, &log)).transpose()?;
+        self.nodes.push(Node { name, addresses, data, log, faults, proxy, process: None, paused: false });
         Ok(self.nodes.len() - 1)
     }
 
@@ -232,6 +259,7 @@ impl Cluster {
             ("--log-format", "human".to_owned()),
         ];
         command.extend(pairs.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]));
+        command.extend(node.proxy.iter().map(|(address, _)| format!("--advertise-peer={address}")));
         command.push("--exit-with-parent".to_owned());
         command.extend(common);
         command.extend(extra_arguments.iter().map(|argument| (*argument).to_owned()));

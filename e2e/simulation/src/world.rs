@@ -178,6 +178,9 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     let checks = Checks::default();
     let mut world = World { sim, sites, backup_store, trace: Rc::clone(trace), checks, steps: 0 };
     world.run_workload(&clients, &plan)?;
+    let running = world.sites.iter().filter_map(|site| site.node());
+    let pipelined: u64 = running.map(|node| node.metrics.entries_pipelined.get()).sum();
+    tracing::debug!("{pipelined} entries were pipelined since the nodes started");
     world.settle()?;
     if let Some(change) = silent_change {
         world.change_silently(change, &mut random)?;

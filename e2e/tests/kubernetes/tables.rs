@@ -74,6 +74,8 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     check_index(&checker, "age", 42).await?;
     stage.await_condition::<KVTable>(PEOPLE, "Ready", "True").await?;
 
+    check_quota(stage).await?;
+
     let verdict = checker.finish_without_failures().await?;
     stage.record("writes", verdict.report.acknowledged);
     stage.record("longest gap", format!("{} ms", verdict.report.longest_gap_ms));
@@ -96,6 +98,15 @@ async fn set_partitions(stage: &Stage, tables: [(&str, i64); 2]) -> anyhow::Resu
         stage.await_check("the table has the declared partitions", name, divided).await?;
     }
     Ok(began.elapsed())
+}
+
+/// Checks that the table is degraded while it exceeds its quota.
+async fn check_quota(stage: &Stage) -> anyhow::Result<()> {
+    let quota = json!({ "spec": { "quota": { "bytes": "1Mi", "operationsPerSecond": 1000 } } });
+    stage.patch::<KVTable>(PEOPLE, &quota).await?;
+    stage.await_condition::<KVTable>(PEOPLE, "Degraded", "True").await?;
+    stage.patch::<KVTable>(PEOPLE, &json!({ "spec": { "quota": null } })).await?;
+    stage.await_condition::<KVTable>(PEOPLE, "Degraded", "False").await.map(drop)
 }
 
 /// Checks that invalid changes are rejected, and change nothing.

@@ -22,6 +22,7 @@ use e2e::serializability::SerializabilityCheck;
 use e2e::ttl_check::TtlCheck;
 use e2e::workload::{Load, check_history};
 use e2e::{Cluster, ClusterOptions, Scenario, files, limit, replicas, until};
+use futures::future::try_join_all;
 use rand::RngExt as _;
 use tokio::time::Instant;
 
@@ -53,7 +54,7 @@ async fn all_guarantees_hold_despite_faults() -> anyhow::Result<()> {
     let scenario = Scenario::start("torture")?;
     let mut kinds = Kind::parse_list(&std::env::var("TRILITH_TORTURE_FAULTS").unwrap_or_default())?;
     let disk = Disk::mount(DISK_MIB).context("torture needs a file system of its own, and therefore root")?;
-    let mut cluster = form(scenario.random(1).random_range(3..=5), &disk).await?;
+    let mut cluster = form(scenario.random(1).random_range(3..=5), round_trip_ms(&scenario), &disk).await?;
     let mut injector = FaultInjector::new(&scenario, &mut cluster, &disk);
     if !injector.can_drop_packets {
         kinds.retain(|kind| *kind != Kind::Loss);
@@ -74,7 +75,12 @@ async fn all_guarantees_hold_despite_faults() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-async fn form(nodes: usize, disk: &Disk) -> anyhow::Result<Cluster> {
+/// With odd seeds, the nodes are in distant zones. Their groups then have several entries in flight.
+fn round_trip_ms(scenario: &Scenario) -> Option<u64> {
+    (scenario.seed() % 2 == 1).then_some(10)
+}
+
+async fn form(nodes: usize, round_trip_ms: Option<u64>, disk: &Disk) -> anyhow::Result<Cluster> {
     let network =
         Network::with_namespaces().context("torture needs network namespaces, and therefore root")?;
     let arguments = vec!["--memory".to_owned(), format!("{MEMORY_MIB}MiB")];
@@ -83,6 +89,7 @@ async fn form(nodes: usize, disk: &Disk) -> anyhow::Result<Cluster> {
         network,
         arguments,
         fault_injection: true,
+        round_trip_ms,
         ..ClusterOptions::default()
     };
     let mut cluster = Cluster::start_nodes(shape).await?;
@@ -157,6 +164,14 @@ async fn torture(injector: &mut FaultInjector<'_>, kinds: &[Kind]) -> anyhow::Re
     admin_operations.settle().await?;
     injector.cluster.await_healthy().await?;
     injector.check_running()?;
+    let pipelined = until("entries are pipelined between zones", async || {
+        let counts = (0..nodes).map(|node| injector.cluster.metric(node, "trilith_entries_pipelined_total"));
+        let count: u64 = try_join_all(counts).await?.iter().sum();
+        ensure!(count > 0 || round_trip_ms(scenario).is_none(), "each has waited for the one before");
+        Ok(count)
+    })
+    .await?;
+    injector.record(format!("{pipelined} entries were pipelined since the nodes started"));
 
     let (history, errors) = running.finish().await?;
     injector.record(format!("the load has ended: {:?}, {} errors", history.counts(), errors.len()));

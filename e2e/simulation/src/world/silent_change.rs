@@ -1,5 +1,6 @@
 //! The end of some runs: an item of one replica changes without breaking a checksum.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -33,22 +34,36 @@ impl World<'_> {
             }
         }
         let Some((name, group)) = changed else { return Ok(()) };
-        self.trace.say(format_args!("an item of partition {} changes on {name}: {change:?}", group.group));
+        let partition = group.group;
+        self.trace.say(format_args!("an item of partition {partition} changes on {name}: {change:?}"));
         let has_replica = |site: &Site| {
             site.name != name
                 && site.node().and_then(|node| node.member().ok()?.groups.get(group.group)).is_some()
         };
         let Some(other) = self.sites.iter().position(|site| has_replica(site)) else { return Ok(()) };
         self.checks.changed_node = Some(name);
+        // A new replica may get the change with its snapshot. No check can tell which replicas must be equal then.
+        let replica_ids = |world: &Self| -> BTreeSet<_> {
+            let of_group = checks::replicas(&world.sites).filter(|(_, other)| other.group == partition);
+            of_group.map(|(_, other)| other.replica).collect()
+        };
+        let known = replica_ids(self);
+        let is_copied = |world: &Self| !replica_ids(world).is_subset(&known);
         if change == SilentChange::WithoutMajority {
             self.sim.crash(self.sites[other].name.as_str());
             self.step_until("a scrub reports the difference", |world| {
-                checks::meta_state(&world.sites).is_some_and(|state| state.differences().next().is_some())
+                is_copied(world)
+                    || checks::meta_state(&world.sites)
+                        .is_some_and(|state| state.differences().next().is_some())
             })?;
             ensure!(checks::is_healthy(&group), "a replica is repaired without a majority");
             return Ok(());
         }
-        self.step_until("a scrub finds the change", |_| !checks::is_healthy(&group))?;
+        self.step_until("a scrub finds the change", |world| is_copied(world) || !checks::is_healthy(&group))?;
+        if is_copied(self) {
+            self.trace.say("the partition was moved first, so the run ends");
+            return Ok(());
+        }
         drop(group);
         // From now on, all healthy replicas must be equal.
         self.checks.changed_node = None;

@@ -19,8 +19,16 @@ fn five_seeds_have_no_errors() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "make test-simulation"]
-fn forty_seeds_have_no_errors_and_cover_hibernation_without_a_node() -> anyhow::Result<()> {
-    let log = simulate(&["--runs", "40", "--log", "storage_node::raft::hibernation=trace"])?;
+fn forty_seeds_have_no_errors_and_cover_pipelining_and_hibernation_without_a_node() -> anyhow::Result<()> {
+    let log = simulate(&[
+        "--runs",
+        "40",
+        "--log",
+        "storage_node::raft::hibernation=trace,simulation::world=debug",
+    ])?;
+    let pipelining =
+        log.lines().filter(|line| line.contains("were pipelined") && !line.contains(" 0 entries"));
+    ensure!(pipelining.count() >= 10, "too few seeds had several entries in flight");
     let is_incomplete = |line: &str| line.contains("unresponsive: [") && !line.contains("unresponsive: []");
     ensure!(log.lines().any(is_incomplete), "no group hibernated while a node did not respond");
     Ok(())
