@@ -4,11 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
+use parking_lot::Mutex;
 use proto::v1::admin_server::Admin;
 use proto::v1::{self, MapRequest, MapResponse};
-use storage_node::node::{Node, ReceivedCall};
+use storage_node::node::{Member, Node, ReceivedCall};
 use storage_node::router::Context;
+use storage_node::seams::clock;
 use storage_node::security::access::{Action, Caller};
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::status;
@@ -25,12 +28,39 @@ type MapStream = BoxStream<'static, Result<MapResponse, Status>>;
 #[derive(Clone)]
 pub struct AdminService {
     node: Arc<Node>,
+    poller: Arc<MapPoller>,
+}
+
+/// Polls the map once for all clients that watch it. A poll asks each replica for its leader.
+struct MapPoller {
+    /// The time of the last poll, and its result.
+    last: Mutex<(Instant, Arc<MapResponse>)>,
+}
+
+impl MapPoller {
+    /// Waits for the next poll.
+    async fn next(&self, member: &Member) -> Arc<MapResponse> {
+        let (previous, now) = (self.last.lock().0, clock::now());
+        // Without a watch, the polls have stopped.
+        let start = if previous + LEADER_POLL_INTERVAL > now { previous } else { now };
+        tokio::time::sleep_until(start + LEADER_POLL_INTERVAL).await;
+        let (polled, map) = &mut *self.last.lock();
+        if *polled <= now {
+            let current = member.map_response();
+            // Watches compare the pointers first.
+            if current != **map {
+                *map = Arc::new(current);
+            }
+            *polled = clock::now();
+        }
+        Arc::clone(map)
+    }
 }
 
 impl AdminService {
     /// Creates the service of a node.
     pub fn new(node: Arc<Node>) -> Self {
-        Self { node }
+        Self { node, poller: Arc::new(MapPoller { last: Mutex::new((clock::now(), Arc::default())) }) }
     }
 
     async fn call<C: ReceivedCall>(&self, request: Request<C>) -> Result<Response<C::Response>, Status> {
@@ -53,21 +83,23 @@ impl AdminService {
         }
         let stop = member.closing();
         let (access, caller) = (Arc::clone(&self.node.access), context.caller);
-        let changes = stream::unfold(Some(current), move |previous| {
+        let poller = Arc::clone(&self.poller);
+        let changes = stream::unfold(Some(Arc::new(current)), move |previous| {
             let (member, access, caller) = (Arc::clone(&member), Arc::clone(&access), caller.clone());
+            let poller = Arc::clone(&poller);
             async move {
-                let previous = previous?;
-                let last_sent = storage_node::seams::clock::now();
+                let (mut previous, last_sent) = (previous?, clock::now());
                 loop {
-                    tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+                    let current = poller.next(&member).await;
                     // The user may have been dropped meanwhile.
                     if let Err(failure) = access.policy().check(&caller, Action::Inspect) {
                         return Some((Err(status(failure)), None));
                     }
-                    let current = member.map_response();
-                    if current != previous || last_sent.elapsed() > MAX_MAP_INTERVAL {
-                        return Some((Ok(current.clone()), Some(current)));
+                    let has_changed = !Arc::ptr_eq(&current, &previous) && current != previous;
+                    if has_changed || last_sent.elapsed() > MAX_MAP_INTERVAL {
+                        return Some((Ok(MapResponse::clone(&current)), Some(current)));
                     }
+                    previous = current;
                 }
             }
         });
