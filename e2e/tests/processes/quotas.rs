@@ -95,10 +95,10 @@ async fn clients_are_slowed_to_the_rate_quota_and_can_still_delete() -> anyhow::
         Ok(())
     })
     .await?;
-    // A slow machine can only take longer. The nodes have a second's worth of tokens, and shares overlap briefly.
+    // A slow machine can only take longer. Each node has a second's worth of tokens, and may briefly have the whole rate.
     let began = Instant::now();
-    get_all(5 * RATE).await?;
-    ensure!(began.elapsed().as_secs() >= 2, "the operations of 5 s took {:?}", began.elapsed());
+    get_all(10 * RATE).await?;
+    ensure!(began.elapsed().as_secs() >= 2, "the operations of 10 s took {:?}", began.elapsed());
 
     // With the quota, these would take 200 s.
     alter(&cluster, "slow", TableOptions { max_rate: Some(1), ..TableOptions::default() }).await?;

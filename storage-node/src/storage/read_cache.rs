@@ -17,11 +17,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use state_machine::engine::order_cache::{OrderCache, OrderView};
 use state_machine::engine::{
     Change, Changes, Export, PinnedState, StateEngine, StateIterator, StateResult, StateSeeker, StateView,
 };
 use state_machine::keys::{self, KeyRange};
-use state_machine::order_cache::{OrderCache, OrderView};
 
 /// So that concurrent reads and writes rarely wait for the same lock.
 const SHARDS: usize = 64;

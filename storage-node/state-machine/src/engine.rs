@@ -7,8 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::order_cache::OrderView;
 use crate::keys::KeyRange;
-use crate::order_cache::OrderView;
+
+pub mod order_cache;
 
 /// Changes that are written atomically.
 #[derive(Debug, Default)]

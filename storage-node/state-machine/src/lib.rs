@@ -23,7 +23,6 @@ pub mod keys;
 pub mod membership;
 pub mod memory;
 pub mod meta;
-pub mod order_cache;
 pub mod partition;
 pub mod position;
 pub mod watch;

@@ -85,7 +85,8 @@ async fn a_replica_without_a_leader_serves_only_stale_reads() {
     survivor.stop().await;
 }
 
-#[tokio::test]
+/// A simulation has no other threads.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_worker_thread_does_not_wait_for_a_slow_disk() {
     let mut world = TestCluster::with_partitions(3, 1).await;
     world.write(PARENT, "key", "value").await;
@@ -106,6 +107,8 @@ async fn a_worker_thread_does_not_wait_for_a_slow_disk() {
         GetRequest { table: "orders".to_owned(), key: "key".into(), stale: true, ..GetRequest::default() };
     let found = router.run(&Context::with_timeout(Protocol::Grpc, DEADLINE, Caller::System), get).await;
     assert_eq!(found.unwrap().item.unwrap().value, "value");
-    assert!(readers.lock().iter().any(|reader| *reader != thread::current().id()));
+    let runtime_threads =
+        [thread::current().id(), tokio::spawn(async { thread::current().id() }).await.unwrap()];
+    assert!(readers.lock().iter().any(|reader| !runtime_threads.contains(reader)));
     host.stop().await;
 }

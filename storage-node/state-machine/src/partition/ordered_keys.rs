@@ -7,9 +7,9 @@
 use bytes::Bytes;
 
 use super::merging_iterator::MergingIterator;
+use crate::engine::order_cache::OrderView;
 use crate::engine::{StateResult, StateView};
 use crate::keys::{self, KeyRange, MultiBucketRange};
-use crate::order_cache::OrderView;
 
 /// For more keys, an iterator for each bucket is cheaper than a read for each key.
 const MAX_CACHED_KEYS: usize = 128;

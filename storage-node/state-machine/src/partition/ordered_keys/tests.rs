@@ -5,9 +5,9 @@ use placement::{Bucket, BucketRange, TableId};
 use proptest::prelude::*;
 
 use super::*;
+use crate::engine::order_cache::OrderCache;
 use crate::engine::{Changes, PinnedState, StateEngine, StateIterator};
 use crate::memory::MemoryState;
-use crate::order_cache::OrderCache;
 
 const TABLE: TableId = TableId(1);
 const ALL: BucketRange = BucketRange { first: Bucket(0), last: Bucket(15) };
