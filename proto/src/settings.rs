@@ -133,8 +133,8 @@ macro_rules! settings {
                 /// percentage of its disk is free. Reads and deletes continue. Small disks need more free
                 /// space for compactions: 20 % of 1 GiB, 9 % of 10 GiB. 0: never.
                 Live min_free_disk_percent: Percent = "5";
-                /// The size of the read caches: the block cache and, with one eighth of it, a cache of single
-                /// items. Default: the rest of `memory`, or 256MiB.
+                /// The size of the read caches: the block cache, a cache of single items, and the order cache
+                /// for short ranges. Default: the rest of `memory`, or 256MiB.
                 Restart block_cache_bytes: Size;
                 /// The size of one RocksDB memtable, shared by all partitions. There are up to four: one
                 /// active, and three that wait to be flushed. Default: a part of `memory`, or 128MiB. On

@@ -7,6 +7,7 @@
 
 pub mod barrier;
 mod bucket_counters;
+pub mod coalescing;
 pub mod entry;
 pub mod feed;
 pub mod group;

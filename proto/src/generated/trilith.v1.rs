@@ -9479,6 +9479,9 @@ pub struct Pong {
     /// Leaders of partitions with a replica on this node must reject writes that add data.
     #[prost(bool, tag = "2")]
     pub disk_nearly_full: bool,
+    /// The leaders on this node send few heartbeats. Their followers rely on these responses instead.
+    #[prost(bool, tag = "3")]
+    pub coalesces_heartbeats: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HibernateRequest {

@@ -3,15 +3,19 @@
 use std::fs;
 use std::path::Path;
 
+use tokio::runtime::Handle;
+
 use super::control_groups::{ROOT, read_limits};
 
-/// The smallest limit of this process's control group and its ancestors, in milliseconds per second.
-/// None: there is no limit.
-pub fn of_this_process() -> Option<u64> {
-    let own = fs::read_to_string("/proc/self/cgroup").ok()?;
-    smallest(Path::new(ROOT), &own)
+/// The number of processors that this process can use at the same time.
+pub fn usable_processors() -> f64 {
+    let workers = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+    let own = fs::read_to_string("/proc/self/cgroup").ok();
+    let limit = own.and_then(|own| smallest(Path::new(ROOT), &own));
+    limit.map_or(f64::MAX, |limit_ms| limit_ms as f64 / 1_000.0).min(workers as f64)
 }
 
+/// The smallest limit of a control group and its ancestors, in milliseconds per second. None: there is no limit.
 fn smallest(root: &Path, own: &str) -> Option<u64> {
     let limits = read_limits(root, own, "cpu", [&["cpu.max"], &["cpu.cfs_quota_us", "cpu.cfs_period_us"]]);
     limits.iter().filter_map(|limit| parse(limit)).min()

@@ -23,6 +23,7 @@ use crate::admin::ClusterAdmin;
 use crate::admin::compaction::Compactor;
 use crate::backup::{Backups, Restorer, Saver};
 use crate::config::MemoryBudget;
+use crate::config::processor_limit::usable_processors;
 use crate::control::clock_check;
 use crate::control::identity::{FolderError, Identity, KnownNode};
 use crate::control::join;
@@ -36,6 +37,7 @@ use crate::control::scheduler::Scheduler;
 use crate::node::{indexes, maintenance, settings};
 use crate::observability::history::History;
 use crate::observability::metrics::{Lag, Metrics};
+use crate::raft::coalescing;
 use crate::raft::groups::{self, Groups, GroupsError};
 use crate::raft::health::Health;
 use crate::raft::hibernation::monitor;
@@ -437,6 +439,8 @@ impl Member {
             liveness::ping_peers(peers, config.heartbeat_interval, config.election_timeout_max),
         );
         tasks.spawn("hibernation", monitor::run(groups()));
+        let (peers, processors) = (Arc::clone(&self.peers), usable_processors());
+        tasks.spawn("coalesced heartbeats", coalescing::run(groups(), peers, processors));
     }
 
     /// Registers this node's addresses until the metadata leader has them, and stores the addresses

@@ -37,9 +37,9 @@ use super::proposals::{MemoryReservation, Proposals, ProposeError, Proposer};
 use super::raft_state_machine::{AppliedState, FlushPoint, StateMachine};
 use super::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig, log_id_of};
 use crate::observability::metrics::Metrics;
-use crate::seams::clock;
 use crate::seams::simulation::{self, Rule};
 
+mod heartbeats;
 mod hold;
 mod leadership;
 mod maintenance;
@@ -66,6 +66,13 @@ pub struct Timing {
     pub election_timeout_max: Duration,
     /// The time without requests after which a group hibernates.
     pub hibernate_after: Duration,
+}
+
+impl Timing {
+    /// How long a node may be silent: as long as an awake follower waits for its leader.
+    pub(super) fn node_timeout(&self) -> Duration {
+        self.election_timeout_max + self.election_timeout_min
+    }
 }
 
 /// Why a request to a group failed.
@@ -145,6 +152,8 @@ pub struct Group {
     saved_revision: AtomicU64,
     /// The number of reads that this replica has served.
     reads: AtomicU64,
+    /// That number at the last check of the heartbeats.
+    checked_reads: AtomicU64,
     pub operations: BucketCounters,
     flushed: Arc<Mutex<Option<FlushPoint>>>,
     retention: Mutex<Retention>,
@@ -154,8 +163,6 @@ pub struct Group {
     stamp: Arc<dyn Fn() -> u64 + Send + Sync>,
     leadership: Arc<Leadership>,
     hibernation: Arc<Hibernation>,
-    /// The time for which this replica votes for no other leader after an acknowledgement.
-    lease_duration: Duration,
     peers: Arc<Peers>,
     tasks: Vec<JoinHandle<()>>,
 }
@@ -264,14 +271,14 @@ impl Group {
             raft: raft.clone(),
             applied: Arc::clone(&applied),
             lease,
-            timeout: timing.election_timeout_max * 2,
+            lease_duration: timing.election_timeout_max,
         });
         let (woken, leader) = (Arc::clone(&hibernation), Arc::clone(&leadership));
         let ready = move || {
-            let woken_leader = woken.take_woke_as_leader().then(|| Arc::clone(&leader));
+            let paused_leader = woken.take_has_paused().then(|| Arc::clone(&leader));
             async {
-                if let Some(leader) = woken_leader {
-                    leader.confirm_by_heartbeat().await;
+                if let Some(leader) = paused_leader {
+                    leader.renew_lease().await;
                 }
             }
         };
@@ -294,6 +301,7 @@ impl Group {
             proposed_settings_version: AtomicU64::new(0),
             saved_revision: AtomicU64::new(0),
             reads: AtomicU64::new(0),
+            checked_reads: AtomicU64::new(0),
             operations: BucketCounters::default(),
             flushed,
             retention: Mutex::default(),
@@ -303,7 +311,6 @@ impl Group {
             stamp,
             leadership,
             hibernation,
-            lease_duration: timing.election_timeout_max,
             peers,
             tasks,
         }))
@@ -423,15 +430,7 @@ impl Group {
     /// The lease counts from the time at which an acknowledged message was *sent*, and ends when
     /// leadership is transferred. The leader applies a write before it acknowledges it.
     pub fn lease_holds(&self) -> bool {
-        self.lease_term().is_some()
-    }
-
-    /// The current term, if the lease is valid.
-    fn lease_term(&self) -> Option<u64> {
-        let term = self.leadership.serving_term()?;
-        let holds = !self.leadership.lease.is_released(term)
-            && self.leadership.is_lease_valid(self.lease_duration, term);
-        holds.then_some(term)
+        self.leadership.lease_term().is_some()
     }
 
     /// The leader's clock for reads. It is never behind the partition's clock.
@@ -491,14 +490,14 @@ impl Group {
         let now_ms = self.leader_clock_ms();
         let clock_ms = self.applied.progress().clock_ms;
         let found = read(&*self.engine, clock_ms, now_ms)?;
-        Ok((found, term.is_some() && term == self.lease_term()))
+        Ok((found, term.is_some() && term == self.leadership.lease_term()))
     }
 
     /// Whether this replica keeps up with the group, except for a short delay. It must be a leader
-    /// with a valid lease, or a follower whose leader's node responds. A hibernating replica counts
-    /// as connected: it wakes up when that changes.
+    /// with a valid lease, or a follower whose leader's node responds. A replica that hibernates or
+    /// coalesces heartbeats counts as connected: it stops when that changes.
     pub fn is_connected(&self) -> bool {
-        if self.hibernation.is_hibernating() {
+        if self.hibernation.is_hibernating() || self.hibernation.is_coalescing() {
             return true;
         }
         if self.is_leader() {
@@ -522,9 +521,8 @@ impl Group {
     /// until its replica is destroyed.
     pub fn is_confirmed_leader(&self) -> bool {
         let Some(term) = self.leading_term() else { return false };
-        let since = clock::now().checked_sub(self.lease_duration.mul_f64(LEADER_CONFIRMATION_FACTOR));
-        self.hibernation.is_hibernating()
-            || since.is_some_and(|since| self.leadership.is_acknowledged_since(since, term))
+        let recently = self.leadership.lease_duration.mul_f64(LEADER_CONFIRMATION_FACTOR);
+        self.hibernation.is_hibernating() || self.leadership.is_acknowledged_within(recently, term)
     }
 
     /// Why the replica failed. None if it runs or was stopped.

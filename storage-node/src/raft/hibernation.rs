@@ -92,8 +92,14 @@ pub struct Hibernation {
     hibernating: AtomicBool,
     /// Whether the timers have not been started yet.
     deferred: AtomicBool,
-    /// Whether the replica woke up as the leader, and no follower has acknowledged it since.
-    woke_as_leader: AtomicBool,
+    /// Whether the timers are stopped although the replica is awake; see `raft::coalescing`.
+    coalescing: AtomicBool,
+    /// When the last append or heartbeat arrived.
+    heard_at: Mutex<Option<Instant>>,
+    /// The last term whose leader has announced a leadership transfer.
+    transferred_term: AtomicU64,
+    /// Whether this leader has paused its heartbeats since its last entry.
+    has_paused: AtomicBool,
     state: Mutex<Option<HibernationState>>,
 }
 
@@ -144,7 +150,7 @@ impl Hibernation {
         timing: Timing,
     ) -> Self {
         let idle = Mutex::new((0, clock::now()));
-        let (uses, hibernating, woke_as_leader) =
+        let (uses, hibernating, has_paused) =
             (AtomicU64::new(0), AtomicBool::new(false), AtomicBool::new(false));
         Self {
             group,
@@ -157,7 +163,10 @@ impl Hibernation {
             idle,
             hibernating,
             deferred: AtomicBool::new(false),
-            woke_as_leader,
+            coalescing: AtomicBool::new(false),
+            heard_at: Mutex::default(),
+            transferred_term: AtomicU64::new(0),
+            has_paused,
             state: Mutex::default(),
         }
     }
@@ -186,10 +195,41 @@ impl Hibernation {
         self.deferred.load(Ordering::SeqCst)
     }
 
-    /// Whether this replica woke up as the leader since the last call. Its followers must then
-    /// acknowledge a heartbeat before Raft accepts a write.
-    pub(super) fn take_woke_as_leader(&self) -> bool {
-        self.woke_as_leader.load(Ordering::SeqCst) && self.woke_as_leader.swap(false, Ordering::SeqCst)
+    /// Whether this leader has paused its heartbeats since the last call. It must then renew its lease before
+    /// Raft accepts a write.
+    pub(super) fn take_has_paused(&self) -> bool {
+        self.is_coalescing()
+            || self.has_paused.load(Ordering::SeqCst) && self.has_paused.swap(false, Ordering::SeqCst)
+    }
+
+    /// Counts a message of the leader, like a request.
+    fn record_append(&self) {
+        *self.heard_at.lock() = Some(clock::now());
+        self.touch();
+    }
+
+    /// Whether a message has arrived within this time, and the leader of this term has not given up its role.
+    pub(super) fn has_heard_within(&self, time: Duration, term: u64) -> bool {
+        self.transferred_term.load(Ordering::SeqCst) < term
+            && self.heard_at.lock().is_some_and(|at| at.elapsed() <= time)
+    }
+
+    /// Whether the replica is awake, but relies on the pings between the nodes instead of its timers.
+    pub fn is_coalescing(&self) -> bool {
+        self.coalescing.load(Ordering::SeqCst)
+    }
+
+    /// Stops or restarts the timers of an awake replica.
+    pub(super) fn set_coalescing(&self, coalescing: bool) {
+        if self.is_coalescing() == coalescing {
+            return;
+        }
+        let state = self.state.lock();
+        if state.is_none() && !self.is_deferred() {
+            self.has_paused.store(true, Ordering::SeqCst);
+            self.coalescing.store(coalescing, Ordering::SeqCst);
+            self.raft.runtime_config().tick(!coalescing);
+        }
     }
 
     /// Whether the replica hibernates.
@@ -201,7 +241,7 @@ impl Hibernation {
         let mut state = self.state.lock();
         if let Some(HibernationState { role, .. }) = state.take() {
             // Before the replica counts as awake.
-            self.woke_as_leader.store(matches!(role, Role::Leader { .. }), Ordering::SeqCst);
+            self.has_paused.store(matches!(role, Role::Leader { .. }), Ordering::SeqCst);
             self.hibernating.store(false, Ordering::SeqCst);
             self.enable_timers(true);
             tracing::trace!(partition = %self.group, replica = %self.replica, "awake");
@@ -218,6 +258,7 @@ impl Hibernation {
         let mut state = self.state.lock();
         *state = Some(HibernationState { since: clock::now(), role });
         self.hibernating.store(true, Ordering::SeqCst);
+        self.coalescing.store(false, Ordering::SeqCst);
         self.enable_timers(false);
         true
     }
@@ -272,7 +313,7 @@ impl Hibernation {
         let Some(HibernationState { since, role }) = &*state else { return Step::Hibernate };
         match role {
             Role::Follower { leader, process } => {
-                let is_gone = liveness.is_gone(*leader, *process, self.node_timeout());
+                let is_gone = liveness.is_gone(*leader, *process, self.timing.node_timeout());
                 if is_gone || since.elapsed() > RENEWAL_TIMEOUT { Step::Wake } else { Step::Wait }
             }
             Role::Leader { renewal_due, .. } if *renewal_due || since.elapsed() >= RENEWAL_INTERVAL => {
@@ -281,11 +322,6 @@ impl Hibernation {
             Role::Leader { unresponsive, .. } if unresponsive.iter().any(responds) => Step::CatchUp,
             Role::Leader { .. } => Step::Wait,
         }
-    }
-
-    /// How long a node may be silent: as long as an awake follower waits for its leader.
-    fn node_timeout(&self) -> Duration {
-        self.timing.election_timeout_max + self.timing.election_timeout_min
     }
 
     /// As the leader: has all followers hibernate whose node responds, then this replica. Returns false
@@ -331,7 +367,7 @@ impl Hibernation {
         for voter in membership.voter_ids().filter(|voter| *voter != self.replica.0) {
             let node = membership.get_node(&voter)?.node;
             let caught_up = replication.get(&voter).copied().flatten() == Some(last);
-            if self.peers.liveness().is_unresponsive(node, self.node_timeout()) {
+            if self.peers.liveness().is_unresponsive(node, self.timing.node_timeout()) {
                 unresponsive.push(node);
             } else if caught_up {
                 followers.push((voter, node));
@@ -374,16 +410,16 @@ impl Hibernation {
     fn alive(&self, node: NodeId) -> Option<Process> {
         // Registers the node if this one has never contacted it, so that it is pinged from now on.
         self.peers.peer(node);
-        self.peers.liveness().alive(node, self.node_timeout())
+        self.peers.liveness().alive(node, self.timing.node_timeout())
     }
 
     /// Whether vote requests are rejected: the leader sends no heartbeats because it hibernates,
-    /// but its node responds.
+    /// or few because it coalesces them, but its node responds.
     fn rejects_votes(&self) -> bool {
         match self.state.lock().as_ref().map(|hibernating| &hibernating.role) {
             Some(Role::Follower { leader, process }) => self.alive(*leader) == Some(*process),
             Some(Role::Leader { .. }) => true,
-            None => false,
+            None => self.is_coalescing(),
         }
     }
 

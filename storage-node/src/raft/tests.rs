@@ -5,6 +5,7 @@
 
 mod access;
 mod catching_up;
+mod coalescing;
 mod crash;
 mod hibernation;
 mod holding;

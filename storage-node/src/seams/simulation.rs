@@ -86,6 +86,11 @@ pub(crate) fn node_speed() -> Option<u64> {
     is_active().then(|| NODE_SPEED.get())
 }
 
+/// Brings about a condition at random that simulated nodes would not meet. Always false on a real node.
+pub(crate) fn happens_once_in(calls: u64) -> bool {
+    is_active() && runtime::random_between(1, calls) == 1
+}
+
 /// Whether a rule is enabled. Only a simulation can disable one.
 pub(crate) fn is_enabled(rule: Rule) -> bool {
     DISABLED_RULE.get() != Some(rule)

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use proto::v1::{BucketOperations, LoadSample};
-use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::Registry;
-use crate::config::processor_limit;
+use crate::config::processor_limit::usable_processors;
 use crate::seams::{clock, simulation};
 
 /// The unit of times in `/proc`.
@@ -87,13 +86,6 @@ fn milliseconds(time: Duration) -> u64 {
 fn machine() -> Option<u64> {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     Some(id.trim().parse::<uuid::Uuid>().ok()?.as_u64_pair().1)
-}
-
-/// The number of processors that this process can use at the same time.
-fn usable_processors() -> f64 {
-    let workers = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
-    let limit = processor_limit::of_this_process().map_or(f64::MAX, |limit_ms| limit_ms as f64 / 1_000.0);
-    limit.min(workers as f64)
 }
 
 /// The processor time of this process. Only available on Linux.

@@ -15,6 +15,11 @@ use crate::raft::raft_state_machine::AppliedState;
 use crate::raft::type_config::TypeConfig;
 use crate::seams::clock;
 
+/// A request waits for a quorum for this many times the lease.
+const QUORUM_TIMEOUT_FACTOR: u32 = 2;
+/// A heartbeat is triggered again after this time. Raft skips it if a recent message was acknowledged.
+const HEARTBEAT_RETRY_DELAY: Duration = Duration::from_millis(100);
+
 /// The state that decides about reads at the leader.
 pub(super) struct Leadership {
     pub(super) replica: ReplicaId,
@@ -22,8 +27,8 @@ pub(super) struct Leadership {
     pub(super) applied: Arc<AppliedState>,
     /// The acknowledgements of the followers.
     pub(super) lease: Arc<LeaderLease>,
-    /// How long a read waits for a quorum.
-    pub(super) timeout: Duration,
+    /// The time for which this replica votes for no other leader after an acknowledgement.
+    pub(super) lease_duration: Duration,
 }
 
 impl Leadership {
@@ -57,31 +62,37 @@ impl Leadership {
         self.lease.is_acknowledged_since(since, term, self.replica.0, membership.membership())
     }
 
-    /// Whether a quorum is still bound to this leader. `own_lease` is the time for which this
-    /// replica would be bound.
-    pub(super) fn is_lease_valid(&self, own_lease: Duration, term: u64) -> bool {
-        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
-        self.lease.is_valid(own_lease, term, self.replica.0, membership.membership())
+    /// Whether a quorum has acknowledged a message of this term that was sent within this time.
+    pub(super) fn is_acknowledged_within(&self, time: Duration, term: u64) -> bool {
+        clock::now().checked_sub(time).is_some_and(|since| self.is_acknowledged_since(since, term))
     }
 
-    /// Sends a heartbeat after hibernation and waits until a quorum acknowledges it. Raft accepts
-    /// writes only from a leader with a recent acknowledgement. Without one, Raft rejects the
-    /// write.
-    pub(super) async fn confirm_by_heartbeat(&self) {
-        let since = TypeConfig::now();
-        let is_alone = |metrics: &RaftMetrics<TypeConfig>| {
-            metrics.membership_config.voter_ids().all(|voter| voter == self.replica.0)
+    /// The current term, if the lease is valid.
+    pub(super) fn lease_term(&self) -> Option<u64> {
+        let term = self.serving_term().filter(|term| !self.lease.is_released(*term))?;
+        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        self.lease
+            .is_valid(self.lease_duration, term, self.replica.0, membership.membership())
+            .then_some(term)
+    }
+
+    /// Sends heartbeats after a pause, until a quarter of Raft's own lease is left. Raft rejects writes without it.
+    pub(super) async fn renew_lease(&self) {
+        let now = TypeConfig::now();
+        let is_renewed = |metrics: &RaftMetrics<TypeConfig>| {
+            metrics
+                .last_quorum_acked
+                .is_some_and(|sent| sent.into_inner() + self.lease_duration * 3 / 4 >= now)
+                || metrics.state != ServerState::Leader
+                || metrics.membership_config.voter_ids().all(|voter| voter == self.replica.0)
         };
-        let is_confirmed = |metrics: &RaftMetrics<TypeConfig>| {
-            let acknowledged = metrics.last_quorum_acked.is_some_and(|sent| sent.into_inner() >= since);
-            acknowledged || metrics.state != ServerState::Leader || is_alone(metrics)
-        };
-        if self.raft.trigger().heartbeat().await.is_ok() {
-            let _ = self
-                .raft
-                .wait(Some(self.timeout))
-                .metrics(is_confirmed, "a quorum acknowledges a heartbeat")
-                .await;
+        while !is_renewed(&self.raft.metrics().borrow_watched())
+            && TypeConfig::now() < now + self.lease_duration * QUORUM_TIMEOUT_FACTOR
+        {
+            if self.raft.trigger().heartbeat().await.is_err() {
+                return;
+            }
+            let _ = self.raft.wait(Some(HEARTBEAT_RETRY_DELAY)).metrics(is_renewed, "a renewed lease").await;
         }
     }
 
@@ -97,30 +108,30 @@ impl Leadership {
     }
 }
 
-/// Confirms with a quorum that this replica is still the leader. Only messages that are sent after
-/// this call count.
+/// Confirms with a quorum that this replica is still the leader. A valid lease does, or a message that is
+/// sent after this call.
 pub(super) async fn confirm(leadership: Arc<Leadership>) -> Result<(), GroupError> {
     let since = clock::now();
-    let deadline = since + leadership.timeout;
-    let mut heartbeat_sent = false;
+    let deadline = since + leadership.lease_duration * QUORUM_TIMEOUT_FACTOR;
+    let mut next_heartbeat = since;
     loop {
         let acknowledgement = leadership.lease.next_acknowledgement();
         if leadership.leading_term().is_none() {
             return Err(leadership.not_leader_error());
         }
         if let Some(term) = leadership.serving_term() {
-            if leadership.is_acknowledged_since(since, term) {
+            if leadership.is_acknowledged_since(since, term) || leadership.lease_term() == Some(term) {
                 return Ok(());
             }
-            if !heartbeat_sent {
-                heartbeat_sent = true;
+            if clock::now() >= next_heartbeat {
+                next_heartbeat = clock::now() + HEARTBEAT_RETRY_DELAY;
                 leadership.raft.trigger().heartbeat().await.map_err(|_| GroupError::Unavailable)?;
             }
         }
         // A leader that still has to apply the first entry of its term gets there without an
         // acknowledgement.
-        let delay = Duration::from_millis(if heartbeat_sent { 100 } else { 5 });
-        let _ = tokio::time::timeout_at(deadline.min(clock::now() + delay), acknowledgement).await;
+        let next_check = next_heartbeat.max(clock::now() + Duration::from_millis(5));
+        let _ = tokio::time::timeout_at(deadline.min(next_check), acknowledgement).await;
         if clock::now() >= deadline {
             return Err(GroupError::Unavailable);
         }

@@ -61,6 +61,8 @@ impl Group {
         retain: bool,
         expected_membership: Option<LogId>,
     ) -> Result<(), GroupError> {
+        self.hibernation.touch();
+        self.leadership.renew_lease().await;
         let still = expected_membership
             .map(|id| Precondition::LastMembershipLogId { last_membership_log_id: Some(id) });
         let changed = self.raft.change_membership_if(change, retain, still).await;

@@ -1,6 +1,7 @@
 //! The endpoint of a replica that may hibernate and has a minimum log index.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -67,7 +68,7 @@ impl<E: Endpoint> Endpoint for HibernationEndpoint<E> {
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, String>> {
         let hibernation = Arc::clone(&self.hibernation);
         let results = self.min_index.append_stream(&self.inner, input);
-        results.inspect(move |_| hibernation.touch()).boxed()
+        results.inspect(move |_| hibernation.record_append()).boxed()
     }
 
     async fn append(
@@ -78,7 +79,7 @@ impl<E: Endpoint> Endpoint for HibernationEndpoint<E> {
             Ok(()) => self.inner.append(request).await,
             Err(rejection) => Err(rejection),
         };
-        self.hibernation.touch();
+        self.hibernation.record_append();
         result
     }
 
@@ -100,6 +101,8 @@ impl<E: Endpoint> Endpoint for HibernationEndpoint<E> {
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<TransferLeaderResponse<TypeConfig>, String> {
+        // If the transfer fails, the followers must elect a leader without further delay.
+        self.hibernation.transferred_term.fetch_max(request.from_leader().leader_id().term, Ordering::SeqCst);
         self.hibernation.touch();
         self.inner.transfer_leader(request).await
     }

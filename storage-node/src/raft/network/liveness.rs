@@ -4,11 +4,11 @@
 //!
 //! A hibernating group sends no heartbeats, so its followers rely on these pings. The leader keeps
 //! its role as long as its node responds, with the same process as when the group started to
-//! hibernate.
+//! hibernate. Followers also rely on them while a node coalesces its heartbeats.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -33,6 +33,7 @@ pub struct Process(u64);
 #[derive(Debug)]
 pub struct Liveness {
     process: u64,
+    coalesces_heartbeats: AtomicBool,
     nodes: Mutex<HashMap<NodeId, NodeLiveness>>,
     /// The number of nodes whose disk is nearly full. It is read before each write and is usually
     /// 0.
@@ -50,6 +51,8 @@ struct NodeLiveness {
     ping_in_flight: bool,
     /// Whether the disk is nearly full, by the response to the latest ping. False without one.
     disk_nearly_full: bool,
+    /// Since when its process is known to coalesce heartbeats.
+    coalescing_since: Option<Instant>,
     /// The durations of the last pings, the newest first.
     round_trips: [Option<Duration>; ROUND_TRIP_SAMPLES],
 }
@@ -58,6 +61,7 @@ impl Default for Liveness {
     fn default() -> Self {
         Self {
             process: runtime::random_u64(),
+            coalesces_heartbeats: AtomicBool::new(false),
             nodes: Mutex::default(),
             nearly_full: AtomicUsize::new(0),
             recoveries: watch::Sender::default(),
@@ -68,7 +72,20 @@ impl Default for Liveness {
 impl Liveness {
     /// The response of this process to a ping.
     pub fn pong(&self, disk_nearly_full: bool) -> Pong {
-        Pong { process: self.process, disk_nearly_full }
+        let coalesces_heartbeats = self.coalesces_heartbeats.load(Ordering::Relaxed);
+        Pong { process: self.process, disk_nearly_full, coalesces_heartbeats }
+    }
+
+    /// Tells the other nodes whether this one coalesces its heartbeats.
+    pub fn announce_coalescing(&self, coalesces: bool) {
+        self.coalesces_heartbeats.store(coalesces, Ordering::Relaxed);
+    }
+
+    /// Since when the process of a node is known to coalesce heartbeats. None if it does not, or is unresponsive
+    /// for longer than this.
+    pub fn coalescing_since(&self, node: NodeId, silent_for: Duration) -> Option<Instant> {
+        let since = self.nodes.lock().get(&node)?.coalescing_since;
+        since.filter(|_| !self.is_unresponsive(node, silent_for))
     }
 
     /// Finds a node whose disk is nearly full. Nodes that do not respond are ignored.
@@ -150,6 +167,9 @@ impl Liveness {
         let had_failed = std::mem::replace(&mut seen.ping_failed, answer.is_none());
         seen.disk_nearly_full = answer.is_some_and(|pong| pong.disk_nearly_full);
         if let Some(pong) = answer {
+            let is_same = seen.last_response.is_some_and(|(_, process)| process == pong.process);
+            let since = seen.coalescing_since.filter(|_| is_same).unwrap_or_else(clock::now);
+            seen.coalescing_since = pong.coalesces_heartbeats.then_some(since);
             seen.last_response = Some((sent, pong.process));
             seen.round_trips.rotate_right(1);
             seen.round_trips[0] = Some(sent.elapsed());
@@ -210,7 +230,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn pong(process: u64) -> Pong {
-        Pong { process, disk_nearly_full: false }
+        Pong { process, ..Pong::default() }
     }
 
     #[tokio::test]
@@ -267,6 +287,18 @@ mod tests {
         assert!(!liveness.is_gone(node, Process(8), SECOND));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn coalescing_starts_again_with_each_process() {
+        let (liveness, node, start) = (Liveness::default(), NodeId(Uuid::from_u128(1)), clock::now());
+        for (process, coalesces_heartbeats, since) in
+            [(7, true, Some(0)), (7, true, Some(0)), (8, true, Some(2)), (8, false, None)]
+        {
+            liveness.record_pong(node, clock::now(), Some(Pong { coalesces_heartbeats, ..pong(process) }));
+            assert_eq!(liveness.coalescing_since(node, SECOND), since.map(|since| start + SECOND * since));
+            tokio::time::sleep(SECOND).await;
+        }
+    }
+
     #[tokio::test]
     async fn a_peer_gets_one_ping_at_a_time() {
         let (liveness, node) = (Liveness::default(), NodeId(Uuid::from_u128(1)));
@@ -282,7 +314,7 @@ mod tests {
             (Liveness::default(), NodeId(Uuid::from_u128(1)), NodeId(Uuid::from_u128(2)));
         let find_full = || liveness.nearly_full(|| vec![other, full]);
         let respond = |node, disk_nearly_full| {
-            liveness.record_pong(node, clock::now(), Some(Pong { process: 7, disk_nearly_full }));
+            liveness.record_pong(node, clock::now(), Some(Pong { disk_nearly_full, ..pong(7) }));
         };
         assert_eq!(find_full(), None);
         respond(full, true);

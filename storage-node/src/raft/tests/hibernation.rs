@@ -16,14 +16,14 @@ use crate::raft::type_config::{TypeConfig, Vote, log_id_of};
 use crate::seams::{clock, threads};
 
 /// Three replicas whose nodes ping each other.
-struct ThreeReplicas {
+pub(super) struct ThreeReplicas {
     book: Arc<TestAddressBook>,
-    sites: Vec<ReplicaNode>,
+    pub(super) sites: Vec<ReplicaNode>,
     _watching: JoinSet<()>,
 }
 
 impl ThreeReplicas {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let book = Arc::new(TestAddressBook::default());
         let (mut sites, mut watching) = (Vec::new(), JoinSet::new());
         for number in 1..=3 {
@@ -36,7 +36,7 @@ impl ThreeReplicas {
     }
 
     /// Makes a node unreachable for the others, and waits until they notice. Returns its address.
-    async fn disconnect(&self, site: usize) -> String {
+    pub(super) async fn disconnect(&self, site: usize) -> String {
         let id = self.sites[site].node.id;
         let address = self.book.0.lock().remove(&id).unwrap();
         let others = || self.sites.iter().filter(move |site| site.node.id != id);
@@ -91,7 +91,7 @@ fn awake(site: &ReplicaNode) -> bool {
     !site.group.hibernation().is_hibernating()
 }
 
-fn vote_request(candidate: &ReplicaNode) -> VoteRequest<TypeConfig> {
+pub(super) fn vote_request(candidate: &ReplicaNode) -> VoteRequest<TypeConfig> {
     let last = candidate.group.applied().progress().applied.map(log_id_of);
     VoteRequest::new(Vote::new(99, candidate.number), last)
 }

@@ -1,0 +1,76 @@
+//! Coalesced heartbeats: a busy node lets its pings stand in for most heartbeats of its leaders.
+//!
+//! The timers and heartbeats of 1,200 awake replicas use a whole processor. Without processor time, heartbeats
+//! are late, followers elect other leaders, and those are balanced again later. So a node with too many awake
+//! replicas, or in an overload, announces in its responses to pings that it coalesces heartbeats.
+//!
+//! - Its leaders stop their timers, and send a heartbeat once per second. Those that serve reads keep their lease.
+//!   The others renew it before the next write.
+//! - Their followers stop their timers too, as long as that node responds and messages of the leader arrive.
+//! - Both reject vote requests meanwhile.
+//!
+//! Safety does not depend on this module: such a replica behaves like one with a slow clock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Groups;
+use super::network::peers::Peers;
+use crate::seams::{clock, simulation};
+
+/// The timers and heartbeats of this many awake replicas use about a fifth of a processor.
+const AWAKE_REPLICAS_PER_PROCESSOR: f64 = 256.0;
+/// A node counts as busy for this long. Coalescing itself may end an overload.
+const MIN_BUSY_TIME: Duration = Duration::from_secs(10);
+/// A simulated node becomes busy at one of this many checks.
+const SIMULATED_CHECKS_PER_OVERLOAD: u64 = 200;
+
+/// The time in which the leaders of a node coalesce heartbeats. The node announces it earlier and for longer, so
+/// that no follower expects heartbeats which are not sent.
+#[derive(Debug, Default)]
+struct BusyPeriod(Option<(Instant, Instant)>);
+
+impl BusyPeriod {
+    /// Returns whether coalescing is announced, and whether leaders may rely on that.
+    fn update(&mut self, is_busy: bool, now: Instant, margin: Duration) -> (bool, bool) {
+        self.0.take_if(|(_, end)| now >= *end + margin);
+        if is_busy {
+            self.0.get_or_insert((now + margin, now)).1 = now + margin + MIN_BUSY_TIME;
+        }
+        (self.0.is_some(), self.0.is_some_and(|(start, end)| (start..end).contains(&now)))
+    }
+}
+
+/// Checks all awake replicas once per heartbeat interval. Runs until it is dropped.
+pub async fn run(groups: Arc<Groups>, peers: Arc<Peers>, processors: f64) {
+    let (timing, mut period) = (groups.timing(), BusyPeriod::default());
+    loop {
+        tokio::time::sleep(timing.heartbeat_interval).await;
+        let awake = groups.matching(|group| !group.hibernation().is_hibernating());
+        let is_busy = awake.len() as f64 > processors * AWAKE_REPLICAS_PER_PROCESSOR
+            || peers.entry_slots.is_overloaded()
+            || simulation::happens_once_in(SIMULATED_CHECKS_PER_OVERLOAD);
+        let (is_announced, may_coalesce) = period.update(is_busy, clock::now(), timing.node_timeout());
+        peers.liveness().announce_coalescing(is_announced);
+        for group in awake {
+            group.coalesce_heartbeats(may_coalesce, timing).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn coalescing_is_announced_before_it_starts_and_until_after_it_ends() {
+        let (mut period, start, second) = (BusyPeriod::default(), clock::now(), Duration::from_secs(1));
+        let checks =
+            [(0, false), (1, true), (2, false), (3, true), (13, false), (14, false), (15, false), (16, true)];
+        let states = checks.map(|(time, is_busy)| period.update(is_busy, start + second * time, second));
+        let (off, announced, on) = ((false, false), (true, false), (true, true));
+        assert_eq!(states, [off, announced, on, on, on, announced, off, announced]);
+    }
+}
