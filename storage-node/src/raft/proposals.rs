@@ -79,7 +79,7 @@ pub struct Proposals {
     queue: Mutex<Queue>,
     /// Commands have arrived, or a hold has changed.
     arrived: Notify,
-    /// The queued commands fill an entry.
+    /// The queued commands may fill an entry.
     filled: Notify,
     /// An entry has its result.
     completed: Notify,
@@ -165,7 +165,7 @@ impl Proposals {
             reply: PendingReply { reply, queued_at: clock::now(), _reservation: reservation },
         });
         queue.bytes += bytes;
-        let is_full = queue.bytes >= MAX_ENTRY_BYTES;
+        let is_full = queue.bytes >= proposer::LIMITS_WITH_NEIGHBOUR.entry_bytes;
         drop(queue);
         self.arrived.notify_one();
         if is_full {

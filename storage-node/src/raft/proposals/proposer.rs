@@ -27,7 +27,8 @@ const OVERDUE_AFTER: Duration = Duration::from_millis(500);
 /// A table that has the node to itself keeps the disks and the network busy.
 const LIMITS_ALONE: Limits = Limits { entry_bytes: MAX_ENTRY_BYTES, in_flight_bytes: 2 * MAX_ENTRY_BYTES };
 /// The writes of other tables wait behind these bytes: in the peer connections, the logs and the state machines.
-const LIMITS_WITH_NEIGHBOUR: Limits = Limits { entry_bytes: 256 << 10, in_flight_bytes: 128 << 10 };
+pub(super) const LIMITS_WITH_NEIGHBOUR: Limits =
+    Limits { entry_bytes: 512 << 10, in_flight_bytes: 256 << 10 };
 /// Further bytes in flight fill a network of this speed during its round trip.
 const NETWORK_BYTES_PER_MICROSECOND: usize = 256;
 /// How often the round trip is looked up.
@@ -37,8 +38,8 @@ const ROUND_TRIP_INTERVAL: Duration = Duration::from_millis(200);
 type Turn = (Option<Lease<TableId>>, Lease<()>);
 
 #[derive(Debug, Clone, Copy)]
-struct Limits {
-    entry_bytes: usize,
+pub(super) struct Limits {
+    pub entry_bytes: usize,
     /// A further large entry is proposed while less than this is in flight, for each thread of this node.
     in_flight_bytes: usize,
 }
