@@ -3,8 +3,10 @@
 use std::future::ready;
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
@@ -14,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
+use tokio::time::Sleep;
 
 use super::requests::Inbox;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation};
@@ -24,6 +27,9 @@ const TURN_BYTES: usize = 64 << 10;
 /// It also lets them run after this many new ones.
 /// Ten bytes can open a call, which takes kilobytes even if it is refused.
 const TURN_CALLS: usize = 32;
+/// After an overloaded node has rejected a call, the next ones are read after this time. They then share the
+/// system calls, which are most of the cost of a rejection.
+const OVERLOAD_PAUSE: Duration = Duration::from_millis(50);
 /// How far a read goes past the current frame if the client has not authenticated, or memory is scarce. The
 /// HTTP/2 library opens all calls in a read before it passes on the first.
 const CAUTIOUS_READ_BYTES: usize = 256;
@@ -42,6 +48,8 @@ pub struct GrpcConnection {
     pub memory: ConnectionMemory,
     /// Notified when a large request must wait for its turn.
     pub(super) has_waiting_request: Arc<Notify>,
+    /// Whether a call was rejected because of an overload, since the last pause.
+    has_rejected: Arc<AtomicBool>,
     inboxes: Arc<Mutex<Vec<Weak<Mutex<Inbox>>>>>,
 }
 
@@ -54,6 +62,7 @@ pub struct AdmittedStream {
     frames: Frames,
     turn: Turn,
     tables: MemoryReservation,
+    pause: Option<Pin<Box<Sleep>>>,
 }
 
 /// What a connection has done since it last let its calls run.
@@ -101,7 +110,17 @@ impl GrpcConnection {
     }
 
     fn new(memory: ConnectionMemory) -> Self {
-        Self { memory, has_waiting_request: Arc::default(), inboxes: Arc::default() }
+        Self {
+            memory,
+            has_waiting_request: Arc::default(),
+            has_rejected: Arc::default(),
+            inboxes: Arc::default(),
+        }
+    }
+
+    /// Makes the connection pause once it has read all that has arrived.
+    pub(super) fn record_rejection(&self) {
+        self.has_rejected.store(true, Ordering::Relaxed);
     }
 
     /// A smaller window may leave a stream without room for data. h2 checks that only when data is acknowledged.
@@ -146,6 +165,7 @@ pub fn limit_connections(
                 frames,
                 turn: Turn::default(),
                 tables,
+                pause: None,
             })
         };
         ready(accepted.map(admit).transpose())
@@ -201,14 +221,22 @@ impl AsyncRead for AdmittedStream {
         if this.turn.bytes >= TURN_BYTES || this.turn.calls >= TURN_CALLS {
             ready!(this.poll_next_turn(context))?;
         }
+        if let Some(pause) = &mut this.pause {
+            ready!(pause.as_mut().poll(context));
+            this.pause = None;
+        }
         let before = into.filled().len();
         let is_scarce = this.all.reserved_bytes() > this.all.max_bytes() / 2;
-        if is_scarce || this.connection.memory.client().is_unauthenticated() {
+        let polled = if is_scarce || this.connection.memory.client().is_unauthenticated() {
             let limit = this.frames.missing + CAUTIOUS_READ_BYTES;
-            ready!(Pin::new(&mut (&mut this.stream).take(limit as u64)).poll_read(context, into))?;
+            Pin::new(&mut (&mut this.stream).take(limit as u64)).poll_read(context, into)
         } else {
-            ready!(Pin::new(&mut this.stream).poll_read(context, into))?;
+            Pin::new(&mut this.stream).poll_read(context, into)
+        };
+        if polled.is_pending() && this.connection.has_rejected.swap(false, Ordering::Relaxed) {
+            this.pause = Some(Box::pin(tokio::time::sleep(OVERLOAD_PAUSE)));
         }
+        ready!(polled)?;
         let read = into.filled().get(before..).unwrap_or_default();
         this.turn.bytes += read.len();
         this.turn.calls += this.frames.count_calls(read);

@@ -36,9 +36,6 @@ const HEALTH: &str = "/grpc.health.v1.Health/";
 
 /// The memory of a call without its messages: its task and its state in the HTTP/2 library.
 const CALL_BYTES: usize = 6 << 10;
-/// An overloaded node rejects further calls of a connection with this many reservations, about three for each call.
-/// Clients with few calls in flight are still served.
-const MAX_RESERVATIONS_IN_OVERLOAD: usize = 48;
 /// The memory of a header without its text.
 const HEADER_BYTES: usize = 128;
 /// The buffers of tonic's decoder and encoder.
@@ -131,12 +128,6 @@ impl Service<Request<Body>> for GatedRoutes {
         let (mut parts, body) = request.into_parts();
         let body = (body, parts.extensions.remove());
         let (connection, path) = (parts.extensions.get().unwrap_or(&gate.shared), parts.uri.path());
-        if connection.memory.reservations() > MAX_RESERVATIONS_IN_OVERLOAD
-            && path.starts_with(KV)
-            && let Ok(Err(overloaded)) = gate.operations.member().map(|member| member.router.check_overload())
-        {
-            return async { Ok(status(overloaded).into_http()) }.boxed();
-        }
         let headers =
             parts.headers.iter().map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len());
         let memory = match connection.memory.reserve(CALL_BYTES + path.len() + headers.sum::<usize>()) {
@@ -162,7 +153,17 @@ impl Service<Request<Body>> for GatedRoutes {
     }
 }
 
+/// Whether a call is for keys and ends by itself, unlike a watch or a pipeline.
+pub fn is_short_call(path: &str) -> bool {
+    path.strip_prefix(KV).is_some_and(|method| !matches!(method, "Stream" | "Watch"))
+}
+
 impl GatedRoutes {
+    /// Fails while the node is overloaded.
+    pub fn check_overload(&self) -> Result<(), Failure> {
+        self.0.0.operations.member().map_or(Ok(()), |member| member.router.check_overload())
+    }
+
     async fn serve(
         self,
         mut parts: Parts,

@@ -7,18 +7,20 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::HttpBody;
 use axum::http::{Request, Response};
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, Reason, RecvStream};
 use http_body_util::BodyExt as _;
 use hyper::body::Frame;
 use parking_lot::Mutex;
+use proto::v1::Failure;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -26,9 +28,9 @@ use tonic::body::Body;
 use tower::ServiceExt as _;
 
 use super::connection::{AdmittedStream, GrpcConnection};
-use super::gate::GatedRoutes;
+use super::gate::{GatedRoutes, is_short_call};
 use super::requests::CallFlow;
-use super::{KEEPALIVE_INTERVAL, MAX_STREAMS, STREAM_WINDOW_BYTES};
+use super::{KEEPALIVE_INTERVAL, MAX_STREAMS, STREAM_WINDOW_BYTES, status};
 use crate::connections::ACCEPT_RETRY_DELAY;
 
 /// The window of each stream while requests wait.
@@ -36,6 +38,11 @@ const SMALL_WINDOW_BYTES: u32 = 32 << 10;
 /// Unread data of some calls must never stop the others. It counts towards the memory limit instead.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 const MAX_HEADER_BYTES: u32 = 16 << 10;
+/// An overloaded node rejects further calls of a connection. Clients with few calls in flight are still served.
+const MAX_CALLS_IN_OVERLOAD: usize = 16;
+/// The memory of a rejected call whose data has not arrived, and how long the node waits for that.
+const DISCARD_BYTES: usize = 2 << 10;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Serves connections until `stop`, and then until their calls have ended.
@@ -79,14 +86,24 @@ async fn serve_connection(
     let mut connection = stop.run_until_cancelled(handshake).await?.ok()?;
     let (pings, connection) = (connection.ping_pong()?, Mutex::new(connection));
     let (mut stopped, mut is_stopping) = (pin!(stop.cancelled()), false);
+    let mut short_calls = ShortCalls::default();
     let calls = poll_fn(|context| {
         let mut connection = connection.lock();
         if !is_stopping && stopped.as_mut().poll(context).is_ready() {
             is_stopping = true;
             connection.graceful_shutdown();
         }
-        while let Some(Ok((request, respond))) = ready!(connection.poll_accept(context)) {
-            tokio::spawn(serve_call(routes.clone(), with_body(request, &shared), respond));
+        while let Some(Ok((request, mut respond))) = ready!(connection.poll_accept(context)) {
+            match short_calls.admit(request.uri().path(), || routes.check_overload()) {
+                Ok(counted) => {
+                    tokio::spawn(serve_call(routes.clone(), with_body(request, &shared), respond, counted));
+                }
+                Err(rejection) => {
+                    shared.record_rejection();
+                    let _ = respond.send_response(rejection.clone(), true);
+                    discard(request.into_body(), &shared);
+                }
+            }
         }
         Poll::Ready(())
     });
@@ -95,6 +112,45 @@ async fn serve_connection(
         biased;
         () = calls => None,
         ended = adapt_windows(&shared, pings, set_window) => ended,
+    }
+}
+
+/// The calls of a connection that an overloaded node limits.
+#[derive(Default)]
+struct ShortCalls {
+    /// Each call in flight has a clone.
+    count: Arc<()>,
+    /// A rejection must be cheap. HTTP/2 compresses headers that are repeated.
+    rejection: Option<Response<()>>,
+}
+
+impl ShortCalls {
+    /// Returns what a call holds until it ends, or the response that rejects it.
+    fn admit(
+        &mut self,
+        path: &str,
+        check_overload: impl FnOnce() -> Result<(), Failure>,
+    ) -> Result<Option<Arc<()>>, &Response<()>> {
+        if !is_short_call(path) {
+            return Ok(None);
+        }
+        if Arc::strong_count(&self.count) > MAX_CALLS_IN_OVERLOAD
+            && let Err(overloaded) = check_overload()
+        {
+            return Err(self.rejection.get_or_insert_with(|| status(overloaded).into_http()));
+        }
+        Ok(Some(Arc::clone(&self.count)))
+    }
+}
+
+/// Drops the data of a rejected call. Data for a stream that was reset is an error to h2, and it closes a
+/// connection with many errors.
+fn discard(mut body: RecvStream, connection: &GrpcConnection) {
+    let mut ended = Box::pin(async move { while let Some(Ok(_)) = body.data().await {} });
+    if ended.as_mut().now_or_never().is_none()
+        && let Ok(memory) = connection.memory.reserve(DISCARD_BYTES)
+    {
+        tokio::spawn(tokio::time::timeout(DISCARD_TIMEOUT, ended).map(|_| drop(memory)));
     }
 }
 
@@ -137,6 +193,7 @@ async fn serve_call(
     routes: GatedRoutes,
     request: Request<Body>,
     mut respond: SendResponse<Bytes>,
+    _counted: Option<Arc<()>>,
 ) -> Option<()> {
     let (parts, mut body) = tokio::select! {
         biased;
@@ -183,5 +240,28 @@ impl HttpBody for RequestBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         self.0.poll_data(context).map(|data| Some(data?.map(Frame::data).map_err(Status::from)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::failure;
+
+    use super::*;
+
+    #[test]
+    fn an_overloaded_node_limits_the_short_calls_of_a_connection() {
+        let (mut calls, overloaded) =
+            (ShortCalls::default(), || Err(failure::retry_after("overloaded", 1_000)));
+        let [put, watch] = ["/trilith.v1.KV/Put", "/trilith.v1.KV/Watch"];
+        let _watches: Vec<_> = (0..100).map(|_| calls.admit(watch, overloaded).unwrap()).collect();
+        let mut puts: Vec<_> = (0..100).map_while(|_| calls.admit(put, overloaded).ok()).collect();
+        assert_eq!(puts.len(), MAX_CALLS_IN_OVERLOAD);
+        let rejection = Status::from_header_map(calls.admit(put, overloaded).unwrap_err().headers()).unwrap();
+        assert_eq!(Err(Failure::from_status(&rejection)), overloaded());
+        assert!(calls.admit("/trilith.v1.Admin/Status", overloaded).is_ok());
+        assert!(calls.admit(put, || Ok(())).is_ok(), "there is no limit without an overload");
+        puts.pop();
+        assert!(calls.admit(put, overloaded).is_ok());
     }
 }
