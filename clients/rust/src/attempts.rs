@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::retry::{self, AttemptFailure, AttemptHistory, Decision, Delay, Effect};
 use crate::route::Address;
 use crate::sequence::Ticket;
+use crate::throttle::overload_delay;
 
 /// A write is not retried after this time. Nodes store responses for ten minutes by their own
 /// clocks, and the difference allows for clock skew.
@@ -54,7 +55,7 @@ pub(crate) struct Attempts {
     /// The leader that the last response named.
     redirect: Option<Address>,
     /// Whether the node of the last attempt asked for a pause, because it cannot reach the leader
-    /// or is overloaded. Another node may be able to help.
+    /// or its queue is full. Another node may be able to help.
     busy: bool,
 }
 
@@ -175,9 +176,32 @@ impl Attempts {
             }
             Some(Detail::WrongEpoch(update)) => self.core.learn_entries(update),
             Some(Detail::UnknownTable(_)) if self.core.options.watch_map => self.core.refresh_map().await,
-            Some(Detail::RetryAfter(_)) => self.busy = true,
+            // Another node would forward the call, which costs both of them more.
+            Some(Detail::RetryAfter(_)) => self.busy = overload_delay(failure).is_none(),
             _ => {}
         }
+    }
+
+    /// Makes an attempt, unless it is for a key on an overloaded node that has enough calls of this client.
+    async fn throttled<A, F, Fut>(
+        &self,
+        attempt: Attempt,
+        send: &F,
+    ) -> Result<Result<A, AttemptFailure>, Error>
+    where
+        F: Fn(Attempt) -> Fut,
+        Fut: Future<Output = Result<Response<A>, Status>>,
+    {
+        let throttle = self.core.channels.throttle(&attempt.address)?;
+        let _in_flight = match matches!(self.target, Target::Key { .. }).then(|| throttle.admit()) {
+            Some(Err(rejection)) => return Ok(Err(AttemptFailure::Rejected(rejection))),
+            admitted => admitted,
+        };
+        let result = attempt_once(attempt, send).await;
+        if let Err(AttemptFailure::Rejected(failure)) = &result {
+            throttle.record(failure);
+        }
+        Ok(result)
     }
 
     /// Records that the node of the last attempt responded.
@@ -196,7 +220,7 @@ where
 {
     loop {
         let attempt = attempts.next()?;
-        match attempt_once(attempt, &send).await {
+        match attempts.throttled(attempt, &send).await? {
             Ok(response) => {
                 attempts.succeeded();
                 return Ok(response);

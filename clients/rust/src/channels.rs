@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::options::{Connect, Credentials, Options, Tls};
 use crate::probe::{self, ProbeError};
 use crate::route::Address;
+use crate::throttle::Throttle;
 use crate::tls;
 
 /// The maximum size of a message in both directions: a batch of 16 MiB and its overhead.
@@ -68,6 +69,7 @@ struct Node {
     channels: Vec<Channel>,
     next: AtomicUsize,
     suspicion: RwLock<Option<Suspicion>>,
+    throttle: Arc<Throttle>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -96,6 +98,11 @@ impl Channels {
         let index = node.next.fetch_add(1, Ordering::Relaxed) % node.channels.len().max(1);
         let channel = node.channels.get(index).cloned().ok_or_else(|| bad(address, &"no connection"))?;
         Ok(InterceptedService::new(channel, self.authorization.clone()))
+    }
+
+    /// The limit on the calls to a node.
+    pub(crate) fn throttle(&self, address: &Address) -> Result<Arc<Throttle>, Error> {
+        Ok(Arc::clone(&self.node(address)?.throttle))
     }
 
     /// Opens a connection now, to check whether a node listens at the address.
@@ -154,7 +161,12 @@ impl Channels {
         let mut nodes = self.nodes.write();
         let node = nodes.entry(Arc::clone(address)).or_insert_with(|| {
             let channels = (0..self.per_node).map(|_| self.open(address, &endpoint)).collect();
-            Arc::new(Node { channels, next: AtomicUsize::new(0), suspicion: RwLock::default() })
+            Arc::new(Node {
+                channels,
+                next: AtomicUsize::new(0),
+                suspicion: RwLock::default(),
+                throttle: Arc::default(),
+            })
         });
         Ok(Arc::clone(node))
     }

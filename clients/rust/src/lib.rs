@@ -53,6 +53,7 @@ mod scan;
 pub mod secret;
 mod sequence;
 mod table;
+mod throttle;
 mod tls;
 mod txn;
 mod watch;

@@ -1,0 +1,73 @@
+//! Limits the calls to an overloaded node.
+//!
+//! A rejection costs a node about a tenth of a write. So a tenfold overload would leave it no time for anything
+//! else. After a rejection, the client repeats it for further calls, without sending them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use proto::v1::Failure;
+use proto::v1::error_detail::Detail;
+use tokio::time::Instant;
+use tonic::Code;
+
+/// A node that is unavailable for at least this long is overloaded.
+const MIN_OVERLOAD_DELAY: Duration = Duration::from_secs(1);
+/// The node still gets this many calls at a time. It accepts twice as many.
+const MAX_CALLS_IN_OVERLOAD: usize = 8;
+
+/// The calls for keys that are in flight to one node.
+#[derive(Debug, Default)]
+pub(crate) struct Throttle {
+    /// Each call has a clone.
+    calls: Arc<()>,
+    /// The last rejection, and the end of its retry delay.
+    rejection: RwLock<Option<(Failure, Instant)>>,
+}
+
+impl Throttle {
+    /// Returns what a call holds while it is in flight, or the node's last rejection.
+    pub(crate) fn admit(&self) -> Result<Arc<()>, Failure> {
+        if Arc::strong_count(&self.calls) > MAX_CALLS_IN_OVERLOAD
+            && let Some((rejection, until)) = &*self.rejection.read()
+            && Instant::now() < *until
+        {
+            return Err(rejection.clone());
+        }
+        Ok(Arc::clone(&self.calls))
+    }
+
+    /// Records a failure that the node has sent.
+    pub(crate) fn record(&self, failure: &Failure) {
+        if let Some(until) = overload_delay(failure).and_then(|delay| Instant::now().checked_add(delay)) {
+            *self.rejection.write() = Some((failure.clone(), until));
+        }
+    }
+}
+
+/// The retry delay, if a failure says that its node is overloaded.
+pub(crate) fn overload_delay(failure: &Failure) -> Option<Duration> {
+    let Some(Detail::RetryAfter(after)) = failure.reason() else { return None };
+    let delay = Duration::from_millis(after.milliseconds);
+    (Code::from(failure.code) == Code::Unavailable && delay >= MIN_OVERLOAD_DELAY).then_some(delay)
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::failure;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn few_calls_are_sent_during_the_retry_delay_of_an_overload() {
+        let throttle = Throttle::default();
+        let admitted = || (0..100).map_while(|_| throttle.admit().ok()).collect::<Vec<_>>().len();
+        throttle.record(&failure::write_queue_full());
+        assert_eq!(admitted(), 100);
+        throttle.record(&failure::retry_after("overloaded", 1_000));
+        assert_eq!([admitted(), admitted()], [MAX_CALLS_IN_OVERLOAD; 2]);
+        tokio::time::sleep(MIN_OVERLOAD_DELAY).await;
+        assert_eq!(admitted(), 100);
+    }
+}
