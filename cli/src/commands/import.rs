@@ -18,12 +18,12 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
-use trilith_client::{Client, Condition};
+use trilith_client::Condition;
 
 use self::checkpoint::Checkpoint;
 use self::dispatcher::{Dispatcher, ImportOptions};
 use self::tracker::Tracker;
-use self::worker::Worker;
+use self::worker::{CHUNK_ITEMS, Worker};
 use crate::arguments::Global;
 use crate::exit::Exit;
 use crate::interrupt::Interrupt;
@@ -136,14 +136,19 @@ impl SourceFile {
 impl Import {
     /// Imports the file.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
+        let mut source = self.open(&global.table)?;
+        let client = global.connect_with_map_watch().await?;
+        let request = DescribeTableRequest { name: global.table.clone(), ..DescribeTableRequest::default() };
+        let described = client.admin().describe_table(request).await?;
+        let workers = worker_count(described.partitions.len());
+        let max_rate =
+            described.table.and_then(|table| table.settings).map_or(0, |settings| settings.max_rate);
         let options = ImportOptions {
             condition: self.if_absent.then_some(Condition::Absent),
             skip_bad: self.skip_bad,
             from_line: self.from_line.unwrap_or(0),
+            chunk_items: chunk_items(max_rate, workers),
         };
-        let mut source = self.open(&global.table)?;
-        let client = global.connect_with_map_watch().await?;
-        let workers = worker_count(&client, &global.table).await?;
         let interrupt = Interrupt::listen()?;
         let tracker = Arc::new(Tracker::new(source.kind, source.from));
         let stop = watch::Sender::new(false);
@@ -195,12 +200,16 @@ impl Import {
 }
 
 /// The number of workers for a table.
-async fn worker_count(client: &Client, table: &str) -> anyhow::Result<usize> {
-    let request = DescribeTableRequest { name: table.to_owned(), ..DescribeTableRequest::default() };
-    let described = client.admin().describe_table(request).await?;
+fn worker_count(partitions: usize) -> usize {
     let (min, max) = WORKER_LIMITS;
     // With a power of two, the slot range of a worker does not cross a partition boundary.
-    Ok((WORKERS_PER_PARTITION * described.partitions.len()).clamp(min, max).next_power_of_two())
+    (WORKERS_PER_PARTITION * partitions).clamp(min, max).next_power_of_two()
+}
+
+/// The items of a chunk. A node accepts a batch as a whole, and then rejects all clients of the table until its rate
+/// quota has made up for it. So the chunks of all workers together are one second of the quota.
+fn chunk_items(max_rate: u32, workers: usize) -> usize {
+    if max_rate == 0 { CHUNK_ITEMS } else { (max_rate as usize / workers).clamp(1, CHUNK_ITEMS) }
 }
 
 /// Shows progress and saves checkpoints until all workers have ended. Returns whether the import
@@ -251,6 +260,14 @@ mod tests {
     use super::tracker::Counts;
     use super::*;
     use crate::item_file::Position;
+
+    #[test]
+    fn a_rate_quota_limits_the_chunks() {
+        assert_eq!(
+            [0, 2, 1_600, u32::MAX].map(|rate| chunk_items(rate, 16)),
+            [CHUNK_ITEMS, 1, 100, CHUNK_ITEMS]
+        );
+    }
 
     #[test]
     fn no_checkpoint_is_saved_before_the_first_item() {

@@ -8,7 +8,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use trilith_client::Condition;
 
 use super::tracker::{ImportError, Tracker};
-use super::worker::{CHUNK_BYTES, CHUNK_ITEMS, Chunk, worker_of};
+use super::worker::{CHUNK_BYTES, Chunk, worker_of};
 use crate::item_file::{FileItem, ItemReader, Position, ReadError};
 use crate::output::note;
 
@@ -39,6 +39,8 @@ pub struct ImportOptions {
     pub skip_bad: bool,
     /// Lines before this one are skipped.
     pub from_line: u64,
+    /// A chunk is sent when it has this many items.
+    pub chunk_items: usize,
 }
 
 #[derive(Debug, Default)]
@@ -122,7 +124,7 @@ impl Dispatcher {
         chunk.bytes += operation.size();
         chunk.places.push(place);
         chunk.operations.push(operation);
-        if chunk.operations.len() >= CHUNK_ITEMS || chunk.bytes >= CHUNK_BYTES {
+        if chunk.operations.len() >= self.options.chunk_items || chunk.bytes >= CHUNK_BYTES {
             return self.send(worker, runtime);
         }
         Ok(())
@@ -158,7 +160,7 @@ mod tests {
         let text: &[u8] = b"{\"key\":\"a\",\"value\":\"1\"}\n\n{\"key\":\"b\",\"value\":\"2\"}\n";
         let reader = FileFormat::Jsonl.read_stream(text, None).unwrap();
         let tracker = Arc::new(Tracker::new(SourceKind::Items(FileFormat::Jsonl), Position::FIRST));
-        let options = ImportOptions { condition: None, skip_bad: false, from_line: 2 };
+        let options = ImportOptions { condition: None, skip_bad: false, from_line: 2, chunk_items: 10 };
         let (_stop, stopped) = watch::channel(false);
         let (feed, mut queues) = Dispatcher::new(reader, tracker, stopped, options, 1);
         feed.start(Handle::current()).unwrap();
