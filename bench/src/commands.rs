@@ -11,6 +11,7 @@ mod node;
 mod noop;
 mod overload;
 mod protocols;
+mod quota_nodes;
 mod restart;
 mod scaling;
 mod scans;

@@ -6,14 +6,11 @@
 //!
 //! The clients use the client library with its retries. They start puts at a fixed rate, whatever the cluster does.
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use anyhow::ensure;
 use bench::{
-    cluster::{
-        NODES, TrilithCluster, Usage, find_program, fresh_folder, http,
-        quotas::{QuotaCluster, QuotaOptions},
-    },
+    cluster::{NODES, TrilithCluster, Usage, http, quotas::QuotaCluster},
     load::{Latencies, LatencySummary},
 };
 use futures::future::{join_all, try_join_all};
@@ -25,7 +22,7 @@ use tokio::{
 };
 use trilith_client::{Client, Options, PutOptions, Table};
 
-use super::{print, progress};
+use super::{print, progress, quota_nodes::QuotaNodes};
 
 const TABLES: usize = 4;
 const PARTITIONS_PER_TABLE: u32 = 50;
@@ -35,8 +32,9 @@ const KEYS: u64 = 100_000;
 const DEADLINE: Duration = Duration::from_secs(2);
 /// The puts in flight while the capacity is measured.
 const CAPACITY_WINDOW: usize = 512;
-/// The light load, as a part of the capacity.
-const LIGHT_LOAD: f64 = 0.2;
+/// The puts per second of the light load. They are not batched, and most wake a partition. Three times as many
+/// use three quarters of the quota, and their latency then follows the changing speed of the machine.
+const LIGHT_LOAD: f64 = 20.0;
 const MEASURED_TIME: Duration = Duration::from_secs(10);
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// After the recovery, the p50 and the p99 may be this many times what they were before.
@@ -46,15 +44,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// Flags of `overload`.
 #[derive(Debug, clap::Args)]
 pub struct OverloadArguments {
-    /// Path of the `trilith-node` program. Default: the one beside this program, or the one on the PATH.
-    #[arg(long, value_name = "FILE")]
-    node: Option<PathBuf>,
-    /// Folder for the data of the cluster. It should be on a real disk.
-    #[arg(long, value_name = "DIR", default_value = ".trilith/bench")]
-    work_dir: PathBuf,
-    /// Offset added to all ports, to avoid conflicts with another local cluster.
-    #[arg(long, default_value_t = 20_000)]
-    port_offset: u16,
+    #[command(flatten)]
+    nodes: QuotaNodes,
     /// The processor quota of all three nodes together.
     #[arg(long, default_value_t = 0.5)]
     cores: f64,
@@ -75,27 +66,20 @@ struct Outcomes {
 
 /// Runs `overload`.
 pub async fn run(arguments: OverloadArguments) -> anyhow::Result<()> {
-    let advice = "build it with `make optimised`, or pass its path with --node";
-    let folder = fresh_folder(&arguments.work_dir, "overload-")?;
-    let options = QuotaOptions {
-        program: find_program("trilith-node", arguments.node, None, advice)?,
-        folder: folder.path().to_owned(),
-        port_offset: arguments.port_offset,
-        cores: arguments.cores / NODES as f64,
-        arguments: &["--memory=512MiB"],
-    };
-    let mut cluster = QuotaCluster::start(options, NODES).await?;
-    let tables = create_tables(&cluster).await?;
+    let mut started =
+        arguments.nodes.start(0, NODES, arguments.cores / NODES as f64, &["--memory=512MiB"]).await?;
+    let cluster = &mut started.cluster;
+    let tables = create_tables(cluster).await?;
     let capacity = capacity(&tables).await;
     progress(&format!("the capacity is {capacity:.0} puts/s"));
     ensure!(capacity > 0.0, "no put has succeeded");
-    let light = async |time| put_at_rate(&tables, capacity * LIGHT_LOAD, time).await;
+    let light = async |time| put_at_rate(&tables, LIGHT_LOAD, time).await;
     light(RECOVERY_TIME).await?;
     let before = light(MEASURED_TIME).await?;
 
     let time = Duration::from_secs(arguments.seconds);
     let (during, probes) =
-        tokio::join!(put_at_rate(&tables, capacity * arguments.factor, time), probe(&cluster, time));
+        tokio::join!(put_at_rate(&tables, capacity * arguments.factor, time), probe(cluster, time));
     let (during, (status, liveness, resident_bytes)) = (during?, probes?);
     // The last puts of the overload have taken this long to end.
     light(RECOVERY_TIME.saturating_sub(DEADLINE)).await?;

@@ -11,10 +11,7 @@ mod traffic;
 
 use std::{path::PathBuf, time::Duration};
 
-use bench::cluster::{
-    Usage, find_program, fresh_folder,
-    quotas::{QuotaCluster, QuotaOptions},
-};
+use bench::cluster::{Usage, quotas::QuotaCluster};
 use futures::future::try_join_all;
 use proto::v1::{ChangeSettingsRequest, SettingUpdate};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -23,7 +20,7 @@ use self::{
     page::{Growth, Round},
     traffic::{Mix, Traffic},
 };
-use super::{RunningCluster, print, progress, write};
+use super::{print, progress, quota_nodes::QuotaNodes, write};
 
 /// The sizes of the growing cluster, and for how many seconds it has each before the next step.
 const STEPS: [(usize, usize); 3] = [(3, 25), (6, 40), (9, 55)];
@@ -35,15 +32,8 @@ const TURNS: usize = 4;
 /// Flags of `scaling`.
 #[derive(Debug, clap::Args)]
 pub struct ScalingArguments {
-    /// Path of the `trilith-node` program. Default: the one beside this program, or the one on the PATH.
-    #[arg(long, value_name = "FILE")]
-    node: Option<PathBuf>,
-    /// Folder for the data of the clusters under test. It should be on a real disk.
-    #[arg(long, value_name = "DIR", default_value = ".trilith/bench")]
-    work_dir: PathBuf,
-    /// Offset added to all ports, to avoid conflicts with another local cluster.
-    #[arg(long, default_value_t = 20_000)]
-    port_offset: u16,
+    #[command(flatten)]
+    nodes: QuotaNodes,
     /// The processor quota of each node. Nine nodes and the clients must not need the whole machine.
     #[arg(long, default_value_t = 0.1)]
     cores: f64,
@@ -81,7 +71,7 @@ pub async fn run(arguments: ScalingArguments) -> anyhow::Result<()> {
 
 impl ScalingArguments {
     async fn round(&self, mix: Mix) -> anyhow::Result<Round> {
-        let mut large = self.start(0, STEPS[0].0, &[]).await?;
+        let mut large = self.nodes.start(0, STEPS[0].0, self.cores, &[]).await?;
         let mut grown = Traffic::prepare(large.cluster.endpoints(), "grown", 0, mix).await?;
         let growth = self.grow(&mut large.cluster, &mut grown).await?;
         // The cluster must keep the layout that it has reached, and those by hand.
@@ -93,8 +83,10 @@ impl ScalingArguments {
             .await?;
         grown.stop().await?;
 
-        let small =
-            try_join_all((1..=3).map(|number| self.start(100 * number, 3, &["--rebalance=off"]))).await?;
+        let small = try_join_all(
+            (1..=3).map(|number| self.nodes.start(100 * number, 3, self.cores, &["--rebalance=off"])),
+        )
+        .await?;
         let mut layouts = vec![Layout::new("grown".to_owned(), vec![grown], large.cluster.process_ids())];
         for clusters in [std::slice::from_ref(&large), &small] {
             let processes: Vec<u32> = clusters.iter().flat_map(|one| one.cluster.process_ids()).collect();
@@ -135,24 +127,6 @@ impl ScalingArguments {
         let changed = after.iter().filter(|partition| !before.contains(partition)).count();
         progress(&format!("the partitions have {buckets:?} buckets, and {changed} changed afterwards"));
         Ok(Growth { per_second: timeline.per_second, partitions: after.len(), changed })
-    }
-
-    async fn start(
-        &self,
-        port_offset: u16,
-        nodes: usize,
-        arguments: &'static [&'static str],
-    ) -> anyhow::Result<RunningCluster<QuotaCluster>> {
-        let advice = "build it with `make optimised`, or pass its path with --node";
-        let folder = fresh_folder(&self.work_dir, "scaling-")?;
-        let options = QuotaOptions {
-            program: find_program("trilith-node", self.node.clone(), None, advice)?,
-            folder: folder.path().to_owned(),
-            port_offset: self.port_offset + port_offset,
-            cores: self.cores,
-            arguments,
-        };
-        Ok(RunningCluster { cluster: QuotaCluster::start(options, nodes).await?, folder })
     }
 }
 

@@ -414,7 +414,8 @@ fn many_keys(time: Duration, keys: u64) -> Section {
         Step::Table("many".to_owned(), 1),
         Step::Prepare(Case::fill(keys, 100).on("many")),
         Step::Prepare(Case::fill(10_000, 100)),
-        Step::Prepare(Case::new("", 64, 4 * time, reads(keys, Read::Get)).on("many")),
+        // Some machines evict written files from the page cache. Random reads need a minute to load them again.
+        Step::Prepare(Case::new("", 64, 12 * time, reads(keys, Read::Get)).on("many")),
         Step::Measure(Case::new(MANY, 64, 2 * time, reads(keys, Read::Get)).on("many")),
         Step::Measure(Case::new(FEW, 64, time, reads(10_000, Read::Get))),
     ];
