@@ -1,7 +1,7 @@
 //! Limits the calls to an overloaded node.
 //!
-//! A rejection costs a node about a tenth of a write. So a tenfold overload would leave it no time for anything
-//! else. After a rejection, the client repeats it for further calls, without sending them.
+//! A rejection costs a node processor time too, so the rejections of a tenfold overload would leave it none for
+//! writes. After a rejection, the client repeats it for further calls, without sending them.
 
 use std::sync::Arc;
 use std::time::Duration;

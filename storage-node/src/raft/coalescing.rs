@@ -1,6 +1,6 @@
 //! Coalesced heartbeats: a busy node lets its pings stand in for most heartbeats of its leaders.
 //!
-//! The timers and heartbeats of 1,200 awake replicas use a whole processor. Without processor time, heartbeats
+//! The timers and heartbeats of many awake replicas can use a whole processor. Without processor time, heartbeats
 //! are late, followers elect other leaders, and those are balanced again later. So a node with too many awake
 //! replicas, or in an overload, announces in its responses to pings that it coalesces heartbeats.
 //!
@@ -20,7 +20,7 @@ use super::Groups;
 use super::network::peers::Peers;
 use crate::seams::{clock, simulation};
 
-/// The timers and heartbeats of this many awake replicas use about a fifth of a processor.
+/// The timers and heartbeats of this many awake replicas use a fifth of a processor, by an estimate from a profile.
 const AWAKE_REPLICAS_PER_PROCESSOR: f64 = 256.0;
 /// A node counts as busy for this long. Coalescing itself may end an overload.
 const MIN_BUSY_TIME: Duration = Duration::from_secs(10);

@@ -414,7 +414,7 @@ fn many_keys(time: Duration, keys: u64) -> Section {
         Step::Table("many".to_owned(), 1),
         Step::Prepare(Case::fill(keys, 100).on("many")),
         Step::Prepare(Case::fill(10_000, 100)),
-        // Some machines evict written files from the page cache. Random reads need a minute to load them again.
+        // Some machines evict written files from the page cache. Random reads took 40 s to load them again.
         Step::Prepare(Case::new("", 64, 12 * time, reads(keys, Read::Get)).on("many")),
         Step::Measure(Case::new(MANY, 64, 2 * time, reads(keys, Read::Get)).on("many")),
         Step::Measure(Case::new(FEW, 64, time, reads(10_000, Read::Get))),

@@ -28,7 +28,7 @@ const TURN_BYTES: usize = 64 << 10;
 /// Ten bytes can open a call, which takes kilobytes even if it is refused.
 const TURN_CALLS: usize = 32;
 /// After an overloaded node has rejected a call, the next ones are read after this time. They then share the
-/// system calls, which are most of the cost of a rejection.
+/// system calls.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(50);
 /// How far a read goes past the current frame if the client has not authenticated, or memory is scarce. The
 /// HTTP/2 library opens all calls in a read before it passes on the first.
