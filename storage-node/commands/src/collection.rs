@@ -1,0 +1,170 @@
+//! The encoding of hashes, lists, sets, sorted sets and streams: B+ trees whose inner pages count their entries.
+//!
+//! ```text
+//!   item    page count u64 │ length u64 │ metadata │ root │ root …        one root for each tree
+//!   page    height │ entry │ entry …                                      under the key and a number from 1 on
+//!   entry   of a leaf: key │ value         of an inner page: separator │ entry count │ page number
+//! ```
+//!
+//! Other integers are varints, and byte strings begin with their length. A small collection has no pages. Access by
+//! key and by rank takes logarithmic time, and needs only point reads, which never step over tombstones.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use self::node::{Node, Pages};
+pub(crate) use self::node::{put_block, take_block};
+pub use self::tree::Tree;
+use crate::context::ELEMENT_OVERHEAD_BYTES;
+use crate::{Context, Item, Kind, Result};
+
+mod node;
+mod tree;
+
+const HEADER_BYTES: usize = 16;
+/// A higher count is damage. Counting on from it could overflow.
+const MAX_PAGE_COUNT: u64 = 1 << 48;
+
+/// A key and a value in a tree. The keys of a list are empty.
+pub type Entry = (Bytes, Bytes);
+
+/// The start of the item of a collection: all that other features need to know.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Header {
+    /// No page of the collection has a higher number.
+    pub page_count: u64,
+    /// The number of elements: the entries of the first tree.
+    pub length: u64,
+}
+
+/// A collection that a command reads or changes. Changes are in memory until [`Collection::save`].
+pub struct Collection {
+    kind: Kind,
+    /// The expiry time in milliseconds since 1970; 0: none.
+    pub expires_at_ms: u64,
+    /// A few bytes that belong to the whole collection, such as the last id of a stream.
+    pub metadata: Bytes,
+    exists: bool,
+    roots: Vec<Node>,
+    pages: Pages,
+}
+
+impl Header {
+    /// Reads the header from the value of a collection's item.
+    pub fn of(value: &[u8]) -> Option<Self> {
+        let (page_count, rest) = value.split_first_chunk()?;
+        let (page_count, length) =
+            (u64::from_be_bytes(*page_count), u64::from_be_bytes(*rest.first_chunk()?));
+        (page_count <= MAX_PAGE_COUNT).then_some(Self { page_count, length })
+    }
+}
+
+impl Collection {
+    /// Opens the collection of a key, which must have this type. It is empty if the key does not exist.
+    pub fn open(context: &mut Context<'_>, key: &Bytes, kind: Kind) -> Result<Self> {
+        match context.item_of(key, kind)? {
+            Some(item) => {
+                if context.only_reads && item.expires_at_ms > 0 {
+                    context.store.touch(key)?;
+                }
+                Self::of_item(context, key, item)
+            }
+            None => Ok(Self::new(context, key, kind)),
+        }
+    }
+
+    /// An empty collection. When it is saved, it replaces any value of the key.
+    pub fn new(context: &Context<'_>, key: &Bytes, kind: Kind) -> Self {
+        let (expires_at_ms, pages) = (context.default_expiry_ms(), Pages::new(key, 0));
+        Self { kind, expires_at_ms, metadata: Bytes::new(), exists: false, roots: Vec::new(), pages }
+    }
+
+    /// The collection in an item that is not a string.
+    pub fn of_item(context: &mut Context<'_>, key: &Bytes, item: Item) -> Result<Self> {
+        let decode = || {
+            let pages = Pages::new(key, Header::of(&item.value)?.page_count);
+            let mut rest = item.value.slice(HEADER_BYTES..);
+            let (metadata, mut roots) = (take_block(&mut rest)?, Vec::new());
+            while !rest.is_empty() {
+                roots.push(Node::decode(take_block(&mut rest)?)?);
+            }
+            Some(Self {
+                kind: item.kind,
+                expires_at_ms: item.expires_at_ms,
+                metadata,
+                exists: true,
+                roots,
+                pages,
+            })
+        };
+        let collection = decode().ok_or_else(|| context.store.damaged(key))?;
+        context
+            .store
+            .charge(collection.roots.iter().map(Node::width).sum::<usize>() * ELEMENT_OVERHEAD_BYTES)?;
+        Ok(collection)
+    }
+
+    pub fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// Whether the key existed when the collection was opened.
+    pub fn exists(&self) -> bool {
+        self.exists
+    }
+
+    /// The number of elements: the entries of the first tree.
+    pub fn len(&self) -> u64 {
+        self.roots.first().map_or(0, Node::len)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// One of the trees, by its number from 0 on.
+    pub fn tree<'t, 'c>(&'t mut self, context: &'t mut Context<'c>, number: usize) -> Tree<'t, 'c> {
+        if self.roots.len() <= number {
+            self.roots.resize_with(number + 1, Node::default);
+        }
+        Tree { root: &mut self.roots[number], pages: &mut self.pages, context }
+    }
+
+    /// Writes the changed pages and the item. A collection without elements is removed, unless it is a stream.
+    /// Watchers see a change, so a command calls this only if it has made one.
+    pub fn save(mut self, context: &mut Context<'_>) -> Result<()> {
+        if self.is_empty() && self.kind != Kind::Stream {
+            return context.store.set(&self.pages.key, None);
+        }
+        if self.roots.iter().all(Node::is_leaf) {
+            // The store drops all pages.
+            self.pages.count = 0;
+        } else {
+            for number in std::mem::take(&mut self.pages.freed) {
+                context.store.set_page(&self.pages.key, number, None)?;
+            }
+        }
+        let mut body = BytesMut::new();
+        put_block(&mut body, &self.metadata);
+        for root in &mut self.roots {
+            put_block(&mut body, &root.save(&mut self.pages, context.store)?);
+        }
+        let mut value = BytesMut::with_capacity(HEADER_BYTES + body.len());
+        value.put_u64(self.pages.count);
+        value.put_u64(self.len());
+        value.put_slice(&body);
+        let item =
+            Item { kind: self.kind, expires_at_ms: self.expires_at_ms, value: value.freeze(), content: 0 };
+        context.store.set(&self.pages.key, Some(item))
+    }
+
+    /// Saves a copy under another key. This reads and writes all pages.
+    pub fn copy_to(mut self, context: &mut Context<'_>, key: &Bytes) -> Result<()> {
+        for root in &mut self.roots {
+            root.detach(&self.pages, context)?;
+        }
+        Self { pages: Pages::new(key, 0), ..self }.save(context)
+    }
+}
+
+#[cfg(test)]
+mod tests;

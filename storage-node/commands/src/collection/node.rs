@@ -1,0 +1,244 @@
+//! The nodes of a tree: their encoding, and how they are loaded, split, merged and saved.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+use super::Entry;
+use crate::context::ELEMENT_OVERHEAD_BYTES;
+use crate::{Context, Result, Store};
+
+/// A larger node is split. A write logs whole pages, so they are small. A larger element has a leaf to itself.
+pub(super) const PAGE_BYTES: usize = 2048;
+/// A smaller node is merged with its neighbour, if both fit into a page.
+pub(super) const MIN_PAGE_BYTES: usize = PAGE_BYTES / 4;
+/// The approximate size of the integers of an entry, and of a child.
+const ENTRY_OVERHEAD_BYTES: usize = 3;
+const CHILD_OVERHEAD_BYTES: usize = 6;
+
+/// A leaf, or an inner node.
+#[derive(Debug, Default)]
+pub(super) struct Node {
+    /// 0 for a leaf.
+    pub height: u8,
+    /// Empty in an inner node.
+    pub entries: Vec<Entry>,
+    /// Empty in a leaf.
+    pub children: Vec<Child>,
+}
+
+/// The reference from an inner node to a subtree.
+#[derive(Debug)]
+pub(super) struct Child {
+    /// No key of the subtree is smaller, and all keys before it are. That of the first child has no meaning.
+    pub separator: Bytes,
+    /// The number of entries in the subtree.
+    pub len: u64,
+    /// 0: the node has no page yet.
+    pub page: u64,
+    /// Present once it is loaded.
+    pub node: Option<Box<Node>>,
+    is_dirty: bool,
+}
+
+/// The pages of a collection.
+#[derive(Debug)]
+pub(super) struct Pages {
+    pub key: Bytes,
+    /// The highest number that was allocated.
+    pub count: u64,
+    /// Stored pages that are no longer used.
+    pub freed: Vec<u64>,
+}
+
+impl Pages {
+    pub fn new(key: &Bytes, count: u64) -> Self {
+        Self { key: key.clone(), count, freed: Vec::new() }
+    }
+
+    /// Reads the node of a child. Its height is checked, so that damage cannot cause an endless descent.
+    pub fn read(&self, child: &Child, parent_height: u8, store: &mut dyn Store) -> Result<Node> {
+        let node = Node::decode(store.page(&self.key, child.page)?);
+        let node = node.filter(|node| node.height == parent_height - 1 && node.len() == child.len);
+        let node = node.ok_or_else(|| store.damaged(&self.key))?;
+        store.charge(node.width() * ELEMENT_OVERHEAD_BYTES)?;
+        Ok(node)
+    }
+
+    /// Frees all pages of a subtree. Leaves are not read.
+    pub fn free(&mut self, mut child: Child, parent_height: u8, store: &mut dyn Store) -> Result<()> {
+        if parent_height > 1 {
+            for inner in std::mem::take(&mut child.load(self, parent_height, store)?.children) {
+                self.free(inner, parent_height - 1, store)?;
+            }
+        }
+        self.free_page(&child);
+        Ok(())
+    }
+
+    pub fn free_page(&mut self, child: &Child) {
+        self.freed.extend((child.page > 0).then_some(child.page));
+    }
+}
+
+impl Child {
+    pub fn new(separator: Bytes, node: Node) -> Self {
+        Self { separator, len: node.len(), page: 0, node: Some(Box::new(node)), is_dirty: true }
+    }
+
+    pub fn load(&mut self, pages: &Pages, parent_height: u8, store: &mut dyn Store) -> Result<&mut Node> {
+        let node = match self.node.take() {
+            Some(node) => node,
+            None => Box::new(pages.read(self, parent_height, store)?),
+        };
+        Ok(self.node.insert(node))
+    }
+
+    /// Records that the loaded node has changed.
+    pub fn mark_dirty(&mut self) {
+        self.len = self.node.as_ref().map_or(self.len, |node| node.len());
+        self.is_dirty = true;
+    }
+}
+
+impl Node {
+    pub fn is_leaf(&self) -> bool {
+        self.height == 0
+    }
+
+    /// The number of entries in the subtree.
+    pub fn len(&self) -> u64 {
+        self.entries.len() as u64 + self.children.iter().map(|child| child.len).sum::<u64>()
+    }
+
+    /// The number of entries or children in this node.
+    pub fn width(&self) -> usize {
+        self.entries.len() + self.children.len()
+    }
+
+    /// The approximate size of each entry or child.
+    fn sizes(&self) -> impl Iterator<Item = usize> {
+        let entries = self.entries.iter().map(|(key, value)| key.len() + value.len() + ENTRY_OVERHEAD_BYTES);
+        entries.chain(self.children.iter().map(|child| child.separator.len() + CHILD_OVERHEAD_BYTES))
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.sizes().sum()
+    }
+
+    /// Splits the node until all parts fit into a page. Returns the parts after the first.
+    pub fn split(&mut self) -> Vec<Child> {
+        let (bytes, min_width) = (self.bytes(), if self.is_leaf() { 1 } else { 2 });
+        if bytes <= PAGE_BYTES || self.width() < 2 * min_width {
+            return Vec::new();
+        }
+        let mut left_bytes = 0;
+        let middle = self.sizes().take_while(|size| {
+            left_bytes += size;
+            left_bytes <= bytes / 2
+        });
+        let middle = middle.count().clamp(min_width, self.width() - min_width);
+        let mut right = Self { height: self.height, ..Self::default() };
+        let separator = if self.is_leaf() {
+            right.entries = self.entries.split_off(middle);
+            let keys = self.entries.last().zip(right.entries.first());
+            keys.map(|((before, _), (after, _))| shortest_separator(before, after))
+        } else {
+            right.children = self.children.split_off(middle);
+            right.children.first_mut().map(|first| std::mem::take(&mut first.separator))
+        };
+        let (mut parts, last_parts) = (self.split(), right.split());
+        parts.push(Child::new(separator.unwrap_or_default(), right));
+        parts.extend(last_parts);
+        parts
+    }
+
+    /// Appends the contents of the next node, which has this separator.
+    pub fn merge(&mut self, separator: Bytes, mut next: Self) {
+        if let Some(first) = next.children.first_mut() {
+            first.separator = separator;
+        }
+        self.entries.append(&mut next.entries);
+        self.children.append(&mut next.children);
+    }
+
+    /// Loads the whole subtree, and forgets its page numbers.
+    pub fn detach(&mut self, pages: &Pages, context: &mut Context<'_>) -> Result<()> {
+        context.hold(self.bytes() + self.width() * ELEMENT_OVERHEAD_BYTES)?;
+        for child in &mut self.children {
+            child.load(pages, self.height, context.store)?.detach(pages, context)?;
+            (child.page, child.is_dirty) = (0, true);
+        }
+        Ok(())
+    }
+
+    /// Writes the changed pages below this node. Returns its own encoding.
+    pub fn save(&mut self, pages: &mut Pages, store: &mut dyn Store) -> Result<Bytes> {
+        let mut out = BytesMut::with_capacity(self.bytes() + 16);
+        out.put_u8(self.height);
+        for (key, value) in &self.entries {
+            put_block(&mut out, key);
+            put_block(&mut out, value);
+        }
+        for child in &mut self.children {
+            if let Some(node) = child.node.as_mut().filter(|_| child.is_dirty) {
+                if child.page == 0 {
+                    pages.count += 1;
+                    child.page = pages.count;
+                }
+                let page = node.save(pages, store)?;
+                store.set_page(&pages.key, child.page, Some(page))?;
+            }
+            put_block(&mut out, &child.separator);
+            put_varint(&mut out, child.len);
+            put_varint(&mut out, child.page);
+        }
+        Ok(out.freeze())
+    }
+
+    pub fn decode(mut bytes: Bytes) -> Option<Self> {
+        let mut node = Self { height: bytes.try_get_u8().ok()?, ..Self::default() };
+        while !bytes.is_empty() {
+            let key = take_block(&mut bytes)?;
+            if node.is_leaf() {
+                node.entries.push((key, take_block(&mut bytes)?));
+            } else {
+                let (len, page) = (take_varint(&mut bytes)?, take_varint(&mut bytes)?);
+                node.children.push(Child { separator: key, len, page, node: None, is_dirty: false });
+            }
+        }
+        (node.is_leaf() || !node.children.is_empty()).then_some(node)
+    }
+}
+
+/// The shortest prefix of `after` that is greater than `before`.
+fn shortest_separator(before: &[u8], after: &Bytes) -> Bytes {
+    let common = before.iter().zip(after).take_while(|(one, other)| one == other).count();
+    after.slice(..after.len().min(common + 1))
+}
+
+fn put_varint(out: &mut BytesMut, mut number: u64) {
+    while number >= 0x80 {
+        out.extend_from_slice(&[number as u8 | 0x80]);
+        number >>= 7;
+    }
+    out.extend_from_slice(&[number as u8]);
+}
+
+/// Reads at most 49 bits, so that sums of counts cannot overflow.
+fn take_varint(bytes: &mut Bytes) -> Option<u64> {
+    let length = bytes.iter().take(7).position(|byte| *byte < 0x80)? + 1;
+    let number = bytes.iter().take(length).rev().fold(0, |number, byte| number << 7 | u64::from(byte & 0x7F));
+    bytes.advance(length);
+    Some(number)
+}
+
+/// Writes bytes behind their length.
+pub(crate) fn put_block(out: &mut BytesMut, block: &[u8]) {
+    put_varint(out, block.len() as u64);
+    out.extend_from_slice(block);
+}
+
+/// Reads what [`put_block`] has written.
+pub(crate) fn take_block(bytes: &mut Bytes) -> Option<Bytes> {
+    let length = usize::try_from(take_varint(bytes)?).ok().filter(|length| *length <= bytes.len())?;
+    Some(bytes.split_to(length))
+}

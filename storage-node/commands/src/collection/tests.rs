@@ -1,0 +1,251 @@
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use proptest::prelude::*;
+
+use super::node::PAGE_BYTES;
+use super::*;
+use crate::memory::MemoryStore;
+use crate::transcript::{check, words_of};
+use crate::{Error, Reply};
+
+static KEY: Bytes = Bytes::from_static(b"k");
+
+/// A change of a tree. Ranks are taken modulo its length.
+#[derive(Debug, Clone)]
+enum Change {
+    /// Inserts entries with consecutive numbers and values of this size.
+    Insert {
+        first: u16,
+        count: u16,
+        bytes: usize,
+    },
+    Remove {
+        first: u16,
+        count: u16,
+    },
+    RemoveRange {
+        first: u16,
+        count: u16,
+    },
+}
+
+/// Changes in groups, each of which is saved.
+fn commands() -> impl Strategy<Value = Vec<Vec<Change>>> {
+    let sizes = prop_oneof![4 => 0..40_usize, 3 => 300..1200_usize, 1 => 2000..6000_usize];
+    let counts = || prop_oneof![1..4_u16, 1..300_u16];
+    let change = prop_oneof![
+        4 => (0..2000_u16, counts(), sizes)
+            .prop_map(|(first, count, bytes)| Change::Insert { first, count, bytes }),
+        2 => (0..2000_u16, counts()).prop_map(|(first, count)| Change::Remove { first, count }),
+        1 => (0..2000_u16, 0..900_u16).prop_map(|(first, count)| Change::RemoveRange { first, count }),
+    ];
+    prop::collection::vec(prop::collection::vec(change, 1..4), 1..20)
+}
+
+/// Keys with a long common prefix make long separators, and so high trees.
+fn key_of(number: u16, prefix_bytes: usize) -> Bytes {
+    [&vec![b'k'; prefix_bytes][..], &number.to_be_bytes()].concat().into()
+}
+
+fn value_of(number: u16, bytes: usize) -> Bytes {
+    [&number.to_be_bytes()[..], &vec![0; bytes]].concat().into()
+}
+
+fn ranks_of(first: u16, count: u16, length: usize) -> Range<usize> {
+    let first = usize::from(first) % (length + 1);
+    first..length.min(first + usize::from(count))
+}
+
+fn context_of(store: &mut MemoryStore) -> Context<'_> {
+    store.work_bytes = 0;
+    Context::new(store, MemoryStore::environment(None), 0)
+}
+
+/// Opens the collection, changes its tree, and saves it.
+fn change_tree(store: &mut MemoryStore, change: impl FnOnce(&mut Tree<'_, '_>)) {
+    let mut context = context_of(store);
+    let mut collection = Collection::open(&mut context, &KEY, Kind::Set).unwrap();
+    change(&mut collection.tree(&mut context, 0));
+    collection.save(&mut context).unwrap();
+}
+
+/// Checks that the stored pages are exactly the reachable ones. Returns the height of the tree.
+fn check_pages(store: &MemoryStore) -> u8 {
+    let mut unreached: BTreeSet<_> = store.pages.keys().map(|(_, number)| *number).collect();
+    let Some(item) = store.items.get(&KEY) else {
+        assert!(unreached.is_empty());
+        return 0;
+    };
+    let mut body = item.value.slice(HEADER_BYTES..);
+    let root = take_block(&mut body).and_then(|_| Node::decode(take_block(&mut body)?)).unwrap();
+    let (header, height) = (Header::of(&item.value).unwrap(), root.height);
+    assert_eq!(header.length, root.len());
+    let mut nodes = vec![root];
+    while let Some(node) = nodes.pop() {
+        assert!(node.width() > 0);
+        assert!(!node.is_leaf() || node.width() == 1 || node.bytes() <= PAGE_BYTES);
+        for child in node.children {
+            assert!(child.page <= header.page_count && unreached.remove(&child.page));
+            nodes.push(Node::decode(store.pages[&(KEY.clone(), child.page)].clone()).unwrap());
+        }
+    }
+    assert_eq!(unreached, BTreeSet::new());
+    height
+}
+
+/// Checks the pages and the entries, in both directions and by rank.
+fn check_entries(store: &mut MemoryStore, expected: &[Entry]) {
+    check_pages(store);
+    let mut context = context_of(store);
+    let mut collection = Collection::open(&mut context, &KEY, Kind::Set).unwrap();
+    let (mut tree, length) = (collection.tree(&mut context, 0), expected.len());
+    assert!(tree.range(0..u64::MAX, false).unwrap() == expected);
+    let middle = tree.range(length as u64 / 3..length as u64 / 2, true).unwrap();
+    assert!(middle.iter().rev().eq(&expected[length / 3..length / 2]));
+    for rank in [0, length / 2, length] {
+        assert_eq!(tree.at(rank as u64).unwrap().as_ref(), expected.get(rank));
+    }
+}
+
+/// Runs a command with 100,000 further arguments, or groups of them.
+fn fill(store: &mut MemoryStore, command: &str, arguments: impl Fn(u32) -> String) {
+    let words: Vec<_> =
+        words_of(command).into_iter().chain((0..100_000).flat_map(|n| words_of(&arguments(n)))).collect();
+    assert_eq!(store.run(MemoryStore::environment(None), &words), Ok(Reply::Integer(100_000)));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn a_tree_with_keys_is_a_map(commands in commands(), prefix in prop_oneof![Just(0), 100..900_usize]) {
+        let (mut store, mut model) = (MemoryStore::default(), BTreeMap::new());
+        for changes in commands {
+            change_tree(&mut store, |tree| changes.iter().for_each(|change| match *change {
+                Change::Insert { first, count, bytes } => for number in first..first + count {
+                    let (key, value) = (key_of(number, prefix), value_of(number, bytes));
+                    assert_eq!(tree.insert(key.clone(), value.clone()).unwrap(), model.insert(key, value));
+                },
+                Change::Remove { first, count } => {
+                    let key = key_of(first, prefix);
+                    assert_eq!(tree.rank(&key).unwrap(), model.range(..key).count() as u64);
+                    for key in (first..first + count).map(|number| key_of(number, prefix)) {
+                        assert_eq!(tree.remove(&key).unwrap(), model.remove(&key));
+                    }
+                }
+                Change::RemoveRange { first, count } => {
+                    let (ranks, mut rank) = (ranks_of(first, count, model.len()), 0..);
+                    tree.remove_range(ranks.start as u64..ranks.end as u64).unwrap();
+                    model.retain(|_, _| !ranks.contains(&rank.next().unwrap()));
+                }
+            }));
+            check_entries(&mut store, &model.clone().into_iter().collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_tree_without_keys_is_a_vector(commands in commands()) {
+        let (mut store, mut model) = (MemoryStore::default(), Vec::new());
+        for changes in commands {
+            change_tree(&mut store, |tree| changes.iter().for_each(|change| match *change {
+                Change::Insert { first, count, bytes } => for number in first..first + count {
+                    let rank = ranks_of(number, 0, model.len()).start;
+                    tree.insert_at(rank as u64, value_of(number, bytes)).unwrap();
+                    model.insert(rank, (Bytes::new(), value_of(number, bytes)));
+                },
+                Change::Remove { first, count } => for number in first..first + count {
+                    let ranks = ranks_of(number, 1, model.len());
+                    tree.remove_range(ranks.start as u64..ranks.end as u64).unwrap();
+                    model.drain(ranks);
+                },
+                Change::RemoveRange { first, count } => {
+                    let ranks = ranks_of(first, count, model.len());
+                    tree.remove_range(ranks.start as u64..ranks.end as u64).unwrap();
+                    model.drain(ranks);
+                }
+            }));
+            check_entries(&mut store, &model);
+        }
+    }
+}
+
+#[test]
+fn the_work_for_one_element_does_not_depend_on_the_length() {
+    let mut store = MemoryStore::default();
+    fill(&mut store, "RPUSH list", |number| format!("element-{number}"));
+    fill(&mut store, "HSET hash", |number| format!("field-{number} value"));
+    fill(&mut store, "SADD set", |number| format!("member-{number}"));
+    let lines = "LPUSH list a, RPOP list, LINDEX list 50000, LSET list 70000 a, LMOVE list list LEFT RIGHT, \
+        LREM list 1 element-1, LTRIM list 1 -1, LLEN list, HGET hash field-7, HSET hash new a, \
+        HDEL hash field-8, HRANDFIELD hash, HSCAN hash 99999999999, SADD set a, SMOVE set small a, SPOP set, \
+        SINTER set small, SDIFF small set, EXPIRE set 9, MEMORY USAGE hash, DEL hash";
+    for line in lines.split(", ") {
+        let reply = store.run_line(line);
+        assert!(!matches!(reply, Reply::Error(_) | Reply::Null), "{line}: {reply:?}");
+        // Each collection has more than a megabyte, and its elements count as six more.
+        assert!(store.work_bytes < 100_000, "{line}: {}", store.work_bytes);
+    }
+}
+
+#[test]
+fn a_queue_does_not_grow_with_its_age() {
+    for (push, pop) in [("LPUSH", "RPOP"), ("RPUSH", "LPOP")] {
+        let (mut store, job) = (MemoryStore::default(), "j".repeat(1100));
+        for round in 0..1500 {
+            store.run_line(&format!("{push} k {job}{round}"));
+            if let Some(oldest) = usize::checked_sub(round, 500) {
+                assert_eq!(store.run_line(&format!("{pop} k")), Reply::bulk(format!("{job}{oldest}")));
+                assert!(store.pages.len() < 550, "{} pages in round {round}", store.pages.len());
+            }
+        }
+        assert_eq!(check_pages(&store), 2);
+        store.run_line(&format!("{pop} k 499"));
+        assert!(store.pages.is_empty());
+    }
+}
+
+#[test]
+fn scattered_removals_merge_pages() {
+    let mut store = MemoryStore::default();
+    let (members, removed): (Vec<_>, _) =
+        ((0..10_000).map(|number| format!("member-{number}")).collect(), 9_800);
+    store.run_line(&format!("SADD k {}", members.join(" ")));
+    let pages_before = store.pages.len();
+    check(&mut store, &format!("SREM k {} -> {removed}", members[..removed].join(" ")));
+    check_pages(&store);
+    assert!(store.pages.len() < pages_before / 10, "{} of {pages_before}", store.pages.len());
+}
+
+#[test]
+fn damage_causes_no_panic() {
+    let mut intact = MemoryStore::default();
+    let fields: Vec<_> = (0..12).map(|number| format!("{number} {}", "v".repeat(400))).collect();
+    intact.run_line(&format!("HSET k {}", fields.join(" ")));
+    let run = |mut store: MemoryStore| {
+        let lines =
+            ["HGETALL k", "HRANDFIELD k -3", "COPY k copy", "HSET k a b 3 c", "HDEL k 0 1 2 3 4 5 6 7 8"];
+        lines.map(|line| store.run(MemoryStore::environment(None), &words_of(line)))
+    };
+    let damaged = |bytes: &Bytes| {
+        let bytes = bytes.clone();
+        (0..bytes.len().min(48)).flat_map(move |at| {
+            let with = |byte: u8| Bytes::from([&bytes[..at], &[byte], &bytes[at + 1..]].concat());
+            [bytes.slice(..at), with(0), with(1), with(0x7F), with(0xFF)]
+        })
+    };
+    for value in damaged(&intact.items[&KEY].value) {
+        let mut store = intact.clone();
+        store.items.get_mut(&KEY).unwrap().value = value;
+        drop(run(store));
+    }
+    assert!(intact.pages.len() > 2);
+    for (number, page) in &intact.pages {
+        for bytes in damaged(page) {
+            let (mut store, is_truncated) = (intact.clone(), bytes.len() < page.len());
+            store.pages.insert(number.clone(), bytes);
+            let [all, ..] = run(store);
+            assert!(!is_truncated || all == Err(Error::Interrupted));
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! What a command runs in: the store, the limits, and the rights of the caller.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::scripts::ScriptEngine;
+use crate::spec::Access;
+use crate::{Command, Error, Item, Kind, Reply, Result, Store};
+
+/// The most memory that one command may hold in elements.
+const MAX_HELD_BYTES: usize = 64 << 20;
+/// The most that one script or transaction may publish.
+const MAX_PUBLISHED_BYTES: usize = 16 << 20;
+/// The memory of an element in a list or reply, without its contents.
+pub(crate) const ELEMENT_OVERHEAD_BYTES: usize = 64;
+
+/// What the node and the table determine for a request.
+#[derive(Clone, Copy)]
+pub struct Environment<'a> {
+    /// The maximum length of a string or an element.
+    pub max_value_bytes: usize,
+    /// The TTL of keys that are created without one; 0: none.
+    pub default_ttl_ms: u64,
+    /// The error for commands that may add data, if the disk is full or the quota is reached.
+    pub no_space: Option<&'a Reply>,
+    /// The name of the caller; empty if it is anonymous.
+    pub user: &'a str,
+    /// The prefixes of the keys and channels that the caller may read. Only the commands of scripts are checked
+    /// here: the node has checked the others.
+    pub readable: &'a [Bytes],
+    /// The same for writes.
+    pub writable: &'a [Bytes],
+    /// Runs scripts. None: they are disabled.
+    pub scripts: Option<&'a dyn ScriptEngine>,
+}
+
+/// The state of a command, a transaction or a script that runs.
+pub struct Context<'a> {
+    pub store: &'a mut dyn Store,
+    pub environment: Environment<'a>,
+    /// Whether a blocking command may block. It does not in a transaction or script, or after its timeout.
+    pub may_block: bool,
+    /// The channels and messages that scripts have published. The node delivers them after the commit.
+    pub published: Vec<(Bytes, Bytes)>,
+    /// Whether the current command only reads.
+    pub(crate) only_reads: bool,
+    random_state: u64,
+    held_bytes: usize,
+    published_bytes: usize,
+}
+
+impl<'a> Context<'a> {
+    pub fn new(store: &'a mut dyn Store, environment: Environment<'a>, seed: u64) -> Self {
+        Self {
+            store,
+            environment,
+            may_block: false,
+            published: Vec::new(),
+            only_reads: false,
+            random_state: seed,
+            held_bytes: 0,
+            published_bytes: 0,
+        }
+    }
+
+    /// Runs a command.
+    pub fn run(&mut self, command: &Command, words: &[Bytes]) -> Result<Reply> {
+        command.check_arity(words)?;
+        if let Some(error) = self.environment.no_space.filter(|_| command.access == Access::Write) {
+            return Err(Error::Aborted(error.clone()));
+        }
+        (self.held_bytes, self.only_reads) = (0, command.access == Access::Read);
+        self.store.charge(words.len() * ELEMENT_OVERHEAD_BYTES)?;
+        (command.handler)(self, words)
+    }
+
+    /// The item of a key, which must have this type.
+    pub fn item_of(&mut self, key: &Bytes, kind: Kind) -> Result<Option<Item>> {
+        match self.store.get(key)? {
+            Some(item) if item.kind != kind => Err(Error::wrong_type()),
+            found => Ok(found),
+        }
+    }
+
+    /// The expiry time of a key that is created without a TTL.
+    pub fn default_expiry_ms(&self) -> u64 {
+        match self.environment.default_ttl_ms {
+            0 => 0,
+            ttl_ms => self.store.now_ms().saturating_add(ttl_ms),
+        }
+    }
+
+    /// The result of a blocking command that has found nothing: it waits, or has this reply. `timeout` is the
+    /// result of its timeout parser, and `words` are those for its next attempt.
+    pub fn block(&self, timeout: Option<Duration>, words: &[Bytes], otherwise: Reply) -> Result<Reply> {
+        if self.may_block && timeout.is_some() { Err(Error::Blocked(words.to_vec())) } else { Ok(otherwise) }
+    }
+
+    /// Counts an element of this size that the command keeps in memory.
+    pub fn hold(&mut self, bytes: usize) -> Result<()> {
+        self.held_bytes = self.held_bytes.saturating_add(bytes + ELEMENT_OVERHEAD_BYTES);
+        if self.held_bytes > MAX_HELD_BYTES {
+            let limit = MAX_HELD_BYTES >> 20;
+            return Err(Error::over_limit(format!(
+                "the command needs more than {limit} MiB for its elements: use a smaller range or count"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Adds a message to [`Context::published`].
+    pub(crate) fn publish(&mut self, channel: &Bytes, message: &Bytes) -> Result<()> {
+        let bytes = channel.len() + message.len() + ELEMENT_OVERHEAD_BYTES;
+        self.store.charge(bytes)?;
+        // The node may have taken the earlier messages.
+        self.published_bytes = bytes + if self.published.is_empty() { 0 } else { self.published_bytes };
+        if self.published_bytes > MAX_PUBLISHED_BYTES {
+            let limit = MAX_PUBLISHED_BYTES >> 20;
+            return Err(Error::over_limit(format!(
+                "a script or transaction may publish at most {limit} MiB"
+            )));
+        }
+        self.published.push((channel.clone(), message.clone()));
+        Ok(())
+    }
+
+    /// A random number below `bound`, which must not be 0. The generator is `SplitMix64`.
+    pub fn random_below(&mut self, bound: u64) -> u64 {
+        self.random_state = self.random_state.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mix = |bits: u64, shift: u32, factor: u64| (bits ^ (bits >> shift)).wrapping_mul(factor);
+        let bits = mix(mix(self.random_state, 30, 0xBF58_476D_1CE4_E5B9), 27, 0x94D0_49BB_1331_11EB);
+        ((u128::from(bits ^ (bits >> 31)) * u128::from(bound)) >> 64) as u64
+    }
+}

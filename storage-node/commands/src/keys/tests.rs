@@ -1,0 +1,69 @@
+use bytes::Bytes;
+
+use crate::memory::MemoryStore;
+use crate::transcript::{calls_of, check, check_in};
+use crate::{Context, Environment, Error};
+
+#[test]
+fn expire_has_conditions() {
+    let mut store = MemoryStore { now_ms: 5000, ..MemoryStore::default() };
+    let transcript = "
+        SADD k a -> 1
+        EXPIRE k 10 GT -> 0
+        EXPIRE k 10 LT -> 1
+        EXPIRE k 20 NX -> 0
+        PEXPIREAT k 25000 XX GT -> 1
+        TTL k -> 20
+        EXPIRETIME k -> 25
+        EXPIRE k 9223372036854775 -> -ERR invalid expire time in 'expire' command
+        PERSIST k -> 1";
+    check(&mut store, transcript);
+    assert_eq!(calls_of(&mut store, "PERSIST k"), "get");
+    check(&mut store, "EXPIREAT k 0 -> 1 \n TYPE k -> none");
+}
+
+#[test]
+fn copy_and_rename_take_the_pages_along() {
+    let mut store = MemoryStore::default();
+    for (key, length) in [("a", 2000), ("c", 5000)] {
+        let elements: Vec<_> = (0..length).map(|number| number.to_string()).collect();
+        store.run_line(&format!("RPUSH {key} {}", elements.join(" ")));
+    }
+    let transcript = "
+        PEXPIRE a 70 -> 1
+        COPY a b -> 1
+        RPOP b -> 1999
+        RENAMENX a c -> 0
+        RENAME a c -> OK
+        RENAME c c -> OK
+        LRANGE c 1998 2001 -> [1998 1999]
+        PTTL c -> 70
+        EXISTS a b c -> 2
+        DEL a b -> 1
+        SET c string -> OK";
+    check(&mut store, transcript);
+    assert!(store.pages.is_empty());
+}
+
+#[test]
+fn keys_and_channels_are_limited_to_the_prefixes_of_the_user() {
+    let prefixes = [Bytes::from("own:")];
+    let environment =
+        Environment { readable: &prefixes, writable: &prefixes, ..MemoryStore::environment(None) };
+    let transcript = "
+        MSET own:1 a own:2 a other:1 a -> OK
+        KEYS o*1 -> [own:1]
+        PUBLISH own:news a -> 0
+        PUBLISH other:news a -> -NOPERM";
+    check_in(&mut MemoryStore::default(), environment, transcript);
+}
+
+#[test]
+fn published_messages_are_bounded() {
+    let mut store = MemoryStore::default();
+    let mut context = Context::new(&mut store, MemoryStore::environment(None), 0);
+    let words = ["publish".into(), "news".into(), vec![0; 6 << 20].into()];
+    let results = [(); 3].map(|()| context.run(crate::find(b"publish").unwrap(), &words));
+    assert!(matches!(results, [Ok(_), Ok(_), Err(Error::Aborted(_))]));
+    assert_eq!(context.published.len(), 2);
+}

@@ -1,0 +1,70 @@
+//! The interpreter of Redis commands on keys. It serves single commands, transactions and scripts.
+//!
+//! ```text
+//!   words ─▶ Spec ─▶ handler ─▶ Context ─┬─ string ───────────────────────┬─▶ Store
+//!                       │                └─ Collection ─▶ Tree ─▶ pages ──┘
+//!                       └─▶ Reply
+//! ```
+//!
+//! Only the leader of a partition runs commands. Its [`Store`] collects their effects, and those are replicated.
+//! So a command may use random numbers, and its behaviour is not part of the log format. The encoding of
+//! collections is a format.
+//!
+//! Each type has one file, which begins with the declarations of its commands. Start reading in [`spec`], then in
+//! `lists.rs`.
+
+pub mod arguments;
+mod bits;
+pub mod collection;
+mod context;
+pub mod decimal;
+mod error;
+mod expiry;
+pub mod glob;
+mod hashes;
+mod keys;
+mod lists;
+mod members;
+pub mod memory;
+pub mod reply;
+pub mod scripts;
+mod sets;
+mod sorted_sets;
+pub mod spec;
+mod store;
+mod streams;
+mod strings;
+#[cfg(test)]
+mod transcript;
+
+pub use context::{Context, Environment};
+pub use error::{Error, Result};
+pub use reply::Reply;
+pub use spec::{Command, Spec};
+pub use store::{Item, Kind, Store};
+
+/// The commands of all types.
+const COMMANDS: [&[Command]; 9] = [
+    keys::COMMANDS,
+    strings::COMMANDS,
+    bits::COMMANDS,
+    hashes::COMMANDS,
+    lists::COMMANDS,
+    sets::COMMANDS,
+    sorted_sets::COMMANDS,
+    streams::COMMANDS,
+    scripts::COMMANDS,
+];
+
+static BY_NAME: std::sync::LazyLock<spec::Index<spec::Handler>> =
+    std::sync::LazyLock::new(|| spec::Index::new(all()));
+
+/// All commands of the interpreter.
+pub fn all() -> impl Iterator<Item = &'static Command> {
+    COMMANDS.into_iter().flatten()
+}
+
+/// Finds a command by its name, ignoring case.
+pub fn find(name: &[u8]) -> Option<&'static Command> {
+    BY_NAME.find(name)
+}

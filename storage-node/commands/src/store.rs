@@ -1,0 +1,74 @@
+//! The interface to the data that commands read and change.
+
+use bytes::Bytes;
+
+use crate::{Error, Result};
+
+/// The type of a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    String,
+    Hash,
+    List,
+    Set,
+    SortedSet,
+    Stream,
+}
+
+impl Kind {
+    /// The name in the reply to TYPE.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Stream => "stream",
+        }
+    }
+}
+
+/// The record under a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Item {
+    pub kind: Kind,
+    /// The expiry time in milliseconds since 1970; 0: none.
+    pub expires_at_ms: u64,
+    /// A string, or the root of a [collection](crate::collection).
+    pub value: Bytes,
+    /// How other APIs display a string. Commands that keep the value or extend it keep this too; others use 0.
+    pub content: u8,
+}
+
+/// The keys of a partition at one moment. Each call sees the changes of earlier ones.
+pub trait Store {
+    /// The time in milliseconds since 1970. It does not change during a transaction or script.
+    fn now_ms(&self) -> u64;
+
+    /// The item of a key, unless it has expired.
+    fn get(&mut self, key: &Bytes) -> Result<Option<Item>>;
+
+    /// Sets the item of a key. `None`, or an item that has expired, removes the key. Pages of the key are dropped
+    /// if their number is above the [page count](crate::collection::Header) of the new item.
+    fn set(&mut self, key: &Bytes, item: Option<Item>) -> Result<()>;
+
+    /// Extends the TTL of a key whose value is read, if its table does that.
+    fn touch(&mut self, key: &Bytes) -> Result<()>;
+
+    /// A page of a collection. It must exist.
+    fn page(&mut self, key: &Bytes, number: u64) -> Result<Bytes>;
+
+    /// Writes or removes a page. The item of the key must be set afterwards.
+    fn set_page(&mut self, key: &Bytes, number: u64, page: Option<Bytes>) -> Result<()>;
+
+    /// All keys with a prefix, in any order.
+    fn keys(&mut self, prefix: &[u8]) -> Result<Vec<Bytes>>;
+
+    /// Counts work that takes about as long as reading this many bytes. Fails at the limit of a transaction or
+    /// script. The other methods count their own work.
+    fn charge(&mut self, bytes: usize) -> Result<()>;
+
+    /// The error for an item or page of this key that cannot be decoded.
+    fn damaged(&mut self, key: &Bytes) -> Error;
+}
