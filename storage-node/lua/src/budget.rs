@@ -1,0 +1,79 @@
+//! The limits of one run of a script.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use commands::Error;
+use parking_lot::Mutex;
+
+/// The memory of an interpreter. It also limits each reply, command and encoded text that is built outside of it.
+pub const MAX_MEMORY_BYTES: usize = 64 << 20;
+/// The depth of nested tables in replies, JSON and `MessagePack`. Each level takes a part of the native stack.
+pub const MAX_DEPTH: usize = 128;
+const MAX_TIME: Duration = Duration::from_secs(1);
+/// A step is a call, a return, an iteration, an attempt to match a pattern, or a converted value. Luau cannot
+/// interrupt the operators between two steps.
+const MAX_STEPS: u64 = 20_000_000;
+
+pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
+
+/// Counts the work of a script. Only one thread uses it at a time.
+pub struct Budget {
+    clock: Clock,
+    deadline_us: AtomicU64,
+    /// 0 after an abort. So each further step fails, and a script cannot continue after it has caught the error.
+    steps_left: AtomicU64,
+    abort: Mutex<Option<Error>>,
+}
+
+impl Budget {
+    pub fn new(clock: Clock) -> Self {
+        Self { clock, deadline_us: 0.into(), steps_left: 0.into(), abort: Mutex::default() }
+    }
+
+    /// Begins a run.
+    pub fn reset(&self) {
+        self.deadline_us.store(((self.clock)() + MAX_TIME).as_micros() as u64, Relaxed);
+        self.steps_left.store(MAX_STEPS, Relaxed);
+    }
+
+    /// Counts a step. One step on long strings takes as long as a million others, so each reads the clock.
+    pub fn step(&self) -> mlua::Result<()> {
+        let steps_left = self.steps_left.load(Relaxed);
+        if steps_left == 0 || (self.clock)().as_micros() as u64 > self.deadline_us.load(Relaxed) {
+            return Err(self.out_of_time());
+        }
+        self.steps_left.store(steps_left - 1, Relaxed);
+        Ok(())
+    }
+
+    /// Checks the size of something that is built outside of the interpreter.
+    pub fn check_size(&self, bytes: usize) -> mlua::Result<()> {
+        if bytes > MAX_MEMORY_BYTES { Err(self.out_of_memory()) } else { Ok(()) }
+    }
+
+    pub fn out_of_time(&self) -> mlua::Error {
+        self.abort(Error::over_limit("the script takes too long, and has changed nothing: split its work"))
+    }
+
+    pub fn out_of_memory(&self) -> mlua::Error {
+        let limit = MAX_MEMORY_BYTES >> 20;
+        self.abort(Error::over_limit(format!(
+            "the script needs more than {limit} MiB of memory, and has changed nothing"
+        )))
+    }
+
+    /// Ends the run with this result, unless it was aborted before. Returns the error that unwinds the script.
+    pub fn abort(&self, error: Error) -> mlua::Error {
+        self.steps_left.store(0, Relaxed);
+        self.abort.lock().get_or_insert(error);
+        mlua::Error::runtime("the script was aborted")
+    }
+
+    /// Ends a run. Returns why it was aborted.
+    pub fn take_abort(&self) -> Option<Error> {
+        self.abort.lock().take()
+    }
+}

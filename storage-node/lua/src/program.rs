@@ -1,0 +1,87 @@
+//! Compiles the source of a script.
+
+use std::fmt::Write as _;
+
+use bytes::Bytes;
+use commands::{Error, Result};
+use mlua::chunk::Compiler;
+use ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
+
+/// The length of a SHA-1 digest in hexadecimal.
+pub const DIGEST_BYTES: usize = 40;
+/// The name of a script in error messages.
+pub const SCRIPT_NAME: &str = "user_script";
+/// The compiler cannot be interrupted, so this limits its time and memory.
+const MAX_SOURCE_BYTES: usize = 256 << 10;
+
+/// A compiled script.
+pub struct Program {
+    pub digest: Bytes,
+    pub source: Bytes,
+    /// Luau does not validate bytecode, so it must only come from the compiler.
+    pub bytecode: Vec<u8>,
+    /// Whether it has the flag `no-writes`.
+    pub is_read_only: bool,
+}
+
+impl Program {
+    pub fn compile(digest: Bytes, source: &[u8]) -> Result<Self> {
+        if source.len() > MAX_SOURCE_BYTES {
+            return Err(Error::over_limit(format!(
+                "the script is larger than {} KiB",
+                MAX_SOURCE_BYTES >> 10
+            )));
+        }
+        let (is_read_only, body) = parse_shebang(source)?;
+        // Before the first statement, the comment `--!optimize 2` would enable the optimiser. Without it, the
+        // compiler evaluates and expands nothing, and calls of built-in functions count as steps.
+        let text = [b"do end ", body].concat();
+        let bytecode = Compiler::new().set_optimization_level(0).compile(text).map_err(|error| {
+            let message = match error {
+                mlua::Error::SyntaxError { message, .. } => message,
+                other => other.to_string(),
+            };
+            Error::new(format!("Error compiling script (new function): {SCRIPT_NAME}:{message}"))
+        })?;
+        Ok(Self { digest, source: Bytes::copy_from_slice(source), bytecode, is_read_only })
+    }
+}
+
+/// The SHA-1 digest in hexadecimal.
+pub fn digest(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(DIGEST_BYTES);
+    for byte in ring::digest::digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref() {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
+}
+
+/// Whether the script has the flag `no-writes`, and its code. The other flags change nothing here.
+fn parse_shebang(source: &[u8]) -> Result<(bool, &[u8])> {
+    if !source.starts_with(b"#!") {
+        return Ok((false, source));
+    }
+    let end =
+        source.iter().position(|byte| *byte == b'\n').ok_or_else(|| Error::new("Invalid script shebang"))?;
+    // The code keeps the line break, so that the numbers of its lines are right.
+    let (line, body) = source.split_at(end);
+    let line = String::from_utf8_lossy(line);
+    let mut parts = line.split_ascii_whitespace();
+    if let Some(engine) = parts.next().filter(|engine| *engine != "#!lua") {
+        return Err(Error::new(format!("Unexpected engine in script shebang: {engine}")));
+    }
+    let mut is_read_only = false;
+    for part in parts {
+        let flags = part.strip_prefix("flags=");
+        let flags = flags.ok_or_else(|| Error::new(format!("Unknown lua shebang option: {part}")))?;
+        for flag in flags.split_terminator(',') {
+            match flag {
+                "no-writes" => is_read_only = true,
+                "allow-oom" | "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
+                _ => return Err(Error::new(format!("Unexpected flag in script shebang: {flag}"))),
+            }
+        }
+    }
+    Ok((is_read_only, body))
+}
