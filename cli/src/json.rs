@@ -49,9 +49,19 @@ pub struct ItemJson<'a> {
     #[serde(skip_serializing_if = "Encoding::is_text")]
     encoding: Encoding,
     #[serde(skip_serializing_if = "Option::is_none")]
+    collection: Option<CollectionJson>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
     /// In seconds.
     ttl: Option<f64>,
+}
+
+/// What a collection has in place of a value.
+#[derive(Debug, Serialize)]
+struct CollectionJson {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    length: u64,
 }
 
 /// The value of an item.
@@ -129,15 +139,18 @@ impl Ttl {
 /// Formats an item, with or without its value.
 pub fn item(item: &Item, with_value: bool) -> ItemJson<'_> {
     let (key, key64) = show_key(&item.key);
-    let (value, encoding) = match with_value {
+    let content = item.content();
+    let collection =
+        content.is_collection().then(|| CollectionJson { kind: content.name(), length: item.size });
+    let (value, encoding) = match with_value && collection.is_none() {
         true => {
-            let (value, encoding) = show_value(&item.value, item.content());
+            let (value, encoding) = show_value(&item.value, content);
             (Some(value), encoding)
         }
         false => (None, Encoding::Text),
     };
     let version = (item.version > 0).then_some(item.version);
-    ItemJson { key, key64, value, encoding, version, ttl: item.ttl_ms.map(seconds) }
+    ItemJson { key, key64, value, encoding, collection, version, ttl: item.ttl_ms.map(seconds) }
 }
 
 /// Formats an item that has only the parts of its value that JSON paths select. They are always
@@ -198,19 +211,10 @@ pub fn is_document(value: &[u8]) -> bool {
     parse_json(value).is_some_and(|json| json.get().starts_with(['{', '[']))
 }
 
-/// The name of a content kind.
-pub fn content_name(kind: ContentKind) -> &'static str {
-    match kind {
-        ContentKind::Bytes => "bytes",
-        ContentKind::Text => "text",
-        ContentKind::Json => "json",
-    }
-}
-
 /// Parses the name of a content kind.
 pub fn parse_content(name: &str) -> Result<ContentKind, String> {
     let all = [ContentKind::Bytes, ContentKind::Text, ContentKind::Json];
-    let kind = all.into_iter().find(|kind| content_name(*kind) == name);
+    let kind = all.into_iter().find(|kind| kind.name() == name);
     kind.ok_or_else(|| format!("unknown content kind {name:?}: use bytes, text or json"))
 }
 

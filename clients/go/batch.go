@@ -109,8 +109,8 @@ func (t *Table) Batch(ctx context.Context, operations ...Operation) ([]Result, e
 	return results, nil
 }
 
-// BatchAtomic runs all operations or none. All keys must be in one slot: see [Slot]. If a condition
-// does not hold, nothing is written, and applied is false.
+// BatchAtomic runs all operations or none. All keys must be in one slot, unless the table allows
+// any keys: see [Slot]. If a condition does not hold, nothing is written, and applied is false.
 func (t *Table) BatchAtomic(
 	ctx context.Context, operations ...Operation,
 ) (applied bool, results []Result, err error) {

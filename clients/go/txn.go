@@ -7,7 +7,7 @@ import (
 )
 
 // Txn is a transaction: it compares keys, then runs one of two lists of operations, atomically. All
-// keys must be in one slot: see [Slot].
+// keys must be in one slot, unless the table allows any keys: see [Slot].
 //
 // If an operation fails or its own condition does not hold, nothing is applied, and the [Error] names
 // the operation.

@@ -13,6 +13,7 @@ pub mod quota;
 pub mod restore;
 pub mod splitting;
 pub mod status;
+pub mod transactions;
 pub mod values;
 
 pub use history::{History, HistoryRetention};
@@ -21,6 +22,7 @@ pub use quota::Quota;
 pub use restore::TableRestore;
 pub use splitting::Splitting;
 pub use status::KVTableStatus;
+pub use transactions::Transactions;
 pub use values::{ValueConstraint, Values};
 
 /// The desired state of a table.
@@ -73,6 +75,10 @@ pub use values::{ValueConstraint, Values};
     {
         "rule": "!has(self.split) || !has(self.split.upTo) || self.partitions <= self.split.upTo",
         "message": "split.upTo is the maximum number of partitions, so it cannot be lower than partitions",
+    },
+    {
+        "rule": "!has(self.transactions) || self.transactions != 'AnyKeys' || (self.partitions == 1 && (!has(self.split) || !has(self.split.upTo) || self.split.upTo == 1))",
+        "message": "transactions: AnyKeys keeps the table in one partition: use OneSlot for more partitions",
     },
     {
         "rule": "has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)",
@@ -135,6 +141,11 @@ pub struct KVTableSpec {
     /// Limits for the stored bytes and the operations per second. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
+    /// The keys that a transaction may use together: OneSlot, or AnyKeys, which merges the table into one
+    /// partition. Default: an existing table is not changed. A new one gets AnyKeys if its name is default or
+    /// a number and neither partitions nor split.upTo is above 1, and otherwise OneSlot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transactions: Option<Transactions>,
     /// Secondary indexes over JSON values. A new index is built while the table is in use. The
     /// status shows its progress.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -166,6 +177,7 @@ impl KVTableSpec {
             values: Values::default(),
             touch_on_read: None,
             quota: None,
+            transactions: None,
             indexes: Vec::new(),
             split: Splitting::default(),
             deletion_policy: Retention::Retain,

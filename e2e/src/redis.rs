@@ -8,6 +8,7 @@
 //!
 //!   generator    sequences of commands that a seed determines
 //!   comparison   runs them on two servers and compares every reply
+//!   equivalence  decides whether two different replies are both right
 //!   inspection   compares the contents where order and choice depend on the server
 //!
 //!   programs     runs third-party clients
@@ -15,6 +16,7 @@
 
 pub mod comparison;
 pub mod connection;
+mod equivalence;
 pub mod generator;
 pub mod inspection;
 pub mod programs;

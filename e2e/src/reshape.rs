@@ -44,11 +44,13 @@ pub async fn start_random_move(admin: &Admin, random: &mut StdRng) -> anyhow::Re
 }
 
 /// Gives a table exactly this number of partitions. The cluster then splits or merges partitions in the
-/// background, and never by load.
+/// background, and never by load. Its transactions are limited to one slot.
 pub async fn set_partition_count(admin: &Admin, table: &str, partitions: u32) -> anyhow::Result<()> {
     let (name, partitions) = (table.to_owned(), Some(partitions));
     let max_partitions = partitions;
-    let request = AlterTableRequest { name, partitions, max_partitions, ..AlterTableRequest::default() };
+    let options = Some(proto::v1::TableOptions::with_transactions(proto::v1::Transactions::OneSlot));
+    let request =
+        AlterTableRequest { name, partitions, max_partitions, options, ..AlterTableRequest::default() };
     admin.alter_table(request).await?;
     Ok(())
 }

@@ -120,6 +120,7 @@ pub fn table_entry(
         partitions,
         replicas: u32::from(table.replicas),
         default_ttl_ms: table.default_ttl_ms,
+        transactions: v1::Transactions::from(table.transactions).into(),
         owner: owner.to_owned(),
         settings,
         wanted_partitions: 0,
@@ -140,7 +141,26 @@ impl TryFrom<&v1::TableEntry> for Table {
             replicas: u8::try_from(entry.replicas)
                 .map_err(|_| BadMessage::new(format!("{} replicas for a table", entry.replicas)))?,
             default_ttl_ms: entry.default_ttl_ms,
+            transactions: entry.transactions().into(),
         })
+    }
+}
+
+impl From<placement::Transactions> for v1::Transactions {
+    fn from(transactions: placement::Transactions) -> Self {
+        match transactions {
+            placement::Transactions::OneSlot => Self::OneSlot,
+            placement::Transactions::AnyKeys => Self::AnyKeys,
+        }
+    }
+}
+
+impl From<v1::Transactions> for placement::Transactions {
+    fn from(transactions: v1::Transactions) -> Self {
+        match transactions {
+            v1::Transactions::OneSlot => Self::OneSlot,
+            v1::Transactions::AnyKeys => Self::AnyKeys,
+        }
     }
 }
 

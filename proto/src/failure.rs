@@ -193,7 +193,8 @@ pub fn index_not_ready(index: &str, percent: u32, failed: String) -> Failure {
 /// The keys of an atomic operation are in several slots.
 pub fn cross_slot() -> Failure {
     let message = "an atomic batch or transaction needs keys of one slot: give them a common {tag}, \
-                   as in {user7}.name and {user7}.email";
+                   as in {user7}.name and {user7}.email, or allow any keys with \
+                   `trilith table alter NAME --transactions any-keys`";
     Failure::new(Code::InvalidArgument, message, Some(Detail::CrossSlot(CrossSlot {})))
 }
 
@@ -255,7 +256,11 @@ pub fn disk_nearly_full(node: &str) -> Failure {
 /// It is unknown whether the write was applied. It may still be applied later.
 pub fn outcome_unknown(why: &str) -> Failure {
     let message = format!("the outcome of this write is unknown: {why}; read the key to see");
-    Failure::new(Code::Unknown, message, Some(Detail::OutcomeUnknown(OutcomeUnknown { why: why.to_owned() })))
+    Failure::new(
+        Code::Unknown,
+        message,
+        Some(Detail::OutcomeUnknown(OutcomeUnknown { why: why.to_owned(), is_final: false })),
+    )
 }
 
 /// Some partitions of a table were cleared, others were not.
@@ -264,7 +269,7 @@ pub fn partly_cleared(table: &str) -> Failure {
     Failure::new(
         Code::Unknown,
         format!("{why}: clear it again"),
-        Some(Detail::OutcomeUnknown(OutcomeUnknown { why })),
+        Some(Detail::OutcomeUnknown(OutcomeUnknown { why, is_final: false })),
     )
 }
 

@@ -18,6 +18,7 @@ pub mod convert;
 mod credential;
 mod disk;
 pub mod failure;
+mod item;
 pub mod json;
 pub mod latencies;
 pub mod operation;

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use crate::failure;
 use crate::v1::{
     BatchRequest, BatchResponse, ClearRequest, ClearResponse, CopyRequest, CopyResponse, DeleteRequest,
-    DeleteResponse, ExistsRequest, ExistsResponse, Failure, GetRequest, GetResponse, ModifyRequest,
-    ModifyResponse, Operation, PutRequest, PutResponse, Result as OperationResult, Retry, TxnRequest,
-    TxnResponse, modify_request::Change,
+    DeleteResponse, ExecuteRequest, ExecuteResponse, ExistsRequest, ExistsResponse, Failure, GetRequest,
+    GetResponse, ModifyRequest, ModifyResponse, Operation, PutRequest, PutResponse,
+    Result as OperationResult, Retry, TxnRequest, TxnResponse, modify_request::Change,
 };
 
 /// A right on keys, on a table or on the cluster.
@@ -100,6 +100,7 @@ operations! {
     Modify(ModifyRequest) -> ModifyResponse requires [Right::Read, Right::Write],
     Copy(CopyRequest) -> CopyResponse requires [Right::Read, Right::Write],
     Clear(ClearRequest) -> ClearResponse requires [Right::Write],
+    Execute(ExecuteRequest) -> ExecuteResponse requires [Right::Read, Right::Write],
 }
 
 impl OperationKind {
@@ -110,7 +111,8 @@ impl OperationKind {
         let own = match self {
             Self::Txn(txn) => txn.compares.iter().all(|compare| permits_key(&compare.key)),
             Self::Copy(copy) => permits_key(&copy.from) && permits_key(&copy.to),
-            Self::Clear(_) => permits_key(&[]),
+            // The keys of commands are not known here.
+            Self::Clear(_) | Self::Execute(_) => permits_key(&[]),
             Self::Batch(_) => true,
             // It extends the life of the item. A table that does so for all reads needs no right.
             Self::Get(get) if get.touch_ms > 0 => permits_key(&get.key) && permits(&get.key, Right::Write),
@@ -127,7 +129,7 @@ impl OperationKind {
             | Self::Delete(DeleteRequest { key, .. })
             | Self::Exists(ExistsRequest { key, .. })
             | Self::Modify(ModifyRequest { key, .. }) => Some(key),
-            Self::Batch(_) | Self::Txn(_) | Self::Copy(_) | Self::Clear(_) => None,
+            Self::Batch(_) | Self::Txn(_) | Self::Copy(_) | Self::Clear(_) | Self::Execute(_) => None,
         }
     }
 
@@ -151,6 +153,7 @@ impl OperationKind {
         let own = match self {
             Self::Txn(txn) => txn.compares.first().map(|compare| &compare.key),
             Self::Copy(copy) => Some(&copy.from),
+            Self::Execute(execute) => execute.environment.as_ref().map(|environment| &environment.key),
             _ => self.key(),
         };
         own.or_else(|| self.inner().find_map(Self::first_key))
@@ -164,6 +167,14 @@ impl OperationKind {
             _ => (&[], &[]),
         };
         first.iter().chain(second).filter_map(|operation| operation.operation.as_ref())
+    }
+
+    /// The number of operations or commands, for rate limits. It is at least one.
+    pub fn count(&self) -> usize {
+        match self {
+            Self::Execute(execute) => execute.commands.len().max(1),
+            _ => self.inner().count().max(1),
+        }
     }
 
     /// The operations in a batch or a transaction, mutable.
@@ -185,6 +196,7 @@ impl OperationKind {
             | Self::Batch(BatchRequest { retry, .. })
             | Self::Txn(TxnRequest { retry, .. })
             | Self::Modify(ModifyRequest { retry, .. })
+            | Self::Execute(ExecuteRequest { retry, .. })
             | Self::Copy(CopyRequest { retry, .. }) => retry.as_ref(),
             Self::Get(_) | Self::Exists(_) | Self::Clear(_) => None,
         }
@@ -198,6 +210,7 @@ impl OperationKind {
             | Self::Batch(BatchRequest { retry, .. })
             | Self::Txn(TxnRequest { retry, .. })
             | Self::Modify(ModifyRequest { retry, .. })
+            | Self::Execute(ExecuteRequest { retry, .. })
             | Self::Copy(CopyRequest { retry, .. }) => Some(retry),
             Self::Get(_) | Self::Exists(_) | Self::Clear(_) => None,
         }
@@ -230,6 +243,9 @@ impl OperationKind {
         match self {
             Self::Get(_) | Self::Exists(_) => false,
             Self::Batch(batch) if !batch.atomic => self.inner().any(Self::is_write),
+            Self::Execute(execute) => {
+                execute.environment.as_ref().is_none_or(|environment| environment.writes)
+            }
             _ => true,
         }
     }
@@ -251,6 +267,9 @@ impl OperationKind {
             Self::Modify(modify) => !matches!(modify.change, Some(Change::Take(_) | Change::Renew(_))),
             Self::Copy(copy) => !copy.remove_source,
             Self::Batch(_) | Self::Txn(_) => self.inner().any(Self::may_grow),
+            Self::Execute(execute) => {
+                execute.environment.as_ref().is_none_or(|environment| environment.may_grow)
+            }
             Self::Get(_) | Self::Delete(_) | Self::Exists(_) | Self::Clear(_) => false,
         }
     }

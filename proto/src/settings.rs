@@ -121,6 +121,8 @@ macro_rules! settings {
                 Restart max_connection_bytes: Size;
                 /// An idle Redis or text connection is closed after this time. 0s: never.
                 Restart connection_idle_timeout: Time = "0s";
+                /// Whether Redis clients may run Lua scripts.
+                Live scripts: Switch = "on";
             }
             Storage {
                 /// The memory limit of this node. All caches and buffers whose size is not set individually

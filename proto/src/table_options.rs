@@ -2,7 +2,7 @@
 //! this file lists them. The compiler finds an option that is missing here.
 
 use crate::v1::history_settings::Keep;
-use crate::v1::{HistorySettings, TableEntry, TableOptions, TableSettings};
+use crate::v1::{HistorySettings, TableEntry, TableOptions, TableSettings, Transactions};
 
 macro_rules! options {
     ($($field:ident: $name:literal,)*) => {
@@ -28,6 +28,7 @@ options! {
     touch_on_read_ms: "touch-on-read setting",
     max_bytes: "storage quota",
     max_rate: "rate quota",
+    transactions: "rule for transactions",
 }
 
 impl TableOptions {
@@ -41,12 +42,19 @@ impl TableOptions {
             touch_on_read_ms: Some(settings.touch_on_read_ms),
             max_bytes: Some(settings.max_bytes),
             max_rate: Some(settings.max_rate),
+            transactions: Some(table.transactions),
         }
     }
 
-    /// The default TTL and the settings of a table with these options.
+    /// The options that only set the keys of transactions.
+    pub fn with_transactions(transactions: Transactions) -> Self {
+        Self { transactions: Some(transactions.into()), ..Self::default() }
+    }
+
+    /// The default TTL and the settings of a table with these options. `transactions` is not among the
+    /// settings, because partitions do not need it.
     pub fn applied_to(self, table: &TableEntry) -> (u64, TableSettings) {
-        let Self { default_ttl_ms, history, values, touch_on_read_ms, max_bytes, max_rate } =
+        let Self { default_ttl_ms, history, values, touch_on_read_ms, max_bytes, max_rate, transactions: _ } =
             self.changes_from(&Self::of(table));
         let had = table.settings.clone().unwrap_or_default();
         let settings = TableSettings {

@@ -26,6 +26,7 @@ use crate::fair_share::FairShare;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
 use crate::observability::traces::{Traces, TracesError, Tracing};
+use crate::pub_sub::Channels;
 use crate::seams::clock::WallClock;
 use crate::seams::tasks::Tasks;
 use crate::seams::{clock, runtime};
@@ -50,11 +51,13 @@ mod metrics_recorder;
 pub mod peer_service;
 mod rejoin;
 mod reporter;
+mod script_caches;
 mod settings;
 mod status;
 mod table_description;
 
 pub use admin::ReceivedCall;
+pub use calls::ClientList;
 use databases::{OnDisk, Storage};
 pub use member::{Member, MemberError};
 pub use peer_service::PeerService;
@@ -88,6 +91,9 @@ pub struct Node {
     pub damage: Arc<Damage>,
     /// The large requests of clients that are being read or executed, by the name of their table.
     pub large_requests: Arc<FairShare<Bytes>>,
+    /// The channels that have subscribers on this node.
+    pub channels: Arc<Channels>,
+    pub client_list: Arc<ClientList>,
     /// Why this node is no member although it belongs to a cluster.
     unusable_data: Mutex<Option<String>>,
     /// The clock that timestamps log entries.
@@ -198,6 +204,8 @@ impl Node {
             let node = Arc::new(Self {
                 damage,
                 large_requests: Arc::default(),
+                channels: Channels::new(Arc::clone(&access), metrics.registry()),
+                client_list: Arc::default(),
                 unusable_data: Mutex::default(),
                 stores,
                 access,

@@ -22,6 +22,7 @@ pub mod proposals;
 pub mod raft_state_machine;
 pub mod signal;
 pub mod type_config;
+pub mod waiters;
 
 #[cfg(test)]
 pub(crate) mod tests;

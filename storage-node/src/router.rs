@@ -6,10 +6,12 @@
 //! ```
 //!
 //! Every node accepts every operation. An operation that was certainly not applied is retried until
-//! the caller's deadline. If it is unknown whether a write was applied, the error says so.
+//! the caller's deadline. So is a write that this node has numbered. If it stays unknown whether a write was
+//! applied, the error says so.
 //! Start reading in [`operations`].
 
 pub mod admission;
+mod attempts;
 pub mod context;
 pub mod cursor;
 pub mod in_flight;
@@ -18,6 +20,7 @@ mod leader;
 pub mod limits;
 pub mod local;
 pub mod map_refresh;
+mod numbering;
 pub mod operation_properties;
 pub mod operations;
 mod page_requests;
@@ -31,6 +34,7 @@ mod request_metrics;
 mod retry;
 mod scan;
 pub mod scatter;
+mod slots;
 mod table_lookup;
 mod touch;
 pub mod whole_table;

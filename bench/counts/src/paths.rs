@@ -5,6 +5,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use commands::reply::{Reply, Version};
 use futures::{FutureExt as _, StreamExt as _};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
@@ -17,9 +18,7 @@ use proto::v1::{
     Addresses, Command, CommandBatch, ContentKind, CreateTable, Frame, IndexSettings, InitCluster, Message,
     MetaCommand, NodeEntry, NodeList, PutRequest, ScanPageRequest, command, meta_command,
 };
-use server::resp::commands::{Handler, find};
 use server::resp::parse::Parser;
-use server::resp::reply::{Reply, Version};
 use state_machine::engine::{Change, StateEngine};
 use state_machine::index::Definition;
 use state_machine::index::extract::extract;
@@ -97,9 +96,9 @@ fn redis_request() {
     each(|at| {
         buffer.extend_from_slice(requests[at].as_bytes());
         let words = parser.next(&mut buffer).expect("the request is valid").expect("the request is complete");
-        let spec = find(&words[0]).expect("SET is a command");
-        let Handler::Keys(parse) = spec.handler else { panic!("SET has a key") };
-        black_box(parse(&words).expect("the arguments are valid"));
+        let command = commands::find(&words[0]).expect("SET is a command");
+        command.check_arity(&words).expect("the arguments are valid");
+        black_box(command.keys.of(&words).next());
     });
 }
 

@@ -272,6 +272,12 @@ spec:
                 maxLength: 24
                 pattern: ^([0-9]{1,9}(ms|s|m|h|d))+$
                 type: string
+              transactions:
+                description: The keys that a transaction may use together.
+                enum:
+                - OneSlot
+                - AnyKeys
+                type: string
               values:
                 default:
                   constraint: Any
@@ -301,6 +307,8 @@ spec:
               rule: self.partitions <= self.buckets
             - message: split.upTo is the maximum number of partitions, so it cannot be lower than partitions
               rule: '!has(self.split) || !has(self.split.upTo) || self.partitions <= self.split.upTo'
+            - message: 'transactions: AnyKeys keeps the table in one partition: use OneSlot for more partitions'
+              rule: '!has(self.transactions) || self.transactions != ''AnyKeys'' || (self.partitions == 1 && (!has(self.split) || !has(self.split.upTo) || self.split.upTo == 1))'
             - message: 'the name of a table cannot change: create another KVTable'
               rule: has(self.name) == has(oldSelf.name) && (!has(self.name) || self.name == oldSelf.name)
           status:
@@ -463,6 +471,12 @@ spec:
                 maximum: 9007199254740992.0
                 minimum: -9007199254740992.0
                 type: integer
+              transactions:
+                description: The keys that a transaction may use together.
+                enum:
+                - OneSlot
+                - AnyKeys
+                type: string
               unhealthyPartitions:
                 description: Unhealthy partitions, at most 32.
                 items:

@@ -268,19 +268,33 @@ impl Read {
         }
         let prefix = bytes(self.prefix);
         let (mut writer, mut lines) = (FileFormat::Jsonl.writer(0), Vec::new());
+        let (mut collections, mut first_collection) = (0_u64, None);
         for file in &found.files {
             let reader = DataFileReader::open(catalog.store(), file).await?;
             for bucket in reader.buckets() {
                 let mut blocks = reader.read(bucket, None);
                 while let Some(items) = blocks.next().await? {
-                    let items = items.into_iter().filter(|item| item.key.starts_with(&prefix));
+                    let items = items.into_iter().filter(|item| item.backup_page_number().is_none());
+                    let items = items.filter(|item| item.key.starts_with(&prefix));
                     for item in items.filter_map(|item| exported(item, file.clock_ms)) {
-                        writer.write(&item, &mut lines);
+                        if item.content.is_collection() {
+                            collections += 1;
+                            first_collection.get_or_insert(item.key);
+                        } else {
+                            writer.write(&item, &mut lines);
+                        }
                     }
                     out.raw(&lines)?;
                     lines.clear();
                 }
             }
+        }
+        if let Some(key) = first_collection {
+            bail!(
+                "collections cannot be printed, so {collections} keys are missing, such as {:?}: \
+                 `trilith restore` restores them",
+                String::from_utf8_lossy(&key)
+            );
         }
         Ok(Exit::Done)
     }

@@ -40,5 +40,5 @@ pub fn hint_at_pattern(prefix: &[u8]) {
 
 /// Prints an item as a line.
 pub fn show_line(item: &Item, keys_only: bool, out: &mut Output) -> io::Result<()> {
-    out.row(&[&item.key], (!keys_only).then_some(&item.value[..]))
+    out.row(&[&item.key], (!keys_only).then_some(&item.display_value()[..]))
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use proto::v1::{
     AlterTableRequest, CreateTableRequest, DescribeTableRequest, DropTableRequest, HistorySettings, KeyCount,
-    KeyCounting, ListTablesRequest, TableEntry, TableOptions, TableSettings,
+    KeyCounting, ListTablesRequest, TableEntry, TableOptions, TableSettings, Transactions,
 };
 use serde_json::json;
 use trilith_client::Error;
@@ -57,6 +57,7 @@ Examples:
   trilith table create people --values json --schema person.schema.json
   trilith table create people --index city=$.address.city:string --index mail=$.mail:string,unique
   trilith table create logs --max-partitions 4
+  trilith table create jobs --transactions any-keys
   trilith table create scratch --replicas 1 --if-missing")]
 pub struct Create {
     /// The name of the table.
@@ -110,6 +111,7 @@ Examples:
   trilith table alter people --index age=$.age:number --drop-index city
   trilith table alter orders --partitions 16    # splits partitions while the table is in use
   trilith table alter orders --partitions 4 --max-partitions 4    # merges them, and keeps four
+  trilith table alter default --transactions one-slot --partitions 4    # lets it scale out
   trilith table alter orders --history-backup    # saves all changes in the backup store
   trilith table alter orders --history off    # disables watches, which makes writes cheaper")]
 pub struct Alter {
@@ -160,6 +162,18 @@ struct OptionFlags {
     /// The quota of operations per second, over all nodes. Deletes are exempt. 0: none.
     #[arg(long, value_name = "N")]
     max_rate: Option<u32>,
+    /// The keys that a transaction may use together. A new table gets any-keys if its name is `default` or a
+    /// number and no more than one partition is requested, and otherwise one-slot.
+    #[arg(long, value_enum, value_name = "KEYS")]
+    transactions: Option<TransactionKeys>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum TransactionKeys {
+    /// Keys with a common {tag}. The table can be split.
+    OneSlot,
+    /// Any keys of the table. It stays in one partition.
+    AnyKeys,
 }
 
 impl OptionFlags {
@@ -173,6 +187,10 @@ impl OptionFlags {
             touch_on_read_ms: time_ms(self.touch_on_read, self.no_touch_on_read),
             max_bytes: self.max_bytes,
             max_rate: self.max_rate,
+            transactions: self.transactions.map(|keys| match keys {
+                TransactionKeys::OneSlot => Transactions::OneSlot.into(),
+                TransactionKeys::AnyKeys => Transactions::AnyKeys.into(),
+            }),
         })
     }
 }
@@ -313,6 +331,7 @@ fn table_columns(tables: &[TableEntry]) -> Columns {
         "VALUES",
         "TOUCH",
         "LIMITS",
+        "TRANSACTIONS",
         "QUOTAS",
         "OWNER",
     ]);
@@ -336,6 +355,10 @@ fn table_columns(tables: &[TableEntry]) -> Columns {
             values::show(settings.values.as_ref()).to_owned(),
             touch,
             limits(table),
+            match table.transactions() {
+                Transactions::OneSlot => "one-slot".to_owned(),
+                Transactions::AnyKeys => "any-keys".to_owned(),
+            },
             quotas(&settings),
             table.owner.clone(),
         ]);
@@ -345,7 +368,11 @@ fn table_columns(tables: &[TableEntry]) -> Columns {
 
 /// The minimum and maximum number of partitions.
 fn limits(table: &TableEntry) -> String {
-    let max = if table.max_partitions > 0 { table.max_partitions } else { table.buckets };
+    let max = match (table.transactions(), table.max_partitions) {
+        (Transactions::AnyKeys, _) => 1,
+        (Transactions::OneSlot, 0) => table.buckets,
+        (Transactions::OneSlot, max) => max,
+    };
     format!("{} to {max}", table.min_partitions)
 }
 

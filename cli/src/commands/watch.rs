@@ -169,8 +169,8 @@ fn show(changes: &Changes, values: bool, out: &mut Output) -> anyhow::Result<()>
             let slots = format!("slots {} to {}", event.first_slot, event.last_slot);
             out.row(&[name.as_bytes(), slots.as_bytes()], None)?;
         } else {
-            let value = event.item.as_ref().filter(|_| values).map(|item| &item.value[..]);
-            out.row(&[name.as_bytes(), &event.key], value)?;
+            let value = event.item.as_ref().filter(|_| values).map(|item| item.display_value());
+            out.row(&[name.as_bytes(), &event.key], value.as_deref())?;
         }
     }
     if changes.items_sent && out.is_json() {

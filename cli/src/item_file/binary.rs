@@ -227,7 +227,7 @@ fn take_item(block: &mut Bytes) -> Result<FileItem, String> {
     let ttl_ms = has_ttl.then(|| block.try_get_u64()).transpose().map_err(short)?;
     let content = ContentKind::try_from(i32::from(flags & CONTENT_MASK))
         .ok()
-        .filter(|_| flags <= CONTENT_MASK | HAS_TTL);
+        .filter(|content| !content.is_collection() && flags <= CONTENT_MASK | HAS_TTL);
     let content = content.ok_or_else(|| format!("an item has invalid flags {flags:#04x}"))?;
     if key.saturating_add(value) > block.len() {
         return Err("an item is truncated".to_owned());

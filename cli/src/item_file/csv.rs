@@ -279,7 +279,7 @@ impl ItemWriter for CsvWriter {
         let ttl = item.ttl_ms.map(|ttl| format!("{ttl}ms")).unwrap_or_default();
         let content = match item.content {
             ContentKind::Bytes => "",
-            content => json::content_name(content),
+            content => content.name(),
         };
         write_field(key.as_bytes(), out);
         out.push(b',');

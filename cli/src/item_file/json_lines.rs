@@ -110,7 +110,7 @@ impl ItemWriter for JsonLineWriter {
             ValueJson::Json(_) => ContentKind::Json,
             ValueJson::Text(_) => ContentKind::Bytes,
         };
-        let content = (item.content != implied).then(|| json::content_name(item.content));
+        let content = (item.content != implied).then(|| item.content.name());
         let line = OutputLine { key, key64, value, encoding, content, ttl: item.ttl_ms.map(views::seconds) };
         serde_json::to_writer(&mut *out, &line).expect("strings and numbers are always written to memory");
         out.push(b'\n');

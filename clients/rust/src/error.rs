@@ -45,7 +45,10 @@ pub enum Error {
     #[error("there is no table {0:?}")]
     UnknownTable(String),
     /// The keys of an atomic batch or a transaction are in different slots.
-    #[error("the keys are in different slots: give keys that change together a common {{tag}}")]
+    #[error(
+        "the keys are in different slots: give keys that change together a common {{tag}}, or set the \
+         table's option `transactions` to any keys"
+    )]
     CrossSlot,
     /// The cursor is invalid or belongs to another request.
     #[error("the cursor cannot be used: {0}")]

@@ -105,9 +105,9 @@ impl Table {
         batch::independent(&self.client, &self.name, operations, self.deadline).await
     }
 
-    /// Runs all operations atomically. All keys must be in one slot, and the list must be within
-    /// the limits of a batch. If a condition does not hold, nothing is written, and the result says
-    /// so.
+    /// Runs all operations atomically. All keys must be in one slot, unless the table allows any keys.
+    /// The list must be within the limits of a batch. If a condition does not hold, nothing is written,
+    /// and the result says so.
     pub async fn batch_atomic(&self, operations: Vec<Operation>) -> Result<BatchOutcome, Error> {
         batch::atomic(&self.client, &self.name, operations, self.deadline).await
     }

@@ -21,7 +21,7 @@ pub struct Compare {
     that: That,
 }
 
-/// A transaction, built step by step. All keys must be in one slot.
+/// A transaction, built step by step. All keys must be in one slot, unless the table allows any keys.
 ///
 /// If an operation fails or its own condition does not hold, nothing is applied, and the error is
 /// [`Error::RolledBack`].
@@ -116,7 +116,6 @@ impl Txn {
             then: list(&self.then),
             otherwise: list(&self.otherwise),
             retry,
-            continue_on_failure: false,
         }
     }
 }

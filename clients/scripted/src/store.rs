@@ -86,7 +86,7 @@ impl Inner {
                 let version = self.version;
                 ModifyResponse { applied: true, version, ..ModifyResponse::default() }.into()
             }
-            OperationKind::Copy(_) | OperationKind::Clear(_) => {
+            OperationKind::Copy(_) | OperationKind::Clear(_) | OperationKind::Execute(_) => {
                 panic!("clients never send {operation:?}")
             }
         }

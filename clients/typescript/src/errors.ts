@@ -34,7 +34,10 @@ export class CrossSlotError extends TrilithError {
   readonly code = 'CrossSlot';
 
   constructor() {
-    super('the keys are in different slots: give keys that change together a common {tag}');
+    super(
+      'the keys are in different slots: give keys that change together a common {tag}, ' +
+        "or set the table's option `transactions` to any keys",
+    );
   }
 }
 

@@ -58,7 +58,10 @@ export interface BatchResult<O extends readonly Operation[]> {
 /** A condition on a key: it does not exist, exists, or has this version or value. */
 export type Compare = { key: Bytes } & (Condition | { value: Bytes });
 
-/** A transaction: if all conditions hold, `then` is run, otherwise `else`. All keys must be in one slot. */
+/**
+ * A transaction: if all conditions hold, `then` is run, otherwise `else`. All keys must be in one slot, unless the
+ * table allows any keys.
+ */
 export interface Txn<Then extends readonly Operation[], Else extends readonly Operation[]> {
   if?: readonly Compare[];
   then?: Then;
@@ -187,7 +190,7 @@ export class Table {
 
   /**
    * Runs many operations. The list may have any length, and operations on the same key keep their order. With
-   * `atomic`, all of them are run or none, and all keys must be in one slot.
+   * `atomic`, all of them are run or none, and all keys must be in one slot, unless the table allows any keys.
    */
   async batch<const O extends readonly Operation[]>(
     operations: O,

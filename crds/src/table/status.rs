@@ -48,6 +48,9 @@ pub struct KVTableStatus {
     /// The limits of the change history: time, and bytes in each partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<String>,
+    /// The keys that a transaction may use together: OneSlot or AnyKeys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transactions: Option<super::Transactions>,
     /// The status of each index.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(

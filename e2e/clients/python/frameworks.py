@@ -18,6 +18,8 @@ import time
 import django.core.cache
 from django.conf import settings
 
+from checks import check
+
 # Only `make bench-limits` enforces limits on time. Otherwise they only end hangs.
 CHECKS_LIMITS = os.environ.get("E2E_LIMITS") == "yes"
 EXPIRY_TIMEOUT = 5 if CHECKS_LIMITS else 240
@@ -26,11 +28,6 @@ RECOVERY_TIMEOUT = 30 if CHECKS_LIMITS else 240
 # The pause after each write. The nodes and the other clients need the processors too.
 PAUSE = 0.01
 PAIRS = {f"many-{number}": [number] for number in range(100)}
-
-
-def check(description, actual, expected):
-    if actual != expected:
-        sys.exit(f"{description}: {actual!r}, expected {expected!r}")
 
 
 def await_expiry(cache, key):
@@ -56,7 +53,7 @@ def open_django(*example):
     return django.core.cache.cache
 
 
-def django_round(cache, set_many):
+def django_round(cache):
     cache.delete_many(["greeting", "visits"])
     check("add", cache.add("greeting", {"text": "hello"}), True)
     check("add of an existing key", cache.add("greeting", "no"), False)
@@ -65,7 +62,7 @@ def django_round(cache, set_many):
     check("incr", cache.incr("visits"), 42)
     check("touch", cache.touch("greeting", 1), True)
     await_expiry(cache, "greeting")
-    set_many(PAIRS)
+    cache.set_many(PAIRS)
     check("get_many", cache.get_many(PAIRS), PAIRS)
     cache.delete_many(PAIRS)
     check("get_many of deleted keys", cache.get_many(PAIRS), {})
@@ -134,18 +131,9 @@ def survive(caches):
 
 
 def with_redis(server):
-    from redis.exceptions import ClusterCrossSlotError
-
-    def set_many(pairs):
-        try:
-            cache.set_many(pairs)
-        except ClusterCrossSlotError:
-            # Only Redis accepts this. See docs/developing/frameworks.md.
-            for key, value in pairs.items():
-                cache.set(key, value)
-
-    cache = open_django("django.core.cache.backends.redis.RedisCache", "127.0.0.1:6379", server)
-    django_round(cache, set_many)
+    # `set_many` needs a table with one partition. In the tests, the table `default` has several.
+    cache = open_django("django.core.cache.backends.redis.RedisCache", "127.0.0.1:6379", f"{server}/1")
+    django_round(cache)
     flask_cache = open_flask(server)
     flask_round(flask_cache)
     return {"Django": cache, "Flask": flask_cache}
@@ -156,7 +144,7 @@ def main():
         caches = with_redis(sys.argv[2])
     else:
         cache = open_django("trilith.django.Cache", "127.0.0.1:7400", sys.argv[2])
-        django_round(cache, cache.set_many)
+        django_round(cache)
         cache.clear()
         check("get after clear", cache.get("visits"), None)
         caches = {"Django": cache}

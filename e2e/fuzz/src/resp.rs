@@ -1,8 +1,10 @@
 //! Input of the Redis protocol. The requests must not depend on how the input is divided into
-//! chunks, the parser must respect its limits, and encoded requests must be parsed correctly.
+//! chunks, the parser must respect its limits, and encoded requests must be parsed correctly. No
+//! command may panic, or damage a collection.
 
 use bytes::{Bytes, BytesMut};
-use server::resp::commands::{Handler, find, subcommand_error};
+use commands::Error;
+use commands::memory::MemoryStore;
 use server::resp::parse::{Parser, ProtocolError, Request};
 
 const MAX_ARGUMENT_BYTES: usize = 200;
@@ -13,9 +15,10 @@ pub fn run(input: (u8, &[u8])) {
     let result = read(input, input.len().max(1));
     assert_eq!(result, read(input, usize::from(chunk_bytes).max(1)));
     let (requests, error) = result;
+    let mut store = MemoryStore::default();
     for request in requests {
         assert!(!request.is_empty());
-        check_command(&request);
+        assert_ne!(store.run(MemoryStore::environment(None), &request), Err(Error::Interrupted));
         let bytes: usize = request.iter().map(Bytes::len).sum();
         let fits = bytes + request.len() * size_of::<Bytes>() <= MAX_REQUEST_BYTES
             && request.iter().all(|argument| argument.len() <= MAX_ARGUMENT_BYTES);
@@ -28,20 +31,6 @@ pub fn run(input: (u8, &[u8])) {
     }
     if let Some(error) = error {
         assert!(error.to_string().starts_with("Protocol error: "));
-    }
-}
-
-/// Checks a request as a connection does before it executes the command.
-fn check_command(request: &Request) {
-    let Some(spec) = request.first().and_then(|name| find(name)) else { return };
-    if !spec.accepts(request.len()) || subcommand_error(spec, request).is_some() {
-        return;
-    }
-    assert!(spec.keys_of(request).len() < request.len());
-    if let Handler::Keys(parse) = spec.handler
-        && let Ok(plan) = parse(request)
-    {
-        assert!(!plan.operations.is_empty());
     }
 }
 

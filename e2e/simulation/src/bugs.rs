@@ -57,6 +57,10 @@ pub enum Bug {
     RepairFromDamagedReplica,
     /// A scrub compares the current states of replicas, which are at different entries.
     DigestsOfDifferentEntries,
+    /// The effects of Redis commands are applied to another state than the one that the leader has read.
+    EffectsWithoutBase,
+    /// The responses to Redis commands are not stored, so a node's retry is applied again.
+    EffectsWithoutResponses,
 }
 
 /// Records that a disk reports as synced although they are not.
@@ -95,6 +99,8 @@ impl Bug {
             Self::RepairFromOldCopy => Some(Rule::CopiesReachTheLog),
             Self::RepairFromDamagedReplica => Some(Rule::CopiesAreFromHealthyReplicas),
             Self::DigestsOfDifferentEntries => Some(Rule::DigestsAreOfOneEntry),
+            Self::EffectsWithoutBase => Some(Rule::EffectsNeedTheirBase),
+            Self::EffectsWithoutResponses => Some(Rule::EffectsStoreResponses),
             _ => None,
         }
     }
@@ -103,6 +109,11 @@ impl Bug {
     /// this load.
     pub(crate) fn has_moments(bug: Option<Self>) -> bool {
         matches!(bug, None | Some(Self::UnconfirmedMoment))
+    }
+
+    /// Whether there are Redis clients. Other bugs are found without this load.
+    pub(crate) fn has_redis(bug: Option<Self>) -> bool {
+        matches!(bug, None | Some(Self::EffectsWithoutBase | Self::EffectsWithoutResponses))
     }
 
     /// Whether only a cluster with backups shows it.

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
+use bytes::Bytes;
 use placement::{BucketCount, NodeState, ReplicaId, TableId};
 use proto::v1::{BucketRun, GroupReport};
 use state_machine::engine::StateView;
@@ -149,6 +150,8 @@ impl Checks {
                     );
                 }
                 Entry::Vacant(entry) => {
+                    check_pages(&here)
+                        .with_context(|| format!("partition {} on {}", group.group, site.name))?;
                     entry.insert((here, site.name.clone()));
                 }
             }
@@ -265,6 +268,24 @@ fn contents(group: &Group, state: &dyn StateView) -> anyhow::Result<Contents> {
         }
     }
     Ok(contents)
+}
+
+/// Checks that each page belongs to a collection.
+fn check_pages(contents: &Contents) -> anyhow::Result<()> {
+    for page in contents.keys() {
+        let Some(((table, bucket, _), (key, number))) = keys::split(page).zip(keys::parse_page(page)) else {
+            continue;
+        };
+        let item = contents.get(&keys::item(table, bucket, key)[..]);
+        let item = item.map(|item| StoredItem::decode(Bytes::copy_from_slice(item))).transpose()?;
+        let count = item.as_ref().map_or(0, StoredItem::page_count);
+        ensure!(
+            number <= count,
+            "page {number} of {} is orphaned: the key has {count} pages",
+            key.escape_ascii()
+        );
+    }
+    Ok(())
 }
 
 /// Formats the first differing keys of two replicas with both values. Empty if the replicas are

@@ -24,14 +24,19 @@ use rand::{RngExt as _, SeedableRng as _};
 use trilith_client::{Admin, Client, Options, PutOptions, Table};
 
 use self::backups::BackupWorkload;
+use self::queue::Queue;
+use self::shared_keys::KeyClient;
 use crate::bugs::Bug;
 use crate::network;
+use crate::redis::{RedisClient, RedisPort};
 use crate::site::GRPC_PORT;
 use crate::trace::Trace;
 
 mod backups;
 mod expiry;
 mod hot_table;
+mod queue;
+mod shared_keys;
 pub mod transfers;
 
 const HISTORY_TABLE: &str = "things";
@@ -56,6 +61,8 @@ pub struct Clients {
     pub pause: Duration,
     /// Whether the cluster has a backup store.
     pub has_backups: bool,
+    /// The ways of Redis commands to the nodes.
+    pub redis_ports: Vec<RedisPort>,
     /// The trace of the run.
     pub trace: Rc<Trace>,
     /// Whether the workload has started. Until then, the cluster is being formed.
@@ -127,8 +134,11 @@ impl Clients {
         let deadline =
             Duration::from_millis(if flaw == Some(ClientBug::RepeatsUnknownWrites) { 250 } else { 4_000 });
         let (table, keys, seed) = (HISTORY_TABLE.to_owned(), KEYS, self.seed);
-        let writing = Load { table, keys, writers: 4, readers: 0, deadline, seed, bug: flaw };
-        let reading = Load { writers: 0, readers: 2, seed: seed.wrapping_add(100), ..writing.clone() };
+        // Every third writer and reader uses Redis.
+        let has_redis = Bug::has_redis(self.bug);
+        let (writers, readers) = if has_redis { (6, 3) } else { (4, 2) };
+        let writing = Load { table, keys, writers, readers: 0, deadline, seed, bug: flaw };
+        let reading = Load { writers: 0, readers, seed: seed.wrapping_add(100), ..writing.clone() };
         // Writes each key about once, so that no later write hides a change that a backup lacks.
         let writers = u32::from(self.has_backups);
         let adding = Load { writers, keys: u32::MAX, seed: seed.wrapping_add(300), ..writing.clone() };
@@ -141,12 +151,17 @@ impl Clients {
             self.pause * 2,
             self.seed.wrapping_add(200),
         );
-        let writing = writing.start_with(&ways, Arc::clone(&history), self.pause);
+        let with_redis = |ways: &[Client], node: u64| -> Vec<KeyClient> {
+            let tables = ways.iter().map(|client| client.table(HISTORY_TABLE).with_deadline(deadline));
+            let redis = has_redis.then(|| KeyClient::Redis(RedisClient::new(&self.redis_ports, node)));
+            tables.map(Box::new).map(KeyClient::Native).chain(redis).collect()
+        };
+        let writing = writing.start_on(&with_redis(&ways, seed)[..], Arc::clone(&history), self.pause);
         let adding = adding.start_with(&ways, Arc::clone(&history), self.pause);
         // Readers have clients of their own, so that they do not learn of new leaders from the
         // writers. A client with a single node keeps using it even if that node is isolated.
         let ways = [connect(self.nodes)?, Self::connect_to(1)?];
-        let reading = reading.start_with(&ways, Arc::clone(&history), self.pause);
+        let reading = reading.start_on(&with_redis(&ways, 1)[..], Arc::clone(&history), self.pause);
         let brief = client.table(HISTORY_TABLE).with_deadline(Duration::from_secs(4));
         let endings = expiry::check_expiry(brief, StdRng::seed_from_u64(self.seed.wrapping_add(1)));
         let backups = BackupWorkload::new(HISTORY_TABLE, &history);
@@ -165,9 +180,16 @@ impl Clients {
             tokio::try_join!(self.run_admin_changes(&admin, HISTORY_TABLE), endings, transfers)
         });
         // The last administrative change may be interrupted.
-        if let Ok(ended) = tokio::time::timeout(self.duration, all).await {
-            ended?;
-        }
+        let all =
+            async { tokio::time::timeout(self.duration, all).await.map_or(Ok(()), |ended| ended.map(drop)) };
+        let queue = Queue::new(&self.redis_ports, self.pause);
+        let queueing = Box::pin(async {
+            if has_redis {
+                queue.run(seed.wrapping_add(400), self.duration).await;
+            }
+            anyhow::Ok(())
+        });
+        futures::future::try_join(all, queueing).await?;
         let mut errors = 0;
         for load in [writing, reading, adding] {
             errors += load.finish().await?.1.len();
@@ -178,9 +200,16 @@ impl Clients {
         self.trace.say(format_args!("{pages} transactions are serializable"));
         let keys = (0..KEYS).map(|key| check_key(&table, &history, format!("key-{key:04}")));
         futures::future::try_join_all(keys).await?;
+        if has_redis {
+            let taken = queue.check().await?;
+            self.trace.say(format_args!("{taken} elements were taken from the queue, each once"));
+        }
         if self.has_backups {
-            let states = Box::pin(backups.restore(client)).await?;
-            self.trace.say(format_args!("{states} states were restored"));
+            let restored = Box::pin(backups.restore(client)).await?;
+            for table in restored.iter().filter(|_| has_redis) {
+                queue.check_restored(table).await?;
+            }
+            self.trace.say(format_args!("{} states were restored", restored.len()));
         }
         Ok(())
     }

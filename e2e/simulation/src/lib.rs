@@ -7,6 +7,7 @@
 //!     │    └─ disk     keeps only synced data; state_disk can have a damaged file
 //!     ├─ backup_store  the store of some clusters, in memory
 //!     ├─ clients       workloads and administrative changes       ─▶ client, and the histories of e2e
+//!     ├─ redis         the way of Redis commands to a node
 //!     ├─ moments       the state of all partitions at one moment, as in a backup
 //!     ├─ faults        the schedule, generated before the run
 //!     ├─ damage        damaged and silently changed data, in some runs
@@ -40,6 +41,7 @@ mod faults;
 mod moments;
 mod network;
 mod panics;
+mod redis;
 mod restores;
 mod site;
 mod state_disk;

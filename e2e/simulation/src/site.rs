@@ -27,6 +27,7 @@ use crate::bugs::Bug;
 use crate::disk::Disk;
 use crate::moments::Moment;
 use crate::network;
+use crate::redis::RedisPort;
 
 /// The gRPC port for clients.
 pub const GRPC_PORT: u16 = 7400;
@@ -56,6 +57,7 @@ pub struct Site {
     pub backup_keep: Cell<Option<Retention>>,
     /// A moment that this node has just taken.
     pub moment: RefCell<Option<Moment>>,
+    pub redis: RedisPort,
     folder: PathBuf,
     first: bool,
     /// The maximum election timeout. After acknowledging a leader, replicas of this node vote for
@@ -120,6 +122,7 @@ impl Site {
             cluster: Cell::new(CLUSTER),
             backup_keep: Cell::new(None),
             moment: RefCell::default(),
+            redis: RedisPort::default(),
             folder,
             first: number == 1,
             election_timeout,
@@ -181,7 +184,7 @@ impl Site {
         tokio::spawn(futures::future::join(peers, public));
         tokio::select! {
             () = node.damage.restart.cancelled() => {}
-            () = self.work(&node) => {}
+            ((), ()) = futures::future::join(self.work(&node), self.redis.serve(&node)) => {}
         }
         node.leave().await;
         self.must_restart.set(true);

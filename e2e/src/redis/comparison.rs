@@ -6,12 +6,10 @@ use std::net::SocketAddr;
 use anyhow::Context as _;
 
 use super::connection::{Connection, encode, encode_inline, format_command};
+use super::equivalence::are_equivalent;
 use super::generator::{Command, Generator, Pipeline, ReplyComparison};
 use super::reply::{Reply, format_bytes};
 
-/// The tolerated difference between two TTLs, because the servers do not receive a command at the
-/// same time.
-const TOLERANCE_MILLISECONDS: i64 = 5_000;
 /// The number of preceding commands that are shown with a difference.
 const SHOWN_COMMANDS: usize = 20;
 
@@ -128,13 +126,15 @@ impl ConnectionPair {
         match name.as_slice() {
             b"MULTI" if simple => self.queued = Some(Vec::new()),
             b"DISCARD" | b"RESET" if simple => self.queued = None,
+            // The reply describes the server.
+            b"HELLO" => return Ok(redis.first() == ours.first()),
             b"EXEC" if redis.starts_with(b"*") || redis.starts_with(b"-EXECABORT") => {
                 let queued = self.queued.take().unwrap_or_default();
                 return transactions_match(&queued, redis, ours);
             }
             _ => {}
         }
-        Ok(redis == ours || ttls_match(command.comparison, &parsed(redis)?, &parsed(ours)?))
+        Ok(redis == ours || are_equivalent(command.comparison, &parsed(redis)?, &parsed(ours)?))
     }
 }
 
@@ -148,18 +148,7 @@ fn transactions_match(queued: &[ReplyComparison], redis: &[u8], ours: &[u8]) -> 
     };
     let same = redis.len() == ours.len() && redis.len() == queued.len();
     let mut pairs = redis.iter().zip(&ours).zip(queued);
-    Ok(same && pairs.all(|((redis, ours), answer)| redis == ours || ttls_match(*answer, redis, ours)))
-}
-
-fn ttls_match(answer: ReplyComparison, redis: &Reply, ours: &Reply) -> bool {
-    let tolerance = match answer {
-        ReplyComparison::Bytes => return false,
-        ReplyComparison::Seconds => TOLERANCE_MILLISECONDS / 1_000,
-        ReplyComparison::Milliseconds => TOLERANCE_MILLISECONDS,
-    };
-    // Zero and negative replies are not TTLs and must be identical.
-    matches!((redis, ours), (Reply::Integer(redis @ 1..), Reply::Integer(ours @ 1..))
-        if redis.abs_diff(*ours) <= tolerance.unsigned_abs())
+    Ok(same && pairs.all(|((redis, ours), answer)| are_equivalent(*answer, redis, ours)))
 }
 
 fn parsed(raw: &[u8]) -> anyhow::Result<Reply> {
@@ -204,17 +193,6 @@ mod tests {
         assert_eq!(get("$1\r\na\r\n", "-ERR 1\r\n"), get("$2\r\nbc\r\n", "-ERR 22\r\n"));
         assert_ne!(get("$1\r\na\r\n", "-ERR one\r\n"), get("$1\r\na\r\n", "-ERR other\r\n"));
         assert_ne!(get(":1\r\n", "$-1\r\n"), kind(&command("SET"), b":1\r\n", b"$-1\r\n"));
-    }
-
-    #[test]
-    fn only_ttls_are_compared_with_tolerance() {
-        let agree = |answer, redis, ours| ttls_match(answer, &Reply::Integer(redis), &Reply::Integer(ours));
-        assert!(agree(ReplyComparison::Seconds, 1_000, 1_005));
-        assert!(!agree(ReplyComparison::Seconds, 1_000, 1_006));
-        assert!(agree(ReplyComparison::Milliseconds, 1_000, 6_000));
-        assert!(!agree(ReplyComparison::Milliseconds, 1, -1));
-        assert!(!agree(ReplyComparison::Seconds, -1, -2));
-        assert!(!agree(ReplyComparison::Bytes, 1, 2));
     }
 
     #[test]

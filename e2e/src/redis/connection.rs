@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::reply::{Reply, format_bytes};
 use crate::TIMEOUT;
 
-/// A connection to a server that speaks RESP2.
+/// A connection to a server that speaks RESP.
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,

@@ -3,6 +3,7 @@
 //! ```text
 //!   generator    scenes: pipelines, transactions, watched keys with concurrent writes
 //!   commands     single commands with options, valid or invalid
+//!   templates    the same for data types, which have one file each
 //!   words        keys, values, numbers and times
 //! ```
 //!
@@ -17,7 +18,14 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
+mod bits;
 mod commands;
+mod hashes;
+mod lists;
+mod sets;
+mod sorted_sets;
+mod streams;
+mod templates;
 mod words;
 
 use words::Times;
@@ -44,6 +52,16 @@ pub enum ReplyComparison {
     Seconds,
     /// A TTL in milliseconds, compared in the same way.
     Milliseconds,
+    /// The elements may have any order.
+    Unordered,
+    /// Pairs of elements may have any order.
+    UnorderedPairs,
+    /// A random choice: strings and floating-point numbers may differ.
+    Shape,
+    /// A null string equals a null array. Redis has both for BLMOVE, depending on whether it has waited.
+    AnyNull,
+    /// Integers may differ, because they are times or describe internals.
+    Strings,
 }
 
 /// A command, and how its reply is compared.
@@ -99,6 +117,10 @@ impl Generator {
             12..24 if self.spread == Spread::OneSlot => {
                 let commands = self.transaction();
                 self.split(connection, commands)
+            }
+            // RESET selects RESP2 again.
+            24..26 => {
+                vec![Pipeline { connection, commands: vec![plain([b"HELLO".to_vec(), b"3".to_vec()])] }]
             }
             _ => {
                 let many = self.random.random_range(1..=MAX_PIPELINE_LENGTH);
@@ -166,7 +188,7 @@ impl Generator {
     }
 
     fn commands(&mut self, many: usize) -> Vec<Command> {
-        (0..many).map(|_| self.command()).collect()
+        (0..many).map(|_| self.command(false)).collect()
     }
 
     /// Sometimes splits the commands into two pipelines.
@@ -211,7 +233,8 @@ mod tests {
         let wanted = "SET GET GETDEL GETEX GETSET SETNX SETEX PSETEX MGET MSET MSETNX DEL UNLINK EXISTS EXPIRE \
                       PEXPIRE EXPIREAT PEXPIREAT TTL PTTL EXPIRETIME PEXPIRETIME PERSIST TYPE INCR DECR INCRBY \
                       DECRBY INCRBYFLOAT APPEND STRLEN GETRANGE SUBSTR SETRANGE COPY RENAME RENAMENX TOUCH \
-                      MULTI EXEC DISCARD WATCH UNWATCH ECHO PING RESET SELECT FLUSHDB CLIENT";
+                      MULTI EXEC DISCARD WATCH UNWATCH ECHO PING RESET SELECT FLUSHDB CLIENT \
+                      HELLO BITFIELD HSET LPUSH BLPOP SADD ZADD BZPOPMIN XADD XREADGROUP";
         for name in wanted.split_whitespace() {
             assert!(found.contains(name), "{name} never comes up");
         }

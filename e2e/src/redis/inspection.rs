@@ -8,6 +8,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::connection::{Connection, encode};
+use super::equivalence::are_equivalent;
+use super::generator::ReplyComparison;
 use super::reply::{Reply, format_bytes};
 use crate::limit;
 
@@ -38,6 +40,16 @@ const PATTERNS: &[&str] = &[
     "{tag}key-5",
 ];
 
+/// The command that reads a whole value of each type, and its arguments after the key.
+const READS: &[(&str, &[&str], ReplyComparison)] = &[
+    ("GET", &[], ReplyComparison::Bytes),
+    ("HGETALL", &[], ReplyComparison::UnorderedPairs),
+    ("LRANGE", &["0", "-1"], ReplyComparison::Bytes),
+    ("SMEMBERS", &[], ReplyComparison::Unordered),
+    ("ZRANGE", &["0", "-1", "WITHSCORES"], ReplyComparison::Bytes),
+    ("XRANGE", &["-", "+"], ReplyComparison::Bytes),
+];
+
 type Keys = BTreeSet<Vec<u8>>;
 
 /// Checks that both servers hold the same keys with the same values and TTLs, and that Trilith
@@ -48,14 +60,11 @@ pub async fn check_same_contents(redis: SocketAddr, trilith: SocketAddr) -> anyh
     for pattern in PATTERNS {
         let (expected, actual) = (keys(&mut redis, pattern).await?, keys(&mut ours, pattern).await?);
         ensure!(expected == actual, "KEYS {pattern:?}: {}", difference(&expected, &actual));
-        for options in [&["COUNT", "3"][..], &["TYPE", "string", "COUNT", "1000"], &["TYPE", "STRING"]] {
+        for options in [&["COUNT", "3"][..], &["TYPE", "hash", "COUNT", "1000"], &["TYPE", "STRING"]] {
             let line = [&["MATCH", pattern], options].concat();
-            let actual = scan(&mut ours, &line).await?;
+            let (expected, actual) = (scan(&mut redis, &line).await?, scan(&mut ours, &line).await?);
             ensure!(expected == actual, "SCAN 0 {line:?}: {}", difference(&expected, &actual));
         }
-    }
-    for options in [&["TYPE", "hash"][..], &["TYPE", "list", "COUNT", "5"]] {
-        ensure!(scan(&mut ours, options).await?.is_empty(), "SCAN 0 {options:?} returns keys");
     }
     let actual = scan(&mut ours, &[]).await?;
     ensure!(all == actual, "SCAN 0: {}", difference(&all, &actual));
@@ -72,9 +81,13 @@ pub async fn check_same_contents(redis: SocketAddr, trilith: SocketAddr) -> anyh
         }
     }
     for key in &all {
-        let get = encode(&[b"GET".to_vec(), key.clone()]);
-        let (expected, actual) = tokio::join!(redis.pipeline(&get, 1), ours.pipeline(&get, 1));
-        ensure!(expected? == actual?, "the values of {} differ", format_bytes(key));
+        for (name, arguments, comparison) in READS {
+            let mut read = vec![name.as_bytes().to_vec(), key.clone()];
+            read.extend(arguments.iter().map(|word| word.as_bytes().to_vec()));
+            let (expected, actual) = tokio::join!(redis.command_bytes(&read), ours.command_bytes(&read));
+            let is_same = are_equivalent(*comparison, &expected?, &actual?);
+            ensure!(is_same, "the values of {} differ: {name}", format_bytes(key));
+        }
         let time = [b"PEXPIRETIME".to_vec(), key.clone()];
         let (expected, actual) = tokio::join!(redis.command_bytes(&time), ours.command_bytes(&time));
         let (expected, actual) = (expected?.integer()?, actual?.integer()?);

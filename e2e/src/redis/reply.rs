@@ -1,4 +1,4 @@
-//! Parses RESP2 replies.
+//! Parses replies in RESP2 and RESP3.
 
 use std::fmt;
 
@@ -7,8 +7,8 @@ use anyhow::{Context as _, bail};
 /// The maximum number of bytes of a reply that are shown in messages.
 const MAX_SHOWN_BYTES: usize = 400;
 
-/// A RESP2 reply.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A reply.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reply {
     /// `+OK`
     Simple(String),
@@ -20,6 +20,10 @@ pub enum Reply {
     Bulk(Option<Vec<u8>>),
     /// An array; `None` is the null, such as the reply of an aborted EXEC.
     Array(Option<Vec<Reply>>),
+    /// A null, a boolean or a floating-point number of RESP3, with its first byte.
+    Scalar(u8, String),
+    /// A set or a map of RESP3, with its first byte. A map has its keys and values in turn.
+    Aggregate(u8, Vec<Reply>),
 }
 
 impl Reply {
@@ -40,7 +44,13 @@ impl Reply {
             Some(b':') => Self::Integer(number()?),
             Some(b'$') => return Self::bulk(bytes, after, number()?),
             Some(b'*') => return Self::array(bytes, after, number()?),
-            _ => bail!("not a RESP2 reply: {}", format_bytes(bytes)),
+            Some(kind @ (b'_' | b'#' | b',')) => Self::Scalar(*kind, text()),
+            Some(kind @ (b'~' | b'%')) => {
+                let length = number()?.saturating_mul(if *kind == b'%' { 2 } else { 1 });
+                let Some((items, end)) = Self::array(bytes, after, length)? else { return Ok(None) };
+                return Ok(Some((Self::Aggregate(*kind, items.array_items()?), end)));
+            }
+            _ => bail!("not a RESP reply: {}", format_bytes(bytes)),
         };
         Ok(Some((reply, after)))
     }
@@ -94,11 +104,11 @@ impl Reply {
 impl fmt::Display for Reply {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Simple(text) | Self::Error(text) => out.write_str(text),
+            Self::Simple(text) | Self::Error(text) | Self::Scalar(_, text) => out.write_str(text),
             Self::Integer(number) => write!(out, "{number}"),
             Self::Bulk(bytes) => out.write_str(&bytes.as_deref().map_or("(nil)".to_owned(), format_bytes)),
             Self::Array(None) => out.write_str("(nil array)"),
-            Self::Array(Some(items)) => write!(out, "{items:?}"),
+            Self::Array(Some(items)) | Self::Aggregate(_, items) => write!(out, "{items:?}"),
         }
     }
 }

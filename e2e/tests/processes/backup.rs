@@ -22,6 +22,7 @@ use self::store::BackupStore;
 
 mod azure;
 mod cluster_restore;
+mod collections;
 mod continuous;
 mod damage;
 mod documented;

@@ -2,6 +2,7 @@
 //!
 //! They are one program, because each program would be linked separately.
 
+mod any_keys;
 mod backup;
 mod bulk;
 mod clients;
@@ -27,6 +28,8 @@ mod redis_bad_input;
 mod redis_clients;
 mod redis_differential;
 mod redis_import;
+mod redis_pub_sub;
+mod redis_queues;
 mod rest;
 mod restart;
 mod security;

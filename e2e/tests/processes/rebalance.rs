@@ -73,6 +73,9 @@ async fn a_new_node_is_used_without_a_command() -> anyhow::Result<()> {
     let scenario = Scenario::start("automatic rebalance")?;
     let mut cluster = Cluster::form(ClusterOptions { partitions: 1, ..ClusterOptions::default() }).await?;
     let admin = cluster.client()?.admin().with_deadline(TIMEOUT);
+    trilith(&cluster.endpoints(), &["table", "alter", TABLE, "--transactions", "one-slot"])
+        .await?
+        .success()?;
     cluster.add_node().await?;
     until("the status names the idle node", async || {
         let shown = trilith(&cluster.endpoints(), &["cluster", "status"]).await?.success()?;

@@ -48,7 +48,7 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
         ours: "ERR",
     },
     IntendedDifference {
-        why: "there is a single database, and tables instead of others",
+        why: "COPY stays within one table",
         commands: || vec![words(&["SET", "{tag}a", "v"]), words(&["COPY", "{tag}a", "{tag}b", "DB", "1"])],
         redis: "1",
         ours: "ERR",
@@ -68,16 +68,6 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
         commands: || vec![words(&["SET", "a", "v"]), words(&["RENAME", "a", "b"])],
         redis: "OK",
         ours: "CROSSSLOT",
-    },
-    IntendedDifference {
-        why: "a watched key that was created and deleted again counts as unchanged",
-        commands: || {
-            ["DEL {t}k", "WATCH {t}k", "SET {t}k v", "DEL {t}k", "MULTI", "EXEC"]
-                .map(|line| words(&line.split(' ').collect::<Vec<_>>()))
-                .to_vec()
-        },
-        redis: "(nil array)",
-        ours: "[]",
     },
 ];
 

@@ -191,8 +191,8 @@ async fn idle_connections_are_cheap(scenario: &Scenario, cluster: &Cluster) -> a
     Ok(())
 }
 
-/// Kills a node while a client writes to another one. Every line must get a reply, and every write
-/// with the reply OK must exist.
+/// Kills a node while a client writes to another one. That node retries the writes, so each must
+/// succeed and exist.
 async fn writes_survive_a_killed_node(scenario: &Scenario, cluster: &mut Cluster) -> anyhow::Result<()> {
     let address = cluster.text_address(0)?;
     let (output, mut input) = TcpStream::connect(address).await?.into_split();
@@ -213,15 +213,10 @@ async fn writes_survive_a_killed_node(scenario: &Scenario, cluster: &mut Cluster
     }
     writing.await??;
     ensure!(replies.len() == WRITES, "{} of {WRITES} lines got a reply", replies.len());
-    let acknowledged: Vec<_> =
-        (0..WRITES).filter(|key| replies.get(*key).is_some_and(|line| line == "OK")).collect();
     let failed: Vec<_> = replies.iter().filter(|line| *line != "OK").collect();
-    ensure!(
-        failed.iter().all(|line| ["TRY_AGAIN", "OUTCOME_UNKNOWN"].iter().any(|code| line.contains(code))),
-        "{failed:?}"
-    );
-    let commands = acknowledged.iter().map(|key| format!("GET|kill{key}\n")).collect::<Vec<_>>().concat();
-    let expected = acknowledged.iter().map(|key| format!("OK|{key}\n")).collect::<Vec<_>>().concat();
+    ensure!(failed.is_empty(), "{failed:?}");
+    let commands = (0..WRITES).map(|key| format!("GET|kill{key}\n")).collect::<Vec<_>>().concat();
+    let expected = (0..WRITES).map(|key| format!("OK|{key}\n")).collect::<Vec<_>>().concat();
     until("all acknowledged writes exist", async || {
         let reply = send_lines(address, commands.as_bytes()).await?;
         let lost: Vec<_> = reply.lines().filter(|line| *line == "NOT_FOUND").collect();
@@ -229,11 +224,7 @@ async fn writes_survive_a_killed_node(scenario: &Scenario, cluster: &mut Cluster
         Ok(())
     })
     .await?;
-    scenario.log(format_args!(
-        "a node was killed: {} of {WRITES} writes were acknowledged and found, {} failed",
-        acknowledged.len(),
-        failed.len()
-    ));
+    scenario.log(format_args!("a node was killed: all {WRITES} writes were acknowledged and found"));
     cluster.start(1).await?;
     cluster.await_healthy().await
 }

@@ -214,8 +214,6 @@ async fn keyspace_notifications(cluster: &Cluster) -> anyhow::Result<()> {
     let reply = listener.command(&["GET", "other"]).await?;
     ensure!(matches!(&reply, Reply::Error(message) if message.contains("SUBSCRIBE")), "{reply:?}");
     ensure!(words(&listener.command(&["PING", "still there"]).await?) == ["pong", "still there"]);
-    let reply = listener.command(&["SUBSCRIBE", "news"]).await?;
-    ensure!(matches!(&reply, Reply::Error(message) if message.contains("'news'")), "{reply:?}");
     ensure!(words(&listener.command(&["PUNSUBSCRIBE"]).await?) == ["punsubscribe", &space("resp-*"), "1"]);
     let found = listener.command(&["UNSUBSCRIBE", "__keyevent@0__:expired"]).await?;
     ensure!(words(&found) == ["unsubscribe", "__keyevent@0__:expired", "0"], "{found:?}");

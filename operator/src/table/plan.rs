@@ -8,7 +8,7 @@ use std::fmt;
 
 use crds::conditions::Reason;
 use crds::table::TableRestore;
-use proto::v1::TableOptions;
+use proto::v1::{TableOptions, Transactions};
 use units::counted;
 
 use super::indexes::{Difference, difference};
@@ -116,13 +116,26 @@ pub fn plan(table: &ValidTable, observed: &Observed, cluster: &str) -> Plan {
     if let Some(why) = immutable_difference(table, present) {
         plan.problem = Some((Reason::Rejected, why));
     }
-    let change = Change {
+    let mut change = Change {
         partitions: (table.partitions != present.min_partitions).then_some(table.partitions),
         max_partitions: (table.max_partitions != present.max_partitions).then_some(table.max_partitions),
         replicas: (table.replicas != present.replicas).then_some(table.replicas),
         options: table.options.clone().changes_from(&present.options),
         indexes: difference(&table.indexes, &present.indexes),
     };
+    let has_any_keys = present.options.transactions() == Transactions::AnyKeys;
+    if has_any_keys && table.options.transactions.is_none() && table.partitions.max(table.max_partitions) > 1
+    {
+        // Applications may rely on any keys, so only the spec can take them away.
+        (change.partitions, change.max_partitions) = (None, None);
+        plan.problem = Some(kept_in_one_partition(table));
+    }
+    let is_single = present.partitions == 1 && present.target_partitions == 0;
+    if change.options.transactions() == Transactions::AnyKeys && !is_single {
+        // The cluster accepts the option only after the partitions have been merged.
+        change.options.transactions = None;
+        change.max_partitions = (present.max_partitions != 1).then_some(1);
+    }
     if change != Change::default() {
         plan.steps.push(Step::Alter { name: table.name.to_string(), change });
     }
@@ -169,6 +182,15 @@ fn table_missing(table: &ValidTable) -> (Reason, String) {
         table.name
     );
     (Reason::TableMissing, message)
+}
+
+fn kept_in_one_partition(table: &ValidTable) -> (Reason, String) {
+    let message = format!(
+        "table {} stays in one partition, because it allows transactions over any keys: set \
+         spec.transactions to OneSlot for more partitions",
+        table.name
+    );
+    (Reason::Rejected, message)
 }
 
 fn paused() -> Plan {
@@ -378,6 +400,52 @@ mod tests {
         add("split by load", &plan(&declared(), &observed(Some(grown)), "kv"));
         add("paused", &plan(&changed, &Observed { paused: true, ..observed(None) }, "kv"));
         insta::assert_snapshot!(transcript);
+    }
+
+    /// The declared table with one partition and this option.
+    fn declared_with(transactions: Option<Transactions>) -> ValidTable {
+        let options = TableOptions { transactions: transactions.map(Into::into), ..declared().options };
+        ValidTable { partitions: 1, options, ..declared() }
+    }
+
+    /// The present table with one partition and this option.
+    fn present_with(transactions: Transactions) -> TableView {
+        let options = declared_with(Some(transactions)).options;
+        TableView { partitions: 1, min_partitions: 1, options, ..present("uid-1") }
+    }
+
+    #[test]
+    fn a_spec_without_transactions_does_not_change_them() {
+        for transactions in [Transactions::OneSlot, Transactions::AnyKeys] {
+            let observed = observed(Some(present_with(transactions)));
+            assert_eq!(plan(&declared_with(None), &observed, "kv"), Plan::default());
+        }
+        let any_keys = observed(Some(present_with(Transactions::AnyKeys)));
+        let more = ValidTable { partitions: 4, ..declared_with(None) };
+        let rejected = Plan { steps: Vec::new(), problem: Some(kept_in_one_partition(&more)) };
+        assert_eq!(plan(&more, &any_keys, "kv"), rejected);
+        let explicit = ValidTable { partitions: 4, ..declared_with(Some(Transactions::OneSlot)) };
+        assert_eq!(
+            plan(&explicit, &any_keys, "kv").to_string(),
+            "  - alter table orders, at least 4 partitions, new rule for transactions\n"
+        );
+    }
+
+    #[test]
+    fn a_table_is_merged_before_it_gets_any_keys() {
+        let table = declared_with(Some(Transactions::AnyKeys));
+        let next = |present| plan(&table, &observed(Some(present)), "kv").to_string();
+        assert_eq!(
+            next(present("uid-1")),
+            "  - alter table orders, at least 1 partition, at most 1 partition\n"
+        );
+        let merged = TableView { max_partitions: 1, ..present_with(Transactions::OneSlot) };
+        assert_eq!(next(TableView { partitions: 3, target_partitions: 1, ..merged.clone() }), "  no steps\n");
+        assert_eq!(
+            next(merged),
+            "  - alter table orders, no maximum number of partitions, new rule for transactions\n"
+        );
+        assert_eq!(next(present_with(Transactions::AnyKeys)), "  no steps\n");
     }
 
     #[test]

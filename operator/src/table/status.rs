@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use crds::KVTableStatus;
 use crds::cluster::status::MAX_LISTED_PARTITIONS;
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
+use crds::table::Transactions;
 use crds::table::status::{IndexState, IndexStatus as ShownIndex, KeyCount, UnhealthyPartition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use placement::NodeId;
 use proto::restore::table_summary;
-use proto::v1::{HistorySettings, IndexStatus, PartitionStatus, index_status::State};
+use proto::v1::{self, HistorySettings, IndexStatus, PartitionStatus, index_status::State};
 use units::counted;
 
 use super::apply::Outcome;
@@ -73,6 +74,14 @@ pub fn status(
             present.map(|table| history(&table.options.history.unwrap_or_default()))
         } else {
             before.history.clone()
+        },
+        transactions: if known {
+            present.map(|table| match table.options.transactions() {
+                v1::Transactions::OneSlot => Transactions::OneSlot,
+                v1::Transactions::AnyKeys => Transactions::AnyKeys,
+            })
+        } else {
+            before.transactions
         },
         indexes: if known {
             observed.indexes.iter().map(shown_index).collect()

@@ -1,10 +1,10 @@
 //! Validates a `KVTable` and converts it to types that cannot hold an invalid table.
 
 use crds::cluster::Retention;
-use crds::table::{History, HistoryRetention, TableRestore, ValueConstraint, Values};
+use crds::table::{History, HistoryRetention, TableRestore, Transactions, ValueConstraint, Values};
 use crds::{ByteQuantity, KVTable, TimeSpan};
 use placement::TableName;
-use proto::v1::{HistorySettings, TableOptions, ValueSettings, history_settings, value_settings};
+use proto::v1::{self, HistorySettings, TableOptions, ValueSettings, history_settings, value_settings};
 
 use crate::dataplane::Index;
 
@@ -23,7 +23,7 @@ pub struct ValidTable {
     pub buckets: u32,
     /// The number of replicas: 1, 3, 5 or 7.
     pub replicas: u32,
-    /// All of them are set.
+    /// All of them are set, except for `transactions` if the spec leaves it out.
     pub options: TableOptions,
     /// The secondary indexes.
     pub indexes: Vec<Index>,
@@ -85,11 +85,20 @@ pub fn validate(table: &KVTable) -> Result<ValidTable, Invalid> {
     if !matches!(replicas, 1 | 3 | 5 | 7) {
         problems.push(format!("spec.replicas: {} is not 1, 3, 5 or 7", spec.replicas));
     }
+    if spec.transactions == Some(Transactions::AnyKeys) && partitions.max(max_partitions) > 1 {
+        problems.push(
+            "spec.transactions: AnyKeys keeps the table in one partition: use OneSlot for more".to_owned(),
+        );
+    }
     let quota = spec.quota.clone().unwrap_or_default();
     let max_bytes = quota.bytes.as_ref().map_or(Ok(0), ByteQuantity::bytes);
     let max_bytes = max_bytes.map_err(|error| problems.push(format!("spec.quota.bytes: {error}")));
     let options = TableOptions {
         max_bytes: max_bytes.ok(),
+        transactions: spec.transactions.map(|transactions| match transactions {
+            Transactions::OneSlot => v1::Transactions::OneSlot.into(),
+            Transactions::AnyKeys => v1::Transactions::AnyKeys.into(),
+        }),
         max_rate: Some(quota.operations_per_second.map_or(0, count)),
         default_ttl_ms: Some(time_ms("defaultTtl", spec.default_ttl.as_ref(), &mut problems).unwrap_or(0)),
         history: Some(history(&spec.history, &mut problems)),

@@ -65,6 +65,33 @@ pub struct Table {
     pub replicas: u8,
     /// The default TTL of items. 0: they do not expire.
     pub default_ttl_ms: u64,
+    pub transactions: Transactions,
+}
+
+/// The keys that a transaction, an atomic batch or a copy may use together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Transactions {
+    /// Keys of one slot. No split separates them.
+    OneSlot,
+    /// Any keys of the table. It has exactly one partition, and is never split.
+    AnyKeys,
+}
+
+impl Table {
+    /// Whether a transaction may use keys of different slots. The table then stays in one partition.
+    pub fn allows_any_keys(&self) -> bool {
+        self.transactions == Transactions::AnyKeys
+    }
+}
+
+impl Transactions {
+    /// The option of a new table whose request has none. `partitions` is the greater of the requested
+    /// minimum and maximum. Redis clients use `default` and numbers, and expect any keys to work.
+    pub fn default_for(name: &TableName, partitions: u32) -> Self {
+        let name = name.as_str();
+        let is_database = name == TableName::DEFAULT || name.bytes().all(|byte| byte.is_ascii_digit());
+        if is_database && partitions <= 1 { Self::AnyKeys } else { Self::OneSlot }
+    }
 }
 
 /// A partition: a range of a table's buckets, replicated by its own Raft group.

@@ -52,6 +52,10 @@ pub struct TableOptions {
     pub max_bytes: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "6")]
     pub max_rate: ::core::option::Option<u32>,
+    /// Default: ANY_KEYS for `default` and for tables whose name is a number, unless they are created with a
+    /// minimum or maximum of more than one partition. Otherwise ONE_SLOT.
+    #[prost(enumeration = "Transactions", optional, tag = "7")]
+    pub transactions: ::core::option::Option<i32>,
 }
 /// The constraints on values in a table. They apply to new writes, not to existing values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -203,7 +207,7 @@ pub struct Item {
     /// When the item expires, in milliseconds since 1970 by its partition's clock.
     #[prost(uint64, optional, tag = "6")]
     pub expires_at_ms: ::core::option::Option<u64>,
-    /// The length of the value, if the value itself was not requested.
+    /// The length of the value, if the value itself was not requested. Of a collection: its number of elements.
     #[prost(uint64, tag = "7")]
     pub size: u64,
 }
@@ -264,6 +268,9 @@ pub struct Retry {
     /// sequence number is rejected.
     #[prost(fixed32, tag = "7")]
     pub fingerprint: u32,
+    /// Set by nodes: a node has numbered this write for its client. The response is stored even if it is large.
+    #[prost(bool, tag = "8")]
+    pub of_node: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Condition {
@@ -531,7 +538,8 @@ pub struct ModifyResponse {
     #[prost(uint64, tag = "6")]
     pub size: u64,
 }
-/// Copies an item. Both keys must be in one slot. The copy has the same value and expiry time.
+/// Copies an item. Both keys must be in one slot, unless the table allows any keys. The copy has the same value
+/// and expiry time.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyRequest {
     #[prost(string, tag = "1")]
@@ -571,12 +579,113 @@ pub struct ClearRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClearResponse {}
+/// Runs Redis commands on the leader of a partition, in their order. Only nodes send it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExecuteRequest {
+    #[prost(string, tag = "1")]
+    pub table: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub commands: ::prost::alloc::vec::Vec<CommandLine>,
+    /// The commands are one transaction.
+    #[prost(bool, tag = "3")]
+    pub atomic: bool,
+    /// The transaction does not run if one of these keys has changed.
+    #[prost(message, repeated, tag = "4")]
+    pub watched: ::prost::alloc::vec::Vec<WatchedKey>,
+    /// The replies are in RESP3, not in RESP2.
+    #[prost(bool, tag = "5")]
+    pub resp3: bool,
+    #[prost(message, optional, tag = "6")]
+    pub retry: ::core::option::Option<Retry>,
+    /// No command runs whose reply would make the response larger than this.
+    #[prost(uint64, tag = "7")]
+    pub reply_bytes: u64,
+    /// The first command is exempt from `reply_bytes`.
+    #[prost(bool, tag = "8")]
+    pub must_advance: bool,
+    /// How long a single blocking command waits for a change of its keys. It does not run again.
+    #[prost(uint64, tag = "9")]
+    pub block_ms: u64,
+    /// When its client began to wait, in milliseconds since 1970. The earliest one is woken first.
+    #[prost(uint64, tag = "10")]
+    pub blocked_since_ms: u64,
+    #[prost(message, optional, tag = "11")]
+    pub environment: ::core::option::Option<ExecuteEnvironment>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommandLine {
+    /// The name of the command, and its arguments.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub words: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// The state of a key at WATCH.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchedKey {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// 0: the key was absent.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// The revision of its partition.
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+}
+/// What the router derives from the commands, the table and the caller.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExecuteEnvironment {
+    /// The first key. It selects the partition.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub writes: bool,
+    #[prost(bool, tag = "3")]
+    pub may_grow: bool,
+    /// The commands are not limited to one slot each.
+    #[prost(bool, tag = "4")]
+    pub any_keys: bool,
+    #[prost(uint64, tag = "5")]
+    pub default_ttl_ms: u64,
+    #[prost(uint64, tag = "6")]
+    pub touch_ms: u64,
+    #[prost(uint64, tag = "7")]
+    pub max_key_bytes: u64,
+    #[prost(uint64, tag = "8")]
+    pub max_value_bytes: u64,
+    /// The error for commands that may add data. Empty: there is space.
+    #[prost(string, tag = "9")]
+    pub no_space: ::prost::alloc::string::String,
+    /// The name of the caller, and the prefixes of the keys that it may use. Empty name: it may use all.
+    #[prost(string, tag = "10")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", repeated, tag = "11")]
+    pub readable: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(bytes = "bytes", repeated, tag = "12")]
+    pub writable: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExecuteResponse {
+    /// The replies of the first commands. The other commands did not run.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub replies: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The reply to EXEC, if the transaction changed nothing and has no replies.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub aborted: ::prost::bytes::Bytes,
+    /// The blocking command has found nothing. These are its words for the next attempt.
+    #[prost(message, optional, tag = "3")]
+    pub blocked: ::core::option::Option<CommandLine>,
+    /// The keys of WATCH commands.
+    #[prost(message, repeated, tag = "4")]
+    pub watched: ::prost::alloc::vec::Vec<WatchedKey>,
+    /// The messages that scripts have published: a channel and a message in turn.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub published: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
 /// An operation of a batch, a transaction or a stream. Inside a batch or transaction, the table of
 /// the outer request applies, and only operations on single keys and copies are allowed. A
 /// transaction or a non-atomic batch can also contain transactions, one level deep.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operation {
-    #[prost(oneof = "operation::Operation", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "operation::Operation", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub operation: ::core::option::Option<operation::Operation>,
 }
 /// Nested message and enum types in `Operation`.
@@ -601,11 +710,13 @@ pub mod operation {
         Copy(super::CopyRequest),
         #[prost(message, tag = "9")]
         Clear(super::ClearRequest),
+        #[prost(message, tag = "10")]
+        Execute(super::ExecuteRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Result {
-    #[prost(oneof = "result::Result", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "result::Result", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub result: ::core::option::Option<result::Result>,
 }
 /// Nested message and enum types in `Result`.
@@ -632,6 +743,8 @@ pub mod result {
         Copy(super::CopyResponse),
         #[prost(message, tag = "10")]
         Clear(super::ClearResponse),
+        #[prost(message, tag = "11")]
+        Execute(super::ExecuteResponse),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -640,7 +753,8 @@ pub struct BatchRequest {
     pub table: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
     pub operations: ::prost::alloc::vec::Vec<Operation>,
-    /// Run all operations or none. All keys must then be in one slot (have a common `{tag}`). If an
+    /// Run all operations or none. Unless the table allows any keys (see `Transactions`), all keys must then
+    /// be in one slot (have a common `{tag}`). If an
     /// operation fails or its condition does not hold, nothing is applied.
     #[prost(bool, tag = "3")]
     pub atomic: bool,
@@ -696,10 +810,6 @@ pub struct TxnRequest {
     pub otherwise: ::prost::alloc::vec::Vec<Operation>,
     #[prost(message, optional, tag = "5")]
     pub retry: ::core::option::Option<Retry>,
-    /// Set by nodes for Redis commands: the other operations are applied although one fails or its
-    /// condition does not hold. Only that of the outermost transaction counts.
-    #[prost(bool, tag = "6")]
-    pub continue_on_failure: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TxnResponse {
@@ -1196,6 +1306,8 @@ pub mod unsuitable {
         TooMuchWork = 11,
         /// The new value would violate the table's constraints.
         ViolatesConstraint = 12,
+        /// The key holds a collection.
+        WrongType = 13,
     }
     impl Why {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1217,6 +1329,7 @@ pub mod unsuitable {
                 Self::TooDeep => "TOO_DEEP",
                 Self::TooMuchWork => "TOO_MUCH_WORK",
                 Self::ViolatesConstraint => "VIOLATES_CONSTRAINT",
+                Self::WrongType => "WRONG_TYPE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1235,6 +1348,7 @@ pub mod unsuitable {
                 "TOO_DEEP" => Some(Self::TooDeep),
                 "TOO_MUCH_WORK" => Some(Self::TooMuchWork),
                 "VIOLATES_CONSTRAINT" => Some(Self::ViolatesConstraint),
+                "WRONG_TYPE" => Some(Self::WrongType),
                 _ => None,
             }
         }
@@ -1281,6 +1395,9 @@ pub struct RetryAfter {
 pub struct OutcomeUnknown {
     #[prost(string, tag = "1")]
     pub why: ::prost::alloc::string::String,
+    /// The partition cannot tell either, so a retry gets the same error.
+    #[prost(bool, tag = "2")]
+    pub is_final: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CrossSlot {}
@@ -1335,6 +1452,35 @@ pub struct PartitionEntry {
     #[prost(bytes = "bytes", tag = "7")]
     pub leader: ::prost::bytes::Bytes,
 }
+/// The keys that a transaction, an atomic batch or a copy may use together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Transactions {
+    /// Keys of one slot, which have a common `{tag}`. The table can be split.
+    OneSlot = 0,
+    /// Any keys of the table. It stays in one partition.
+    AnyKeys = 1,
+}
+impl Transactions {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::OneSlot => "ONE_SLOT",
+            Self::AnyKeys => "ANY_KEYS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ONE_SLOT" => Some(Self::OneSlot),
+            "ANY_KEYS" => Some(Self::AnyKeys),
+            _ => None,
+        }
+    }
+}
 /// The type of the indexed values. Values of other types are not in the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -1375,6 +1521,12 @@ pub enum ContentKind {
     Bytes = 0,
     Text = 1,
     Json = 2,
+    /// The others are collections. Only commands read and change their elements: the value of their item is empty.
+    Hash = 3,
+    List = 4,
+    Set = 5,
+    SortedSet = 6,
+    Stream = 7,
 }
 impl ContentKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1386,6 +1538,11 @@ impl ContentKind {
             Self::Bytes => "BYTES",
             Self::Text => "TEXT",
             Self::Json => "JSON",
+            Self::Hash => "HASH",
+            Self::List => "LIST",
+            Self::Set => "SET",
+            Self::SortedSet => "SORTED_SET",
+            Self::Stream => "STREAM",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1394,6 +1551,11 @@ impl ContentKind {
             "BYTES" => Some(Self::Bytes),
             "TEXT" => Some(Self::Text),
             "JSON" => Some(Self::Json),
+            "HASH" => Some(Self::Hash),
+            "LIST" => Some(Self::List),
+            "SET" => Some(Self::Set),
+            "SORTED_SET" => Some(Self::SortedSet),
+            "STREAM" => Some(Self::Stream),
             _ => None,
         }
     }
@@ -3486,6 +3648,8 @@ pub mod problem {
         StorageQuotaExceeded = 32,
         /// Tables reject operations, because clients exceed their quota of operations per second.
         RateQuotaExceeded = 33,
+        /// Tables have outgrown one partition, but are not split, because they allow transactions over any keys.
+        TableTooLarge = 34,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3523,6 +3687,7 @@ pub mod problem {
                 Self::OldBackupDamaged => "OLD_BACKUP_DAMAGED",
                 Self::StorageQuotaExceeded => "STORAGE_QUOTA_EXCEEDED",
                 Self::RateQuotaExceeded => "RATE_QUOTA_EXCEEDED",
+                Self::TableTooLarge => "TABLE_TOO_LARGE",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3557,6 +3722,7 @@ pub mod problem {
                 "OLD_BACKUP_DAMAGED" => Some(Self::OldBackupDamaged),
                 "STORAGE_QUOTA_EXCEEDED" => Some(Self::StorageQuotaExceeded),
                 "RATE_QUOTA_EXCEEDED" => Some(Self::RateQuotaExceeded),
+                "TABLE_TOO_LARGE" => Some(Self::TableTooLarge),
                 _ => None,
             }
         }
@@ -3781,6 +3947,9 @@ pub struct TableEntry {
     /// ... and this maximum. 0: the number of buckets.
     #[prost(uint32, tag = "22")]
     pub max_partitions: u32,
+    /// The keys that a transaction may use together.
+    #[prost(enumeration = "Transactions", tag = "24")]
+    pub transactions: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MapResponse {
@@ -8849,7 +9018,8 @@ pub struct BackupTable {
     #[prost(message, repeated, tag = "2")]
     pub files: ::prost::alloc::vec::Vec<BackupFile>,
 }
-/// A file with the items of a run of buckets.
+/// A file with the items of a run of buckets. The value of a collection is the stored one. Its pages follow it
+/// in ascending order, each as an Item with the same key, the content in `value` and the page number in `size`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupFile {
     /// Relative to the folder of the cluster.
@@ -8901,11 +9071,15 @@ pub struct BackupBucket {
     pub bytes: u64,
     #[prost(uint64, tag = "4")]
     pub first_block: u64,
+    /// A collection is one item.
     #[prost(uint64, tag = "5")]
     pub items: u64,
-    /// The SHA-256 hash of its items as they are encoded in blocks, before compression.
+    /// The SHA-256 hash of its items and pages as they are encoded in blocks, before compression.
     #[prost(bytes = "bytes", tag = "6")]
     pub sha256: ::prost::bytes::Bytes,
+    /// The number of pages of its collections.
+    #[prost(uint64, tag = "7")]
+    pub pages: u64,
 }
 /// An incremental backup: the changes of some tables since the previous one. Increments are numbered
 /// without gaps, from 1.
@@ -8960,7 +9134,7 @@ pub struct SavedHistory {
 }
 /// A change of a partition. In files, changes are the values of items. Those of a partition are in its first
 /// bucket, in the order in which they were made.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupChange {
     #[prost(uint32, tag = "1")]
     pub bucket: u32,
@@ -8969,6 +9143,10 @@ pub struct BackupChange {
     pub clock_ms: u64,
     #[prost(uint64, tag = "6")]
     pub revision: u64,
+    /// With `put`: the pages of the collection that were written or removed. The others stay, unless their number
+    /// is above the page count of the new item. Of the changes of a key at one time, only the last has them all.
+    #[prost(message, repeated, tag = "7")]
+    pub pages: ::prost::alloc::vec::Vec<BackupPageChange>,
     #[prost(oneof = "backup_change::Change", tags = "3, 4, 5")]
     pub change: ::core::option::Option<backup_change::Change>,
 }
@@ -8986,6 +9164,14 @@ pub mod backup_change {
         #[prost(bool, tag = "5")]
         Cleared(bool),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupPageChange {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Without it, the page is removed.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub content: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// A named moment of all tables with continuous backup: the end of an increment.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9012,7 +9198,7 @@ pub struct CommandBatch {
 pub struct Command {
     #[prost(
         oneof = "command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub command: ::core::option::Option<command::Command>,
 }
@@ -9067,7 +9253,68 @@ pub mod command {
         /// Skips the versions that lost replicas may have used.
         #[prost(message, tag = "16")]
         SkipVersions(super::SkipVersions),
+        /// The effects of Redis commands, which only the leader has run. Always the first command of its entry.
+        #[prost(message, tag = "17")]
+        Effects(super::Effects),
     }
+}
+/// Effects change nothing unless the state is the one that the leader has read.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Effects {
+    /// A random number other than 0.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The requests, for duplicate detection.
+    #[prost(message, repeated, tag = "4")]
+    pub requests: ::prost::alloc::vec::Vec<EffectsRequest>,
+    #[prost(message, repeated, tag = "5")]
+    pub writes: ::prost::alloc::vec::Vec<ItemWrite>,
+    /// The partition's counter after the writes.
+    #[prost(uint64, tag = "6")]
+    pub counter: u64,
+    /// What the leader has read: the state after this entry, or after these effects.
+    #[prost(oneof = "effects::Base", tags = "2, 3")]
+    pub base: ::core::option::Option<effects::Base>,
+}
+/// Nested message and enum types in `Effects`.
+pub mod effects {
+    /// What the leader has read: the state after this entry, or after these effects.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Base {
+        #[prost(uint64, tag = "2")]
+        AfterIndex(u64),
+        #[prost(fixed64, tag = "3")]
+        AfterEffects(u64),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EffectsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub retry: ::core::option::Option<Retry>,
+    /// Absent: the response is not stored, because the request may run again.
+    #[prost(message, optional, tag = "2")]
+    pub response: ::core::option::Option<Result>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ItemWrite {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The partition's counter after this write. 0: only the deadline changes, and the write has no revision.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// The stored item. Empty: the key is removed.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub item: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "4")]
+    pub pages: ::prost::alloc::vec::Vec<PageWrite>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PageWrite {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Absent: the page is removed.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub content: ::core::option::Option<::prost::bytes::Bytes>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SkipVersions {
@@ -10288,6 +10535,22 @@ pub struct SettingsReport {
     #[prost(string, repeated, tag = "2")]
     pub pending_restart: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// Asks a node for a Lua script in its cache.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindScriptRequest {
+    /// The SHA-1 digest of the source, in hexadecimal.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub digest: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindScriptResponse {
+    /// Absent: the node does not have the script.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub source: ::core::option::Option<::prost::bytes::Bytes>,
+}
+/// Tells a node to forget all Lua scripts.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlushScriptsRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClockRequest {}
 /// The response to a node that has just started and asks for the time.
@@ -10769,6 +11032,129 @@ pub struct NodeUsage {
     /// Entries that were committed, and that the node had not applied yet.
     #[prost(uint64, tag = "7")]
     pub entries_behind: u64,
+}
+/// A channel or shard channel of a table.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PubSubChannel {
+    #[prost(string, tag = "1")]
+    pub table: ::prost::alloc::string::String,
+    #[prost(enumeration = "SubscriptionKind", tag = "2")]
+    pub kind: i32,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub name: ::prost::bytes::Bytes,
+}
+/// A message of PUBLISH or SPUBLISH.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublishedMessage {
+    #[prost(message, optional, tag = "1")]
+    pub channel: ::core::option::Option<PubSubChannel>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub payload: ::prost::bytes::Bytes,
+}
+/// A batch of messages for the subscribers on the called node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeliverMessagesRequest {
+    /// The node that the batch is for. Another node may have taken its address.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub node: ::prost::bytes::Bytes,
+    /// A random number for the batches from one process to one node.
+    #[prost(uint64, tag = "2")]
+    pub link: u64,
+    /// Grows with each batch of the link. A batch is ignored unless its number is the highest so far.
+    #[prost(uint64, tag = "3")]
+    pub sequence: u64,
+    /// The channels of earlier messages that may not have arrived. Their subscribers are disconnected.
+    #[prost(message, repeated, tag = "4")]
+    pub lost_channels: ::prost::alloc::vec::Vec<PubSubChannel>,
+    /// There are too many such channels to list them. All subscribers are disconnected.
+    #[prost(bool, tag = "5")]
+    pub all_lost: bool,
+    #[prost(message, repeated, tag = "6")]
+    pub messages: ::prost::alloc::vec::Vec<PublishedMessage>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeliverMessagesResponse {
+    /// The number of receivers of each message. Empty: the batch was ignored.
+    #[prost(uint64, repeated, tag = "1")]
+    pub receivers: ::prost::alloc::vec::Vec<u64>,
+}
+/// Lists the channels or patterns of a table that have subscribers on the called node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListSubscriptionsRequest {
+    #[prost(string, tag = "1")]
+    pub table: ::prost::alloc::string::String,
+    #[prost(enumeration = "SubscriptionKind", tag = "2")]
+    pub kind: i32,
+    /// Only these names. Empty: all.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub names: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Only names that match this pattern.
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub pattern: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListSubscriptionsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub subscriptions: ::prost::alloc::vec::Vec<SubscriberCount>,
+    /// There are more than fit into a response.
+    #[prost(bool, tag = "2")]
+    pub is_truncated: bool,
+}
+/// The number of subscribers of a channel or pattern.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubscriberCount {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub subscribers: u64,
+}
+/// Lists the Redis connections of the called node.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListClientsRequest {
+    /// Only these connections. Empty: all.
+    #[prost(uint64, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<u64>,
+    /// Only connections with subscriptions, or only those without.
+    #[prost(bool, optional, tag = "2")]
+    pub has_subscriptions: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListClientsResponse {
+    /// One line for each connection, as in CLIENT LIST.
+    #[prost(string, tag = "1")]
+    pub lines: ::prost::alloc::string::String,
+}
+/// What a Redis client subscribes to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SubscriptionKind {
+    Channel = 0,
+    /// All channels whose names match a pattern. Shard channels never match.
+    Pattern = 1,
+    /// Shard channels have their own names.
+    Shard = 2,
+}
+impl SubscriptionKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Channel => "SUBSCRIPTION_KIND_CHANNEL",
+            Self::Pattern => "SUBSCRIPTION_KIND_PATTERN",
+            Self::Shard => "SUBSCRIPTION_KIND_SHARD",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SUBSCRIPTION_KIND_CHANNEL" => Some(Self::Channel),
+            "SUBSCRIPTION_KIND_PATTERN" => Some(Self::Pattern),
+            "SUBSCRIPTION_KIND_SHARD" => Some(Self::Shard),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 #[cfg(feature = "grpc")]

@@ -2,7 +2,8 @@
 
 use proto::v1::value_settings::Constraint;
 use proto::v1::{
-    HistorySettings, IndexSettings, IndexStatus, IndexType, TableEntry, ValueSettings, index_status,
+    HistorySettings, IndexSettings, IndexStatus, IndexType, TableEntry, Transactions, ValueSettings,
+    index_status,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -51,6 +52,8 @@ pub struct TableView {
     pub max_bytes: Option<u64>,
     /// The quota of operations per second; null if there is none.
     pub max_rate: Option<u32>,
+    /// The keys that a transaction or an atomic batch may use together.
+    pub transactions: TransactionKeys,
     /// The indexes.
     pub indexes: Vec<IndexDefinition>,
     /// The resource that manages the table; null if there is none.
@@ -92,6 +95,17 @@ pub enum AllowedValues {
     Any,
     /// Only JSON.
     Json,
+}
+
+/// The keys that a transaction or an atomic batch may use together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = TransactionKeys)]
+pub enum TransactionKeys {
+    /// Keys of one slot, which have a common `{tag}`. The table can be split.
+    OneSlot,
+    /// Any keys of the table. It stays in one partition.
+    AnyKeys,
 }
 
 /// The definition of an index.
@@ -156,6 +170,10 @@ pub enum ValueType {
 
 impl From<TableEntry> for TableView {
     fn from(entry: TableEntry) -> Self {
+        let transactions = match entry.transactions() {
+            Transactions::OneSlot => TransactionKeys::OneSlot,
+            Transactions::AnyKeys => TransactionKeys::AnyKeys,
+        };
         let settings = entry.settings.unwrap_or_default();
         Self {
             name: entry.name,
@@ -171,9 +189,19 @@ impl From<TableEntry> for TableView {
             touch_on_read: (settings.touch_on_read_ms > 0).then(|| seconds(settings.touch_on_read_ms)),
             max_bytes: Some(settings.max_bytes).filter(|bytes| *bytes > 0),
             max_rate: Some(settings.max_rate).filter(|rate| *rate > 0),
+            transactions,
             history: HistoryView::of(settings.history),
             indexes: settings.indexes.into_iter().map(Into::into).collect(),
             owner: (!entry.owner.is_empty()).then_some(entry.owner),
+        }
+    }
+}
+
+impl From<TransactionKeys> for Transactions {
+    fn from(keys: TransactionKeys) -> Self {
+        match keys {
+            TransactionKeys::OneSlot => Self::OneSlot,
+            TransactionKeys::AnyKeys => Self::AnyKeys,
         }
     }
 }

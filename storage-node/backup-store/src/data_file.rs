@@ -64,7 +64,7 @@ impl DataFileEncoder {
         }
     }
 
-    /// Adds the next item. Buckets and keys must be in order. `ttl_ms` and `size` of the item are ignored.
+    /// Adds the next item or page. Buckets, keys and page numbers must be in order. `ttl_ms` is ignored.
     pub fn add(&mut self, bucket: u16, item: &Item) {
         let bucket = u32::from(bucket);
         debug_assert!((self.bucket.bucket..=self.file.last_bucket).contains(&bucket), "bucket {bucket}");
@@ -72,7 +72,10 @@ impl DataFileEncoder {
             self.end_bucket();
         }
         encode_item(item, &mut self.block);
-        self.bucket.items += 1;
+        match item.backup_page_number() {
+            Some(_) => self.bucket.pages += 1,
+            None => self.bucket.items += 1,
+        }
         if self.block.len() >= BLOCK_BYTES {
             self.end_block();
         }
@@ -186,9 +189,9 @@ impl DataFileReader {
         &self.buckets
     }
 
-    /// Reads the items of a bucket, after a key if one is given. The digest of the bucket is only checked
-    /// without one.
-    pub fn read(&self, bucket: &BackupBucket, after: Option<Bytes>) -> BucketReader {
+    /// Reads the items and pages of a bucket, after an [`Item::backup_position`] if one is given. The digest
+    /// of the bucket is only checked without one.
+    pub fn read(&self, bucket: &BackupBucket, after: Option<(Bytes, u64)>) -> BucketReader {
         BucketReader {
             file: self.clone(),
             bucket: bucket.clone(),
@@ -202,16 +205,16 @@ impl DataFileReader {
     }
 }
 
-/// Reads the items of a bucket.
+/// Reads the items and pages of a bucket.
 pub struct BucketReader {
     file: DataFileReader,
     bucket: BackupBucket,
-    after: Option<Bytes>,
+    after: Option<(Bytes, u64)>,
     /// The position in the file after `buffer`.
     position: u64,
     buffer: Bytes,
     next_block: u64,
-    /// The number and the digest of all items so far.
+    /// The number and the digest of all items and pages so far.
     items: u64,
     digest: Sha256,
 }
@@ -234,8 +237,8 @@ impl BucketReader {
             self.digest.update(&plain);
             let mut items = decode_items(plain).ok_or_else(|| self.damaged("a block has invalid items"))?;
             self.items += items.len() as u64;
-            if let Some(after) = &self.after {
-                items.retain(|item| item.key > *after);
+            if let Some((key, page)) = &self.after {
+                items.retain(|item| item.backup_position() > (&key[..], *page));
             }
             if !items.is_empty() {
                 return Ok(Some(items));
@@ -278,7 +281,8 @@ impl BucketReader {
     /// Compares the whole bucket with the footer.
     fn check_totals(&self) -> Result<(), BackupError> {
         let digest = self.digest.clone().finalize();
-        if self.after.is_none() && (self.items != self.bucket.items || self.bucket.sha256 != digest[..]) {
+        let expected = self.bucket.items.saturating_add(self.bucket.pages);
+        if self.after.is_none() && (self.items != expected || self.bucket.sha256 != digest[..]) {
             return Err(self.damaged("the items do not match their checksum"));
         }
         Ok(())

@@ -21,7 +21,8 @@
 //!
 //! Integers are big-endian. The blocks of a data file have items of one bucket each, as length-delimited
 //! [`proto::v1::Item`] messages in key order, about 1 MiB before compression. A block is compressed with
-//! LZ4 unless that would make it larger.
+//! LZ4 unless that would make it larger. The pages of a collection follow its item, also across blocks: see
+//! [`proto::v1::Item::backup_page`].
 //!
 //! Cipher 0 means none, and the salt is zero. Cipher 1 is AES-256-GCM: the key of the file is the
 //! HMAC-SHA256 of the salt with the key of the store, which is the SHA-256 hash of a line in its file.

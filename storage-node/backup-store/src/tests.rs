@@ -73,7 +73,7 @@ async fn read(catalog: &Catalog, file: &BackupFile, after: Option<&Bytes>) -> Re
     let reader = DataFileReader::open(catalog.store(), file).await?;
     let mut found = Vec::new();
     for bucket in reader.buckets() {
-        let mut items = reader.read(bucket, after.cloned());
+        let mut items = reader.read(bucket, after.map(|key| (key.clone(), 0)));
         while let Some(items) = items.next().await? {
             found.extend(items.into_iter().map(|item| (bucket.bucket as u16, item)));
         }
@@ -99,6 +99,32 @@ async fn a_missing_or_changed_item_is_a_difference() {
     assert!(difference(0, &items).unwrap().contains("checksum"));
     items.remove(1);
     assert_eq!(difference(0, &items).unwrap(), "it has 1 items instead of 2");
+}
+
+#[tokio::test]
+async fn pages_are_counted_apart_from_items_and_read_from_any_position() {
+    let (_, catalog) = in_memory();
+    let page = |number| (0, Item::backup_page("a".into(), number, vec![7; 700 << 10].into()));
+    let (list, text) = (item("a", "root", ContentKind::List), item("b", "text", ContentKind::Text));
+    let items = vec![(0, list), page(1), page(2), page(5), (0, text)];
+    let file = write(&catalog, "one", &items).await;
+    assert_eq!(file.items, 2);
+    assert!(read(&catalog, &file, None).await.unwrap() == items);
+
+    let reader = DataFileReader::open(catalog.store(), &file).await.unwrap();
+    let bucket = &reader.buckets()[0];
+    let (mut blocks, mut rest) = (reader.read(bucket, Some(("a".into(), 1))), Vec::new());
+    while let Some(block) = blocks.next().await.unwrap() {
+        rest.extend(block.iter().map(Item::backup_page_number));
+    }
+    assert_eq!(rest, [Some(2), Some(5), None]);
+
+    let mut digest = BucketDigest::default();
+    items
+        .iter()
+        .filter(|(_, item)| item.backup_page_number() != Some(2))
+        .for_each(|(_, item)| digest.add(item));
+    assert_eq!(digest.difference(bucket).unwrap(), "its collections have 2 pages instead of 3");
 }
 
 fn manifest(catalog: &Catalog, id: &str, files: Vec<BackupFile>) -> BackupManifest {

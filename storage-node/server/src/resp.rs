@@ -1,15 +1,14 @@
 //! The Redis protocol.
 //!
 //! ```text
-//!   bytes ─▶ parse ─▶ session ─┬─ key commands are collected in one batch ─▶ router
+//!   bytes ─▶ parse ─▶ session ─┬─ commands on keys are collected in one batch ─▶ router ─▶ leaders run them
 //!                              └─ connection and whole-table commands run one at a time
-//!                                        │
-//!                     shape, errors ◀────┘ results become replies, in request order
 //! ```
 //!
 //! There are two listeners. One serves every key on every node. The other is for Redis Cluster
 //! clients: it redirects them to the node that leads a key's partition.
-//! Start reading in [`session`]. [`commands::table`] lists the commands.
+//! Start reading in [`session`]. [`command_table`] lists the commands of the connection, and the crate `commands` has
+//! those on keys.
 
 use std::sync::Arc;
 
@@ -25,20 +24,19 @@ use crate::connections::{Connections, Listener, reject_with, serve};
 mod clients;
 mod cluster;
 mod command_batch;
-pub mod commands;
+pub mod command_table;
 mod connection;
 mod cursors;
+mod databases;
 pub mod errors;
 mod info;
-pub mod reply;
 mod reply_writer;
+mod script_commands;
 mod server_commands;
 mod session;
-pub mod shape;
 mod subscription_watch;
 mod subscriptions;
 mod table_commands;
-mod transaction;
 
 pub mod parse;
 
@@ -75,6 +73,7 @@ pub struct RespServer {
 impl RespServer {
     /// Creates a server that serves every key, or redirects clients for `Protocol::RedisCluster`.
     pub fn new(node: Arc<Node>, protocol: Protocol, shared: Shared, listen_address: String) -> Self {
+        shared.clients.share_through(&node);
         Self { operations: Operations::new(node, protocol), shared, listen_address }
     }
 

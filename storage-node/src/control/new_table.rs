@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use placement::{BucketCount, Leaders, NodeId, NodeState, PartitionMap, TableName, place_table};
-use proto::v1::{CreateTable, CreateTableRequest, Failure, NodeList};
+use placement::{
+    BucketCount, Leaders, NodeId, NodeState, PartitionMap, TableName, Transactions, place_table,
+};
+use proto::v1::{self, CreateTable, CreateTableRequest, Failure, NodeList};
 use proto::{Code, convert, failure};
 use state_machine::meta::MetaState;
 use state_machine::meta::disks::nodes_without_room;
@@ -54,11 +56,14 @@ pub fn new_table(
         })?;
     let places = balance_leaders(places, &meta.leaders());
     let list = |nodes: Vec<NodeId>| NodeList { nodes: nodes.into_iter().map(convert::node_bytes).collect() };
+    let mut options = request.options.clone().unwrap_or_default();
+    let transactions = Transactions::default_for(name, partitions.max(request.max_partitions));
+    options.transactions.get_or_insert(v1::Transactions::from(transactions).into());
     Ok(CreateTable {
         name: name.to_string(),
         buckets,
         replicas,
-        options: request.options.clone(),
+        options: Some(options),
         owner: request.owner.clone(),
         indexes: request.indexes.clone(),
         max_partitions: request.max_partitions,

@@ -14,7 +14,7 @@ use super::{LEADER_TRANSFER_TIMEOUT, Member, Node};
 use crate::admin::table_readiness::wait_until_ready;
 use crate::repair::meta_recovery::MetaRecovery;
 use crate::router::Context;
-use crate::security::access::{Caller, audited};
+use crate::security::access::{Action, Caller, audited};
 
 /// An admin call that a node can receive.
 pub trait ReceivedCall: AdminCall {
@@ -50,6 +50,20 @@ impl Node {
                 audited(&context.caller, context.protocol, C::NAME, &object, running).await
             }
         }
+    }
+
+    /// Creates a table with the default options, for a caller who may only read or write it.
+    pub async fn create_table_on_demand(
+        self: &Arc<Self>,
+        context: &Context,
+        name: &str,
+    ) -> Result<(), Failure> {
+        context.authorize(&self.access, Action::UseTable(name)).await?;
+        let call = v1::CreateTableRequest { name: name.to_owned(), wait: true, ..Default::default() };
+        let running = call.execute(CalledNode { node: self, member: self.member(), context });
+        audited(&context.caller, context.protocol, v1::CreateTableRequest::NAME, name, running)
+            .await
+            .map(drop)
     }
 }
 

@@ -1,9 +1,11 @@
 //! The table of the requests that concern a single node, with their handlers.
 
 use std::collections::HashSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use placement::NodeId;
+use proto::failure;
 use proto::v1::{self, ClockResponse, ListSlowOperationsResponse, TransferLeadersResponse};
 
 use super::LEADER_TRANSFER_TIMEOUT;
@@ -13,15 +15,24 @@ use crate::control::node_calls::{Dispatch, NodeCall, RunningCall, handle};
 use crate::control::node_clock::NodeClock;
 use crate::observability::history::History;
 use crate::observability::slow::SlowOperations;
+use crate::pub_sub::Channels;
 use crate::raft::Groups;
 use crate::repair::scrub::NodeScrub;
+use crate::scripts::Scripts;
+
+/// Lists the Redis connections of this node. It is not set without a Redis listener.
+pub type ClientList = OnceLock<Box<dyn Fn(&v1::ListClientsRequest) -> v1::ListClientsResponse + Send + Sync>>;
 
 /// The parts of this node that execute such requests.
 pub struct Handlers {
+    pub id: NodeId,
+    pub channels: Arc<Channels>,
+    pub client_list: Arc<ClientList>,
     pub groups: Arc<Groups>,
     pub saver: Arc<Saver>,
     pub compactor: Compactor,
     pub scrub: NodeScrub,
+    pub scripts: Arc<Scripts>,
     pub history: Arc<History>,
     pub slow: Arc<SlowOperations>,
     pub clocks: NodeClock,
@@ -67,6 +78,22 @@ node_calls! {
     MetricsRequest -> v1::MetricsResponse: |node, call| Ok(node.history.read(call).await);
     ListSlowOperationsRequest -> ListSlowOperationsResponse:
         |node, _| Ok(ListSlowOperationsResponse { operations: node.slow.recent(), missing_nodes: Vec::new() });
+    DeliverMessagesRequest -> v1::DeliverMessagesResponse: |node, call| {
+        if NodeId::from_bytes(&call.node) == Some(node.id) {
+            Ok(node.channels.receive(&call))
+        } else {
+            Err(failure::invalid("the messages are for another node"))
+        }
+    };
+    ListSubscriptionsRequest -> v1::ListSubscriptionsResponse: |node, call| Ok(node.channels.list(&call));
+    ListClientsRequest -> v1::ListClientsResponse:
+        |node, call| Ok(node.client_list.get().map(|list| list(&call)).unwrap_or_default());
+    FindScriptRequest -> v1::FindScriptResponse:
+        |node, call| Ok(v1::FindScriptResponse { source: node.scripts.source(&call.digest) });
+    FlushScriptsRequest -> (): |node, _| {
+        node.scripts.flush_local();
+        Ok(())
+    };
     ClockRequest -> ClockResponse: |node, _| {
         Ok(ClockResponse { wall_ms: node.clocks.wall_ms(), agreed_ms: node.clocks.agreed_ms().unwrap_or(0) })
     };

@@ -89,7 +89,7 @@ impl Member {
     }
 
     /// Sends a request to nodes. None: a node does not respond in time.
-    fn ask_nodes<C: NodeCall + Clone>(
+    pub fn ask_nodes<C: NodeCall + Clone>(
         &self,
         nodes: Vec<NodeId>,
         request: C,

@@ -193,6 +193,7 @@ mod tests {
             buckets: BucketCount::DEFAULT,
             replicas,
             default_ttl_ms: 0,
+            transactions: placement::Transactions::AnyKeys,
         };
         let voters = (1..=voters).map(|number| Replica {
             id: ReplicaId(number.into()),

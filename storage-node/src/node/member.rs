@@ -19,6 +19,7 @@ use super::Node;
 use super::calls::Handlers;
 use super::databases::{self, Databases};
 use super::reporter::Reporter;
+use super::script_caches::ScriptCaches;
 use crate::admin::ClusterAdmin;
 use crate::admin::compaction::Compactor;
 use crate::backup::{Backups, Restorer, Saver};
@@ -37,6 +38,7 @@ use crate::control::scheduler::Scheduler;
 use crate::node::{indexes, maintenance, settings};
 use crate::observability::history::History;
 use crate::observability::metrics::{Lag, Metrics};
+use crate::pub_sub::Broadcast;
 use crate::raft::coalescing;
 use crate::raft::groups::{self, Groups, GroupsError};
 use crate::raft::health::Health;
@@ -56,6 +58,7 @@ use crate::repair::replicas::Repair;
 use crate::repair::scrub::{NodeScrub, Scrubber};
 use crate::router::operations::Parts;
 use crate::router::{Limits, MapRefresh, Router};
+use crate::scripts::Scripts;
 use crate::seams::tasks::Tasks;
 use crate::seams::{clock, fatal, threads};
 use crate::storage::StateFiles;
@@ -107,6 +110,8 @@ pub struct Member {
     /// Handles requests from other nodes.
     pub inbound: Arc<Inbound>,
     pub node_calls: Arc<NodeCalls>,
+    /// Sends published messages to all nodes.
+    pub broadcast: Broadcast,
     pub saver: Arc<Saver>,
     pub clocks: NodeClock,
     /// The metrics of this node over time.
@@ -224,6 +229,16 @@ impl Member {
             metrics: Arc::clone(&node.metrics),
         })
         .await?;
+        let others = identity.known_nodes.iter().map(|known| known.peer.clone()).collect();
+        let addresses = (node.addresses.peer.clone(), others);
+        let meta_client = MetaClient::new(cluster, id, Arc::clone(&groups), map.clone(), addresses);
+        let other_caches = ScriptCaches {
+            node: id,
+            map: map.clone(),
+            peers: Arc::clone(&peers),
+            meta_client: Arc::clone(&meta_client),
+        };
+        let scripts = Scripts::new(node.settings.live.clone(), Some(Box::new(other_caches)));
         let map_refresh = Arc::new(MapRefresh::default());
         let router = Router::new(Parts {
             cluster,
@@ -247,6 +262,7 @@ impl Member {
             metrics: Arc::clone(&node.metrics),
             slow: Arc::clone(&node.slow),
             traces: Arc::clone(&node.traces),
+            scripts: Arc::clone(&scripts),
         });
         let (stores, disk) = (Arc::clone(&node.stores), Arc::clone(&node.disk));
         let saver = Saver::new(Arc::clone(&groups), stores, Arc::clone(&throttle), disk);
@@ -255,9 +271,6 @@ impl Member {
         let forwarding = Arc::new(Forwarding { router: Arc::clone(&router) });
         let replicas = Arc::clone(&groups);
         let inbound = Arc::new(Inbound::new(&peers, replicas, forwarding, counters));
-        let others = identity.known_nodes.iter().map(|known| known.peer.clone()).collect();
-        let addresses = (node.addresses.peer.clone(), others);
-        let meta_client = MetaClient::new(cluster, id, Arc::clone(&groups), map, addresses);
         let meta = MetaLeader::new(Arc::clone(&groups));
         let clocks = node.clocks.clone();
         let history = {
@@ -267,6 +280,9 @@ impl Member {
             Arc::new(threads::blocking(open).await)
         };
         let local = Arc::new(Handlers {
+            id,
+            channels: Arc::clone(&node.channels),
+            client_list: Arc::clone(&node.client_list),
             groups: Arc::clone(&groups),
             saver: Arc::clone(&saver),
             clocks: clocks.clone(),
@@ -278,6 +294,7 @@ impl Member {
                 differences: node.folder.path().join("differences"),
                 cipher: node.cipher.clone(),
             },
+            scripts,
             history: Arc::clone(&history),
             slow: Arc::clone(&node.slow),
         });
@@ -298,6 +315,7 @@ impl Member {
         let admin =
             ClusterAdmin::new(&meta, &node_calls, clocks.clone(), &backups, Arc::clone(&scrubber), &planner);
         let member = Arc::new(Self {
+            broadcast: Broadcast::new(id, Arc::clone(&node.channels), Arc::clone(&router)),
             planner,
             cluster,
             node: id,
@@ -581,6 +599,7 @@ impl Member {
         self.closing.cancel();
         self.inbound.close();
         self.tasks.stop().await;
+        self.broadcast.stop().await;
         self.router.read_snapshots().release_all();
         self.groups.stop().await;
         self.peers.close();

@@ -3,10 +3,12 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use commands::spec::Access;
 use placement::Bucket;
 use proto::OperationKind;
-use proto::v1::BucketOperations;
+use proto::v1::{BucketOperations, CommandLine};
 use state_machine::partition::descriptor::Descriptor;
+use state_machine::partition::execution;
 
 /// An operation counts once more for each this many bytes.
 const BYTES_PER_OPERATION: usize = 4 << 10;
@@ -34,9 +36,23 @@ impl BucketCounters {
             let inner = batch.operations.iter().filter_map(|operation| operation.operation.as_ref());
             return inner.for_each(|inner| self.count(owned, inner, each));
         }
-        let bucket = kind.first_key().map(|key| owned.bucket_count.bucket_of_key(key));
-        if let Some(counter) = bucket.and_then(|bucket| self.counter(owned, bucket)) {
-            let counter = if kind.is_write() { &counter.writes } else { &counter.reads };
+        if let Some(key) = kind.first_key() {
+            self.count_key(owned, key, kind.is_write(), bytes);
+        }
+    }
+
+    /// Counts Redis commands that have written or read this many bytes.
+    pub fn count_commands(&self, owned: &Descriptor, lines: &[CommandLine], bytes: usize) {
+        for CommandLine { words } in lines {
+            let Some(command) = execution::find(words) else { continue };
+            let key = command.keys.of(words).next().map_or(&[][..], |key| &key[..]);
+            self.count_key(owned, key, command.access != Access::Read, bytes / lines.len());
+        }
+    }
+
+    fn count_key(&self, owned: &Descriptor, key: &[u8], is_write: bool, bytes: usize) {
+        if let Some(counter) = self.counter(owned, owned.bucket_count.bucket_of_key(key)) {
+            let counter = if is_write { &counter.writes } else { &counter.reads };
             counter.fetch_add((1 + bytes / BYTES_PER_OPERATION) as u32, Ordering::Relaxed);
         }
     }

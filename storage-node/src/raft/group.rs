@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use commands::scripts::ScriptEngine;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
 use openraft::{Config, SnapshotPolicy};
@@ -33,7 +34,7 @@ use super::network::endpoint::Endpoint;
 use super::network::peers::Peers;
 use super::network::raft_endpoint::RaftEndpoint;
 use super::network::vote_guard::VoteGuard;
-use super::proposals::{MemoryReservation, Proposals, ProposeError, Proposer};
+use super::proposals::{Evaluation, MemoryReservation, Proposals, ProposeError, Proposer};
 use super::raft_state_machine::{AppliedState, FlushPoint, StateMachine};
 use super::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig, log_id_of};
 use crate::observability::metrics::Metrics;
@@ -290,7 +291,8 @@ impl Group {
             stamp: Arc::clone(&stamp),
             metrics,
         };
-        let tasks = vec![tokio::spawn(allow_elections), tokio::spawn(proposer.run(ready))];
+        let evaluation = Evaluation::new(group, Arc::clone(&engine), Arc::clone(&applied));
+        let tasks = vec![tokio::spawn(allow_elections), tokio::spawn(proposer.run(evaluation, ready))];
         Ok(Arc::new(Self {
             group,
             replica,
@@ -378,11 +380,21 @@ impl Group {
         command: command::Command,
         reservation: MemoryReservation,
     ) -> impl Future<Output = Result<CommandResult, GroupError>> + use<> {
+        self.propose_with_scripts(command, reservation, None)
+    }
+
+    /// The same for Redis commands, which may run scripts.
+    pub fn propose_with_scripts(
+        &self,
+        command: command::Command,
+        reservation: MemoryReservation,
+        scripts: Option<Arc<dyn ScriptEngine>>,
+    ) -> impl Future<Output = Result<CommandResult, GroupError>> + use<> {
         let is_known = matches!(command, command::Command::Digest(_))
             || matches!(command, command::Command::Meta(_)) == (self.group == PartitionId::META);
         let answer = is_known.then(|| {
             self.hibernation.touch();
-            self.proposals.push(Command { command: Some(command) }, reservation)
+            self.proposals.push(Command { command: Some(command) }, reservation, scripts)
         });
         async move {
             let Some(answer) = answer else {

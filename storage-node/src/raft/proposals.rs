@@ -4,6 +4,8 @@
 //! group responds at once, and a busy group writes large entries. Over a slow network, the next entry
 //! does not wait for the result: see [`pacer`]. Entries are proposed in the order of the commands.
 //!
+//! Redis commands are not logged. The leader runs them first, and the entry has their effects: see [`evaluation`].
+//!
 //! A [`QueueHold`] keeps new commands in the queue for a moment, so that the state does not change.
 
 use std::collections::VecDeque;
@@ -11,11 +13,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use commands::scripts::ScriptEngine;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use parking_lot::Mutex;
 use prost::Message;
-use proto::v1::{Command, CommandBatch, command};
+use proto::OperationKind;
+use proto::v1::{Command, CommandBatch, ExecuteRequest, Operation, command};
 use state_machine::partition::CommandResult;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -25,11 +29,13 @@ use super::type_config::{EntryData, ReplicaLocation, TypeConfig};
 use crate::seams::clock;
 
 mod entry_slots;
+mod evaluation;
 mod pacer;
 mod proposer;
 mod recent_writes;
 
 pub use entry_slots::EntrySlots;
+pub use evaluation::Evaluation;
 pub use proposer::Proposer;
 pub use recent_writes::RecentWrites;
 
@@ -64,6 +70,24 @@ struct QueuedCommand {
     command: Command,
     bytes: usize,
     reply: PendingReply,
+    /// Runs the scripts among Redis commands.
+    scripts: Option<Arc<dyn ScriptEngine>>,
+}
+
+impl QueuedCommand {
+    /// The Redis commands that the leader must evaluate.
+    fn request(&self) -> Option<&ExecuteRequest> {
+        match &self.command.command {
+            Some(command::Command::Operation(Operation {
+                operation: Some(OperationKind::Execute(request)),
+            })) => Some(request),
+            _ => None,
+        }
+    }
+
+    fn is_operation(&self) -> bool {
+        matches!(self.command.command, Some(command::Command::Operation(_)))
+    }
 }
 
 /// The receiver of a command's result, and the memory that the command occupies.
@@ -90,6 +114,8 @@ struct Queue {
     commands: VecDeque<QueuedCommand>,
     /// Their size.
     bytes: usize,
+    /// How many of them the leader must evaluate.
+    requests: usize,
     closed: bool,
     /// The number of entries that were taken from the queue and have no result yet.
     in_flight: usize,
@@ -151,6 +177,7 @@ impl Proposals {
         &self,
         command: Command,
         reservation: MemoryReservation,
+        scripts: Option<Arc<dyn ScriptEngine>>,
     ) -> oneshot::Receiver<Result<CommandResult, ProposeError>> {
         let (reply, answer) = oneshot::channel();
         let bytes = command.encoded_len();
@@ -159,12 +186,11 @@ impl Proposals {
             let _ = reply.send(Err(ProposeError::Unavailable));
             return answer;
         }
-        queue.commands.push_back(QueuedCommand {
-            command,
-            bytes,
-            reply: PendingReply { reply, queued_at: clock::now(), _reservation: reservation },
-        });
+        let reply = PendingReply { reply, queued_at: clock::now(), _reservation: reservation };
+        let queued = QueuedCommand { command, bytes, reply, scripts };
+        queue.requests += usize::from(queued.request().is_some());
         queue.bytes += bytes;
+        queue.commands.push_back(queued);
         let is_full = queue.bytes >= proposer::LIMITS_WITH_NEIGHBOUR.entry_bytes;
         drop(queue);
         self.arrived.notify_one();
@@ -209,6 +235,7 @@ impl Proposals {
         let newest = kept.pop_back();
         rejected.append(&mut kept);
         queue.bytes = newest.as_ref().map_or(0, |kept| kept.bytes);
+        queue.requests = 0;
         queue.commands.extend(newest);
         drop(queue);
         for waiting in rejected {
@@ -243,55 +270,73 @@ impl Proposals {
         (!queue.is_held() && !queue.commands.is_empty()).then_some(queue.bytes)
     }
 
+    fn has_requests(&self) -> bool {
+        self.queue.lock().requests > 0
+    }
+
     /// Takes the queued commands, up to `max_bytes` unless the first is larger. None while they are held.
-    fn take(&self, max_bytes: usize) -> Option<(Vec<Command>, Vec<PendingReply>)> {
+    ///
+    /// Effects come first in their entry. So Redis commands may overtake other operations, whose clients cannot
+    /// depend on that order, but they share no entry with commands such as new settings.
+    fn take(&self, max_bytes: usize, may_evaluate: bool) -> Option<Vec<QueuedCommand>> {
         let mut queue = self.queue.lock();
         if queue.is_held() {
             return None;
         }
-        let (mut commands, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
-        while let Some(next) = queue.commands.pop_front() {
-            if !commands.is_empty() && bytes + next.bytes > max_bytes {
-                queue.commands.push_front(next);
-                break;
-            }
+        let (mut taken, mut bytes, mut requests, mut takes_requests) = (Vec::new(), 0, 0, may_evaluate);
+        while let Some(next) = queue.commands.pop_front_if(|next| {
+            let is_allowed =
+                if next.request().is_some() { takes_requests } else { requests == 0 || next.is_operation() };
+            is_allowed && (taken.is_empty() || bytes + next.bytes <= max_bytes)
+        }) {
             bytes += next.bytes;
-            commands.push(next.command);
-            replies.push(next.reply);
+            requests += usize::from(next.request().is_some());
+            takes_requests &= next.is_operation();
+            taken.push(next);
         }
-        if commands.is_empty() {
+        if taken.is_empty() {
             return None;
         }
         queue.in_flight += 1;
         queue.bytes -= bytes;
-        Some((commands, replies))
+        queue.requests -= requests;
+        drop(queue);
+        taken.iter_mut().for_each(add_waiting_time);
+        Some(taken)
     }
-}
 
-/// Adds the time in the queue to the age of retried writes. All replicas decide by it whether a
-/// write may be older than a client session that was dropped.
-fn add_waiting_times(commands: &mut [Command], replies: &[PendingReply]) {
-    for (command, reply) in commands.iter_mut().zip(replies) {
-        if let Some(command::Command::Operation(operation)) = &mut command.command
-            && let Some(kind) = &mut operation.operation
-        {
-            let age = reply.queued_at.elapsed() + RETRY_AGE_MARGIN;
-            kind.add_retry_age(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+    /// Returns Redis commands that had no effect to the front of the queue.
+    fn put_back(&self, requests: Vec<QueuedCommand>) {
+        let mut queue = self.queue.lock();
+        for request in requests.into_iter().rev() {
+            if queue.closed {
+                let _ = request.reply.reply.send(Err(ProposeError::Unavailable));
+            } else {
+                (queue.bytes, queue.requests) = (queue.bytes + request.bytes, queue.requests + 1);
+                queue.commands.push_front(request);
+            }
         }
     }
 }
 
+/// Adds the time in the queue to the age of a retried write. All replicas decide by it whether a
+/// write may be older than a client session that was dropped.
+fn add_waiting_time(queued: &mut QueuedCommand) {
+    if let Some(command::Command::Operation(operation)) = &mut queued.command.command
+        && let Some(kind) = &mut operation.operation
+    {
+        let age = queued.reply.queued_at.elapsed() + RETRY_AGE_MARGIN;
+        kind.add_retry_age(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+    }
+}
+
 /// Proposes an entry. The returned future is its result.
-async fn submit(
-    raft: &RaftHandle,
-    entry: CommandBatch,
-    replies: Vec<PendingReply>,
-) -> impl Future<Output = (EntryResult, Vec<PendingReply>)> + use<> {
+async fn submit(raft: &RaftHandle, entry: CommandBatch) -> impl Future<Output = EntryResult> + use<> {
     let (responder, outcome) = ProgressResponder::<TypeConfig, _>::complete_only();
     let data = EntryData(entry.encode_to_vec().into());
     let queued = raft.client_write_ff(data, Some(responder)).await;
     async move {
-        let written = match queued {
+        match queued {
             // The group has stopped. It may have taken the entry before.
             Err(_) => Err(ProposeError::Unknown("the group stopped")),
             Ok(()) => match outcome.await {
@@ -299,8 +344,7 @@ async fn submit(
                 Ok(Err(error)) => Err(write_error(error)),
                 Err(_) => Err(ProposeError::Unknown("the group stopped")),
             },
-        };
-        (written, replies)
+        }
     }
 }
 
@@ -351,15 +395,14 @@ mod tests {
             let retry = Retry { client: vec![7; 16].into(), sequence: 1, attempt, ..Retry::default() };
             let put = PutRequest { retry: Some(retry), ..PutRequest::default() };
             let command = Some(command::Command::Operation(put.into()));
-            drop(proposals.push(Command { command }, None));
+            drop(proposals.push(Command { command }, None, None));
         }
         tokio::time::advance(Duration::from_millis(waited_ms)).await;
-        let (mut commands, replies) = proposals.take(MAX_ENTRY_BYTES).unwrap();
-        add_waiting_times(&mut commands, &replies);
+        let commands = proposals.take(MAX_ENTRY_BYTES, true).unwrap();
 
         let sessions = Sessions::from_watermark(applied_at_ms);
         let verdicts = commands.iter().map(|command| {
-            let Some(command::Command::Operation(operation)) = &command.command else { panic!() };
+            let Some(command::Command::Operation(operation)) = &command.command.command else { panic!() };
             let retry = operation.operation.as_ref().unwrap().retry().unwrap();
             sessions.judge(retry, applied_at_ms + waited_ms)
         });

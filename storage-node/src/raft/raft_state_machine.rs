@@ -21,6 +21,7 @@ use state_machine::engine::{Changes, PinnedState, StateEngine, StateError, State
 use state_machine::group_state::{Bootstrap, GroupState, ranges_of};
 use state_machine::keys::{self, GroupRecord, KeyRange};
 use state_machine::meta::MetaState;
+use state_machine::partition::removals::Removals;
 use state_machine::partition::sessions::SessionUsage;
 use state_machine::partition::state::ApplyError;
 use state_machine::partition::{CommandResult, Descriptor, Progress};
@@ -35,6 +36,7 @@ use super::proposals::RecentWrites;
 use super::type_config::{
     EntryResults, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id_of, position_of,
 };
+use super::waiters::Waiters;
 use crate::fair_share::MIN_SHARED_BYTES;
 use crate::observability::metrics::Counter;
 use crate::raft::feed::Feed;
@@ -64,6 +66,8 @@ pub struct AppliedState {
     indexes: RwLock<Vec<IndexReport>>,
     /// Recent changes, for watchers.
     feed: Arc<Feed>,
+    removals: Mutex<Arc<Removals>>,
+    waiters: Waiters,
     next_due_ms: AtomicU64,
     sessions: Mutex<SessionUsage>,
     /// The size of all commands that were applied since the start.
@@ -142,6 +146,16 @@ impl AppliedState {
         &self.feed
     }
 
+    /// Recent removals of keys, for WATCH.
+    pub fn removals(&self) -> Arc<Removals> {
+        Arc::clone(&self.removals.lock())
+    }
+
+    /// The blocking commands that wait for changes.
+    pub fn waiters(&self) -> &Waiters {
+        &self.waiters
+    }
+
     /// The earliest time at which an item may expire.
     pub fn next_due_ms(&self) -> u64 {
         self.next_due_ms.load(Ordering::Acquire)
@@ -207,6 +221,7 @@ impl AppliedState {
                 if let Some(indexes) = partition.take_indexes() {
                     *self.indexes.write() = indexes;
                 }
+                self.removals.lock().clone_from(&partition.removals);
                 *self.sessions.lock() = partition.session_usage();
                 let earliest = std::mem::replace(&mut partition.next_due_ms, u64::MAX);
                 self.next_due_ms.fetch_min(earliest, Ordering::AcqRel);
@@ -264,6 +279,8 @@ impl StateMachine {
             settings: RwLock::default(),
             indexes: RwLock::default(),
             feed: Arc::new(Feed::default()),
+            removals: Mutex::new(Arc::new(Removals::new(u64::MAX))),
+            waiters: Waiters::default(),
             next_due_ms: AtomicU64::new(u64::MAX),
             sessions: Mutex::default(),
             bytes: AtomicU64::new(0),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use proto::failure;
-use proto::v1::{Failure, Operation};
+use proto::v1::{ExecuteRequest, Failure, Operation};
 use proto::{OperationKind, ResultKind};
 use tokio::time::Instant;
 
@@ -40,7 +40,7 @@ impl Router {
     }
 
     /// Checks for space. From a non-atomic batch it removes the operations that would need
-    /// more; any other operation is rejected as a whole.
+    /// more, and Redis commands are rejected one by one. Any other operation is rejected as a whole.
     fn take_out_growth(
         &self,
         group: &Group,
@@ -48,6 +48,12 @@ impl Router {
     ) -> Result<RejectedOperations, Failure> {
         let space = self.check_disk_space(group, kind).and_then(|()| self.check_storage_quota(group, kind));
         let Err(failure) = space else { return Ok(RejectedOperations::new()) };
+        if let OperationKind::Execute(ExecuteRequest { environment: Some(environment), .. }) = kind {
+            // Redis has the first code at its `maxmemory`, and the second when it cannot write to its disk.
+            let code = if failure.reason().is_none() { "OOM" } else { "MISCONF" };
+            environment.no_space = format!("{code} {}", failure.message);
+            return Ok(RejectedOperations::new());
+        }
         let OperationKind::Batch(batch) = kind else { return Err(failure) };
         let grows = |operation: &Operation| operation.operation.as_ref().is_some_and(OperationKind::may_grow);
         if batch.atomic || batch.operations.iter().all(grows) {

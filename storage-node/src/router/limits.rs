@@ -1,11 +1,11 @@
 //! Rejects requests by size or shape, before anything is done.
 
-use placement::Slot;
 use prost::Message;
 use proto::OperationKind;
 use proto::failure;
 use proto::v1::{
-    BatchRequest, Failure, Operation, Renew, TxnRequest, lifetime::Lasts, modify_request::Change,
+    BatchRequest, ContentKind, Failure, ModifyRequest, Operation, PutRequest, Renew, Replace, TxnRequest,
+    lifetime::Lasts, modify_request::Change,
 };
 use state_machine::partition::{parts, patching};
 
@@ -32,8 +32,8 @@ impl Limits {
     pub fn check(&self, kind: &OperationKind) -> Result<(), Failure> {
         check_client_id(kind)?;
         match kind {
-            OperationKind::Batch(batch) => self.check_batch(kind, batch),
-            OperationKind::Txn(txn) => self.check_txn(kind, txn),
+            OperationKind::Batch(batch) => self.check_batch(batch),
+            OperationKind::Txn(txn) => self.check_txn(txn),
             single => self.check_single(single),
         }
     }
@@ -68,6 +68,13 @@ impl Limits {
                     .map_or(Ok(()), |projection| projection.check_overlap())
                     .map_err(failure::invalid)?;
             }
+            OperationKind::Put(PutRequest { content, .. })
+            | OperationKind::Modify(ModifyRequest {
+                change: Some(Change::Replace(Replace { content, .. })),
+                ..
+            }) if ContentKind::try_from(*content).is_ok_and(ContentKind::is_collection) => {
+                return Err(failure::invalid("only Redis commands write collections"));
+            }
             OperationKind::Put(put) => self.check_value(&put.value)?,
             OperationKind::Modify(modify) => match &modify.change {
                 Some(Change::Replace(replace)) => self.check_value(&replace.value)?,
@@ -89,7 +96,6 @@ impl Limits {
             OperationKind::Copy(copy) => {
                 self.check_key(&copy.from)?;
                 self.check_key(&copy.to)?;
-                check_one_slot(kind)?;
             }
             _ => {}
         }
@@ -104,19 +110,17 @@ impl Limits {
         Ok(())
     }
 
-    fn check_batch(&self, kind: &OperationKind, batch: &BatchRequest) -> Result<(), Failure> {
+    fn check_batch(&self, batch: &BatchRequest) -> Result<(), Failure> {
         self.check_size(batch.operations.len(), batch.encoded_len())?;
         if !batch.atomic {
             return Ok(());
         }
-        self.check_list(&batch.operations, None, None)?;
-        check_one_slot(kind)
+        self.check_list(&batch.operations, None, None)
     }
 
-    fn check_txn(&self, kind: &OperationKind, txn: &TxnRequest) -> Result<(), Failure> {
+    fn check_txn(&self, txn: &TxnRequest) -> Result<(), Failure> {
         self.check_size(count_of(txn), txn.encoded_len())?;
-        self.check_txn_contents(txn, Some(Inner::Transactions))?;
-        check_one_slot(kind)
+        self.check_txn_contents(txn, Some(Inner::Transactions))
     }
 
     fn check_txn_contents(&self, txn: &TxnRequest, may_contain: Option<Inner>) -> Result<(), Failure> {
@@ -126,7 +130,7 @@ impl Limits {
         for compare in &txn.compares {
             self.check_key(&compare.key)?;
         }
-        let is_named = may_contain.is_some() && !txn.continue_on_failure;
+        let is_named = may_contain.is_some();
         self.check_list(&txn.then, may_contain, is_named.then_some("then"))?;
         self.check_list(&txn.otherwise, may_contain, is_named.then_some("otherwise"))
     }
@@ -175,14 +179,16 @@ impl Limits {
         check_client_id(kind)?;
         match kind {
             OperationKind::Txn(txn) if may_contain == Some(Inner::Transactions) => {
-                self.check_txn_contents(txn, None)?;
-                check_one_slot(kind)
+                self.check_txn_contents(txn, None)
             }
             OperationKind::Batch(_) | OperationKind::Txn(_) => Err(failure::invalid(
                 "batches and transactions cannot be nested like this: a non-atomic batch or a transaction may \
                  contain transactions, which contain neither",
             )),
             OperationKind::Clear(_) => Err(failure::invalid("a batch or transaction cannot contain a clear")),
+            OperationKind::Execute(_) => {
+                Err(failure::invalid("a batch or transaction cannot contain Redis commands"))
+            }
             single => self.check_single(single),
         }
     }
@@ -217,14 +223,6 @@ fn check_client_id(kind: &OperationKind) -> Result<(), Failure> {
         }
         _ => Ok(()),
     }
-}
-
-/// Requires that all keys are in one slot, whatever the number of partitions: so a split never
-/// breaks a transaction or an atomic batch.
-fn check_one_slot(kind: &OperationKind) -> Result<(), Failure> {
-    let mut slots = kind.keys().into_iter().map(|key| Slot::of_key(key));
-    let first = slots.next();
-    if slots.all(|slot| Some(slot) == first) { Ok(()) } else { Err(failure::cross_slot()) }
 }
 
 #[cfg(test)]
@@ -266,15 +264,6 @@ mod tests {
         assert_eq!(over(batch(false, vec![put("a", ""), put("b", ""), put("c", ""), put("d", "")])), (3, 4));
         let empty = OperationKind::Get(GetRequest::default());
         assert!(limits().check(&empty).unwrap_err().message.contains("must not be empty"));
-    }
-
-    #[test]
-    fn only_an_atomic_batch_needs_keys_of_one_slot() {
-        let crossing = || vec![put("a", ""), put("b", "")];
-        assert!(limits().check(&batch(false, crossing())).is_ok());
-        let rejected = limits().check(&batch(true, crossing())).unwrap_err();
-        assert!(matches!(rejected.reason(), Some(Detail::CrossSlot(_))));
-        assert!(limits().check(&batch(true, vec![put("{t}a", ""), put("{t}b", "")])).is_ok());
     }
 
     #[test]

@@ -17,6 +17,7 @@ use super::Router;
 use super::admission::Admission;
 use crate::raft::{Group, GroupError};
 
+mod commands;
 pub mod pages;
 pub mod reads;
 
@@ -85,10 +86,19 @@ pub type PendingResult = BoxFuture<'static, Result<ResultKind, LocalError>>;
 
 /// Begins an operation on a group. A write is in the group's queue when this returns.
 pub fn begin(router: &Router, group: &Arc<Group>, kind: OperationKind, deadline: Instant) -> PendingResult {
-    if kind.is_write() {
-        begin_write(group, kind, &router.admission, deadline)
-    } else {
-        reads::begin(group, kind, &router.read_memory, deadline)
+    match kind {
+        OperationKind::Execute(request) => commands::begin(router, group, request, deadline),
+        kind if kind.is_write() => begin_write(group, kind, &router.admission, deadline),
+        kind => reads::begin(group, kind, &router.read_memory, deadline),
+    }
+}
+
+/// Serves a read that need not wait. That is the common case.
+pub fn read_at_once(group: &Group, kind: &OperationKind) -> Option<ResultKind> {
+    match kind {
+        kind if kind.is_write() => None,
+        OperationKind::Execute(request) => commands::read_at_once(group, request),
+        kind => reads::read_at_once(group, kind),
     }
 }
 
@@ -107,20 +117,23 @@ fn begin_write(
         return std::future::ready(Err(LocalError::Failed(failure::write_queue_full()))).boxed();
     };
     operation.operation.iter().for_each(|kind| group.count_operation(kind, bytes));
-    let response = group.propose(Command::Operation(operation), Some(Box::new(reserved)));
-    async move {
-        let Ok(response) = tokio::time::timeout_at(deadline, response).await else {
-            let why = "the deadline passed before it was acknowledged";
-            return Err(LocalError::Failed(failure::outcome_unknown(why)));
-        };
-        match response.map_err(LocalError::of)? {
-            CommandResult::Operation(result) => match result.result {
-                Some(ResultKind::Failure(failure)) => Err(failure.into()),
-                Some(outcome) => Ok(outcome),
-                None => Err(LocalError::Failed(failure::internal("a write had no result"))),
-            },
-            _ => Err(LocalError::Failed(failure::internal("a write received the result of another command"))),
-        }
+    write_result(group.propose(Command::Operation(operation), Some(Box::new(reserved))), deadline).boxed()
+}
+
+async fn write_result(
+    response: impl Future<Output = Result<CommandResult, GroupError>>,
+    deadline: Instant,
+) -> Result<ResultKind, LocalError> {
+    let Ok(response) = tokio::time::timeout_at(deadline, response).await else {
+        let why = "the deadline passed before it was acknowledged";
+        return Err(LocalError::Failed(failure::outcome_unknown(why)));
+    };
+    match response.map_err(LocalError::of)? {
+        CommandResult::Operation(result) => match result.result {
+            Some(ResultKind::Failure(failure)) => Err(failure.into()),
+            Some(outcome) => Ok(outcome),
+            None => Err(LocalError::Failed(failure::internal("a write had no result"))),
+        },
+        _ => Err(LocalError::Failed(failure::internal("a write received the result of another command"))),
     }
-    .boxed()
 }

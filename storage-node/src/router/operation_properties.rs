@@ -1,9 +1,11 @@
 //! What a node adds to [`proto::operation`]: the type of an operation in metrics, and the fields
 //! that it fills in before it proposes an operation.
 
+use commands::spec::Access;
 use placement::Table;
 use proto::OperationKind;
-use proto::v1::{Lifetime, lifetime::Lasts, modify_request::Change};
+use proto::v1::{CommandLine, Lifetime, lifetime::Lasts, modify_request::Change};
+use state_machine::partition::execution;
 
 use super::limits::Limits;
 use crate::observability::metrics::Operation as OperationLabel;
@@ -20,6 +22,25 @@ pub(super) fn operation_label(kind: &OperationKind) -> OperationLabel {
         OperationKind::Modify(_) => OperationLabel::Modify,
         OperationKind::Copy(_) => OperationLabel::Copy,
         OperationKind::Clear(_) => OperationLabel::Clear,
+        OperationKind::Execute(execute) => match &execute.commands[..] {
+            _ if execute.atomic => OperationLabel::Txn,
+            [line] => command_label(line),
+            _ => OperationLabel::Batch,
+        },
+    }
+}
+
+/// The type of a Redis command in metrics: that of the most similar operation.
+pub(super) fn command_label(line: &CommandLine) -> OperationLabel {
+    let Some(command) = execution::find(&line.words) else { return OperationLabel::Modify };
+    match (command.access, command.name) {
+        (_, "exists") => OperationLabel::Exists,
+        (_, "rename" | "renamenx" | "copy") => OperationLabel::Copy,
+        (Access::Read, _) => OperationLabel::Get,
+        (Access::Script, _) => OperationLabel::Txn,
+        (Access::Write, _) if (command.is_blind)(&line.words) => OperationLabel::Put,
+        (Access::Remove, _) if (command.is_blind)(&line.words) => OperationLabel::Delete,
+        (Access::Write | Access::Remove, _) => OperationLabel::Modify,
     }
 }
 
@@ -43,6 +64,13 @@ pub(super) fn fill_in(kind: &mut OperationKind, table: &Table, limits: &Limits) 
                     replace.lifetime = Some(default);
                 }
             }
+        }
+        OperationKind::Execute(execute) => {
+            let environment = execute.environment.get_or_insert_default();
+            environment.any_keys &= table.allows_any_keys();
+            environment.default_ttl_ms = table.default_ttl_ms;
+            environment.max_key_bytes = limits.key_bytes as u64;
+            environment.max_value_bytes = limits.value_bytes as u64;
         }
         OperationKind::Get(_)
         | OperationKind::Exists(_)

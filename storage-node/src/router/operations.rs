@@ -1,51 +1,47 @@
-//! Runs operations on the leader of their partition, whichever node that is. All protocols use it.
+//! The entry of all protocols: checks and prepares an operation, before [`super::attempts`] sends it to a leader.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use placement::{Bucket, ClusterId, NodeId, Partition, PartitionId, Revision, Table};
-use prost::Message;
+use placement::{ClusterId, NodeId, PartitionId, Table};
 use proto::failure;
 use proto::v1::{
-    Failure, ForwardRequest, Operation, Result as OperationResult, TableSettings, error_detail::Detail,
+    ExecuteEnvironment, ExecuteRequest, ExecuteResponse, Failure, Result as OperationResult, TableSettings,
+    error_detail::Detail,
 };
 use proto::{Code, OperationKind, ResultKind, TypedOperation};
 use state_machine::meta::MapCache;
+use state_machine::partition::execution;
 use tokio::sync::watch;
 
 use super::admission::Admission;
 use super::context::Context;
 use super::in_flight::InFlightRequests;
 use super::limits::Limits;
-use super::local::{LocalError, reads};
 use super::map_refresh::MapRefresh;
-use super::operation_properties::{fill_in, operation_label};
+use super::numbering::{Number, Numbering};
+use super::operation_properties::fill_in;
 use super::quotas::Quotas;
 use super::read_memory::ReadMemory;
 use super::read_snapshots::ReadSnapshots;
 use super::redaction::Redaction;
-use super::request_metrics::{self, Attempts, RequestMetrics};
+use super::request_metrics::{Attempts, RequestMetrics};
 use super::retry;
 use super::touch::{self, Touches};
+use crate::observability::Protocol;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
 use crate::observability::traces::Traces;
-use crate::raft::network::forward::ForwardError;
+use crate::raft::Groups;
 use crate::raft::network::peers::Peers;
-use crate::raft::{Group, Groups};
+use crate::scripts::Scripts;
 use crate::seams::{clock, runtime};
-use crate::security::access::AccessControl;
+use crate::security::access::{AccessControl, Caller};
 use crate::storage::disk::DiskMonitor;
 
-/// A forwarded read is retried if there is no response within this time.
-const FORWARDED_READ_TIMEOUT: Duration = Duration::from_secs(1);
-const MIN_RETRY_DELAY_MS: u64 = 4;
-const MAX_RETRY_DELAY_MS: u64 = 100;
 /// The shortest retry delay for a client of an overloaded node.
 const OVERLOAD_RETRY_DELAY_MS: u64 = 1_000;
 
@@ -78,6 +74,8 @@ pub struct Parts {
     pub slow: Arc<SlowOperations>,
     /// The traces of operations, across nodes.
     pub traces: Arc<Traces>,
+    /// The Lua scripts of this node.
+    pub scripts: Arc<Scripts>,
 }
 
 /// Routes operations to the leaders of their partitions.
@@ -92,6 +90,7 @@ pub struct Router {
     /// The read snapshots of scans and queries on this node.
     pub(super) read_snapshots: Arc<ReadSnapshots>,
     pub(crate) read_memory: ReadMemory,
+    numbering: Numbering,
 }
 
 /// A validated operation and its table.
@@ -105,9 +104,11 @@ pub(super) enum PrepareError {
     Rejected(Failure),
     /// The map cache does not have the table of this operation.
     UnknownTable(OperationKind),
+    /// The keys are in several slots, which the table does not allow according to the map cache.
+    CrossSlot(OperationKind),
 }
 
-/// What to do with an operation whose table was only found after a map refresh. Later operations
+/// What to do with an operation that could only be prepared after a map refresh. Later operations
 /// may have begun in the meantime.
 #[derive(Clone, Copy)]
 enum AfterRefresh {
@@ -126,25 +127,6 @@ impl From<Failure> for PrepareError {
 /// The result of an operation, and the attempts at it.
 pub(super) type RoutedResult = (Result<ResultKind, Failure>, Attempts);
 
-/// An attempt that has begun: the partition, the other node that it was forwarded to, and its
-/// result.
-type PendingAttempt = (PartitionId, Option<NodeId>, BoxFuture<'static, Attempt>);
-
-enum Target {
-    Local(Arc<Group>),
-    Remote(NodeId),
-    Unknown,
-}
-
-enum Attempt {
-    Done(ResultKind),
-    /// Nothing was done. Retry, at this node if one is named.
-    Retry(Option<NodeId>),
-    /// Nothing was done. The map was stale.
-    MapChanged,
-    Failed(Failure),
-}
-
 impl Router {
     /// Creates the router of a node.
     pub fn new(parts: Parts) -> Arc<Self> {
@@ -158,6 +140,7 @@ impl Router {
             leader_hints: Mutex::default(),
             in_flight: InFlightRequests::default(),
             read_snapshots: Arc::default(),
+            numbering: Numbering::default(),
         })
     }
 
@@ -195,6 +178,11 @@ impl Router {
         &self.parts.access
     }
 
+    /// The Lua scripts of this node.
+    pub fn scripts(&self) -> &Arc<Scripts> {
+        &self.parts.scripts
+    }
+
     /// The size limits of requests.
     pub fn limits(&self) -> &Limits {
         &self.parts.limits
@@ -207,7 +195,32 @@ impl Router {
         context: &Context,
         kind: OperationKind,
     ) -> BoxFuture<'static, OperationResult> {
+        if matches!(kind, OperationKind::Execute(_)) {
+            return std::future::ready(failure::invalid("a stream cannot contain Redis commands").into())
+                .boxed();
+        }
         self.begin_measured(context, kind, AfterRefresh::Reject)
+    }
+
+    /// Runs the first of some Redis commands on the partition of their first key.
+    pub async fn execute(
+        self: &Arc<Self>,
+        context: &Context,
+        mut request: ExecuteRequest,
+    ) -> Result<ExecuteResponse, Failure> {
+        let any_keys = context.protocol != Protocol::RedisCluster;
+        let mut environment = ExecuteEnvironment { any_keys, ..execution::describe(&request) };
+        if matches!(context.caller, Caller::User(_)) {
+            self.parts.access.policy().describe_caller(&context.caller, &request.table, &mut environment)?;
+        }
+        if environment.may_grow {
+            for source in request.commands.iter().filter_map(|line| commands::scripts::source_of(&line.words))
+            {
+                self.parts.scripts.remember(source).await;
+            }
+        }
+        request.environment = Some(environment);
+        self.run(context, request).await
     }
 
     fn begin_measured(
@@ -233,7 +246,7 @@ impl Router {
             Err(PrepareError::Rejected(failure)) => {
                 std::future::ready((Err(failure), Attempts::default())).boxed()
             }
-            Err(PrepareError::UnknownTable(kind)) => {
+            Err(PrepareError::UnknownTable(kind) | PrepareError::CrossSlot(kind)) => {
                 let (router, context) = (Arc::clone(self), context.clone());
                 async move { router.run_after_refresh(&context, kind, after_refresh).await }.boxed()
             }
@@ -258,7 +271,7 @@ impl Router {
         match kind {
             // Clearing a table takes one operation for each partition, and must not stop halfway.
             OperationKind::Clear(_) => Ok(()),
-            kind => access.limit_rate(&context.caller, kind.inner().count().max(1)),
+            kind => access.limit_rate(&context.caller, kind.count()),
         }
     }
 
@@ -274,8 +287,9 @@ impl Router {
     fn begin_with_touches(
         self: &Arc<Self>,
         context: &Context,
-        prepared: Prepared,
+        mut prepared: Prepared,
     ) -> BoxFuture<'static, RoutedResult> {
+        let number = self.number(context, &mut prepared);
         let touches = Touches::of(prepared.table.name.as_str(), &prepared.kind);
         let outcome = match prepared {
             Prepared { kind: OperationKind::Batch(batch), table } if !batch.atomic => {
@@ -283,11 +297,14 @@ impl Router {
             }
             prepared => self.begin_routed(context, Arc::new(prepared)),
         };
-        let Some(touches) = touches else { return outcome };
+        if touches.is_none() && number.is_none() {
+            return outcome;
+        }
         let (router, context) = (Arc::clone(self), context.clone());
         async move {
             let (mut outcome, attempts) = outcome.await;
-            if let Ok(outcome) = &mut outcome {
+            drop(number);
+            if let (Ok(outcome), Some(touches)) = (&mut outcome, touches) {
                 touches.apply(&router, &context, outcome).await;
             }
             (outcome, attempts)
@@ -295,7 +312,24 @@ impl Router {
         .boxed()
     }
 
-    /// Continues with an operation whose table was not in the map cache.
+    /// Completes the retry information of a write, and numbers it unless its client can.
+    fn number(&self, context: &Context, Prepared { table, kind }: &mut Prepared) -> Option<Number> {
+        retry::sanitize(kind);
+        let mut number = None;
+        if context.protocol != Protocol::Grpc && kind.is_write() && kind.retry().is_none() {
+            let partition = kind.first_key().and_then(|key| Some(self.map().route(table, key)?.id));
+            let responses = if kind.may_span_partitions() { kind.count() } else { 1 };
+            let may_block = matches!(kind, OperationKind::Execute(execute) if execute.block_ms > 0);
+            if let (Some(field), Some(partition)) = (kind.retry_mut(), partition) {
+                let (retry, next) = self.numbering.next(partition, responses, may_block);
+                (*field, number) = (Some(retry), Some(next));
+            }
+        }
+        retry::complete(kind);
+        number
+    }
+
+    /// Continues with an operation whose table was not in the map cache, or did not allow its keys.
     async fn run_after_refresh(
         self: &Arc<Self>,
         context: &Context,
@@ -310,7 +344,11 @@ impl Router {
         if let Err(failure) = access.check_operation(context.protocol, &context.caller, &kind) {
             return rejected(failure);
         }
-        if let Err(failure) = self.find_table_or_refresh(context, kind.table()).await {
+        let table = match self.find_table_or_refresh(context, kind.table()).await {
+            Ok(table) => table.id,
+            Err(failure) => return rejected(failure),
+        };
+        if let Err(failure) = self.check_slots_or_refresh(context, table, &kind).await {
             return rejected(failure);
         }
         match after_refresh {
@@ -322,6 +360,7 @@ impl Router {
             Err(PrepareError::Rejected(failure)) => rejected(failure),
             // The table was dropped in the meantime.
             Err(PrepareError::UnknownTable(kind)) => rejected(failure::unknown_table(kind.table())),
+            Err(PrepareError::CrossSlot(_)) => rejected(failure::cross_slot()),
         }
     }
 
@@ -334,118 +373,19 @@ impl Router {
             }
             Err(failure) => return Err(failure.into()),
         };
+        if self.check_slots(table.id, &kind).is_err() {
+            return Err(PrepareError::CrossSlot(kind));
+        }
         fill_in(&mut kind, &table, &self.parts.limits);
         let options = |settings: &TableSettings| (settings.max_rate, settings.touch_on_read_ms);
         let (max_rate, touch_on_read_ms) =
             self.map().stored_settings(table.id).map(options).unwrap_or_default();
         // Deletes always work.
         if max_rate > 0 && (kind.may_grow() || !kind.is_write()) {
-            self.quotas.limit_rate(&table, max_rate, kind.inner().count().max(1), clock::now())?;
+            self.quotas.limit_rate(&table, max_rate, kind.count(), clock::now())?;
         }
         touch::fill_in(&mut kind, touch_on_read_ms);
-        retry::complete(&mut kind);
         Ok(Prepared { table, kind })
-    }
-
-    pub(super) fn begin_routed(
-        self: &Arc<Self>,
-        context: &Context,
-        prepared: Arc<Prepared>,
-    ) -> BoxFuture<'static, RoutedResult> {
-        let rejected = |failure| std::future::ready((Err(failure), Attempts::default())).boxed();
-        let Some(bucket) = bucket_of(&prepared) else {
-            return rejected(failure::invalid("an operation without a key"));
-        };
-        let map = self.map();
-        let owner = map.owner_of(prepared.table.id, bucket);
-        if self.in_flight.is_closed() {
-            let partition = owner.map_or(PartitionId::META, |partition| partition.id);
-            return rejected(self.shutting_down(partition));
-        }
-        let first = owner.map(|partition| (partition.id, self.target(partition, &prepared.kind, 0)));
-        if let Some((_, Target::Local(group))) = &first
-            && let Some(outcome) = reads::read_at_once(group, &prepared.kind)
-        {
-            return std::future::ready((Ok(outcome), Attempts::default())).boxed();
-        }
-        // Only the first attempt begins before this returns.
-        let pending = first.map(|(id, target)| self.begin_attempt(context, id, target, &prepared.kind));
-        let pending = (pending, map.revision());
-        let (router, context) = (Arc::clone(self), context.clone());
-        async move {
-            let mut attempts = Attempts::default();
-            let result = router.retry_until_done(context, prepared, bucket, pending, &mut attempts).await;
-            (result, attempts)
-        }
-        .boxed()
-    }
-
-    async fn retry_until_done(
-        self: Arc<Self>,
-        context: Context,
-        prepared: Arc<Prepared>,
-        bucket: Bucket,
-        (mut pending, first_revision): (Option<PendingAttempt>, Revision),
-        attempts: &mut Attempts,
-    ) -> Result<ResultKind, Failure> {
-        let mut delay_ms = MIN_RETRY_DELAY_MS;
-        let mut retries = 0;
-        let mut redirects = 0;
-        let mut map_revision = first_revision;
-        loop {
-            let mut retry_now = false;
-            let mut partition = PartitionId::META;
-            if let Some((id, forwarded_to, attempt)) = pending.take() {
-                partition = id;
-                attempts.count += 1;
-                attempts.forwarded_to = forwarded_to;
-                match attempt.await {
-                    Attempt::Done(outcome) => return Ok(outcome),
-                    Attempt::Failed(failure) => return Err(failure),
-                    Attempt::Retry(Some(leader)) => {
-                        self.note_leader(id, leader);
-                        redirects += 1;
-                        retry_now = redirects < 4;
-                    }
-                    Attempt::Retry(None) => {
-                        self.leader_hints.lock().remove(&id);
-                    }
-                    // The parts of the operation may now belong to different partitions.
-                    Attempt::MapChanged if prepared.kind.may_span_partitions() => {
-                        self.request_map_refresh();
-                        return Err(failure::wrong_epoch(self.map_entries_for(&prepared, id)));
-                    }
-                    Attempt::MapChanged => {
-                        self.request_map_refresh();
-                        self.wait_for_map_after(map_revision, Duration::from_millis(MAX_RETRY_DELAY_MS))
-                            .await;
-                        retry_now = true;
-                    }
-                }
-            }
-            if retry_now && context.remaining().is_zero() {
-                return Err(failure::no_leader_in_time(partition));
-            }
-            if !retry_now {
-                let delay = Duration::from_millis(runtime::random_between(delay_ms / 2, delay_ms));
-                if context.remaining() <= delay {
-                    return Err(failure::no_leader_in_time(partition));
-                }
-                tokio::time::sleep(delay).await;
-                delay_ms = (delay_ms * 2).min(MAX_RETRY_DELAY_MS);
-            }
-            retries += 1;
-            let map = self.map();
-            map_revision = map.revision();
-            if !map.map().tables.contains_key(&prepared.table.id) {
-                return Err(failure::unknown_table(prepared.table.name.as_str()));
-            }
-            attempts.last_began = Some(clock::now());
-            pending = map.owner_of(prepared.table.id, bucket).map(|partition| {
-                let target = self.target(partition, &prepared.kind, retries);
-                self.begin_attempt(&context, partition.id, target, &prepared.kind)
-            });
-        }
     }
 
     /// Rejects a request while the processors of this node are overloaded. The delay is long, because each retry
@@ -457,189 +397,6 @@ impl Router {
         self.parts.metrics.writes_rejected_overload.inc();
         let delay_ms = runtime::random_between(OVERLOAD_RETRY_DELAY_MS, 2 * OVERLOAD_RETRY_DELAY_MS);
         Err(failure::retry_after("this node is overloaded; nothing was done", delay_ms))
-    }
-
-    /// The error of a node that is shutting down: nothing was done, and the leader is another node.
-    fn shutting_down(&self, partition: PartitionId) -> Failure {
-        let leader = self.known_leader(partition).filter(|node| *node != self.parts.node);
-        let map = self.map();
-        let details = leader.and_then(|node| map.node_details(node));
-        let address = details.map(|details| details.addresses.grpc.clone()).unwrap_or_default();
-        failure::not_leader(partition, leader, address)
-    }
-
-    /// This node's replica of a partition, if it can serve the request: the leader, or for a stale
-    /// read any voter. A learner may lack most of the data.
-    pub(super) fn replica_for(&self, partition: &Partition, stale: bool) -> Option<Arc<Group>> {
-        let group = self.parts.groups.get(partition.id)?;
-        let votes = || partition.voters().any(|replica| replica.node == self.parts.node);
-        (group.is_leader() || stale && votes()).then_some(group)
-    }
-
-    /// Selects the node for an attempt: this node if its replica can serve the request, otherwise
-    /// the known leader. Every third attempt tries another replica, in turn.
-    fn target(&self, partition: &Partition, kind: &OperationKind, retries: usize) -> Target {
-        // A retry does not use a stale replica: it may not know of a split yet and not own the key.
-        if let Some(group) = self.replica_for(partition, retries == 0 && kind.is_stale()) {
-            return Target::Local(group);
-        }
-        let local = self.parts.groups.get(partition.id);
-        let leader = self.known_leader(partition.id);
-        let other = |node: &NodeId| *node != self.parts.node;
-        if let Some(node) = leader.filter(other).filter(|_| retries % 3 != 2) {
-            return Target::Remote(node);
-        }
-        let others: Vec<_> = partition.voters().map(|replica| replica.node).filter(other).collect();
-        match (others.get(retries % others.len().max(1)), local) {
-            (Some(node), _) => Target::Remote(*node),
-            (None, Some(group)) => Target::Local(group),
-            (None, None) => Target::Unknown,
-        }
-    }
-
-    fn begin_attempt(
-        self: &Arc<Self>,
-        context: &Context,
-        partition: PartitionId,
-        target: Target,
-        kind: &OperationKind,
-    ) -> PendingAttempt {
-        let forwarded_to = match &target {
-            Target::Remote(node) => Some(*node),
-            Target::Local(_) | Target::Unknown => None,
-        };
-        (partition, forwarded_to, self.attempt(context, partition, target, kind))
-    }
-
-    fn attempt(
-        self: &Arc<Self>,
-        context: &Context,
-        partition: PartitionId,
-        target: Target,
-        kind: &OperationKind,
-    ) -> BoxFuture<'static, Attempt> {
-        let kind = || retry::with_waiting_time(kind, context.received_at.elapsed());
-        match target {
-            Target::Unknown => std::future::ready(Attempt::Retry(None)).boxed(),
-            Target::Local(group) => {
-                self.begin_local(&group, kind(), context.deadline).map(from_local).boxed()
-            }
-            Target::Remote(node) => {
-                let (router, context, kind) = (Arc::clone(self), context.clone(), kind());
-                let (operation, writes) = (encoded(&kind), kind.is_write());
-                async move { router.forward(&context, partition, node, operation, writes).await }.boxed()
-            }
-        }
-    }
-
-    async fn forward(
-        &self,
-        context: &Context,
-        partition: PartitionId,
-        node: NodeId,
-        operation: Bytes,
-        writes: bool,
-    ) -> Attempt {
-        // Reserved until the response has arrived.
-        let table = writes.then(|| self.map().partition(partition).map(|known| known.table)).flatten();
-        let reserved = table.map(|table| self.admission.admit(table, operation.len()));
-        if let Some(None) = reserved {
-            return Attempt::Failed(failure::write_queue_full());
-        }
-        self.parts.metrics.forwarded.inc();
-        let timeout =
-            if writes { context.remaining() } else { context.remaining().min(FORWARDED_READ_TIMEOUT) };
-        let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        let request = ForwardRequest {
-            operation,
-            timeout_ms,
-            partition: partition.0,
-            trace: self.parts.traces.context_to_forward(&context.trace),
-            ..ForwardRequest::default()
-        };
-        match self.parts.peers.forward(node, request).await {
-            Ok(response) => {
-                match OperationResult::decode(response.result).ok().and_then(|done| done.result) {
-                    // The other node has dropped the response.
-                    Some(ResultKind::Failure(failure)) if !writes && failure.is_unknown() => {
-                        Attempt::Retry(None)
-                    }
-                    Some(ResultKind::Failure(failure)) => from_local(Err(failure.into())),
-                    Some(outcome) => Attempt::Done(outcome),
-                    None if writes => Attempt::Failed(failure::outcome_unknown(
-                        "the response of the other node cannot be decoded",
-                    )),
-                    None => Attempt::Failed(failure::internal(
-                        "the response to a forwarded read cannot be decoded",
-                    )),
-                }
-            }
-            Err(ForwardError::NotSent { .. }) => Attempt::Retry(None),
-            Err(ForwardError::Unknown { .. }) if !writes => Attempt::Retry(None),
-            Err(ForwardError::Unknown { why, .. }) => Attempt::Failed(failure::outcome_unknown(&why)),
-        }
-    }
-
-    /// Runs an operation that another node forwarded. It is never forwarded again.
-    pub async fn run_forwarded(&self, request: ForwardRequest) -> Result<ResultKind, Failure> {
-        let id = PartitionId(request.partition);
-        let _in_flight = self.in_flight.begin();
-        if self.in_flight.is_closed() {
-            return Err(failure::not_leader(id, None, String::new()));
-        }
-        self.parts.metrics.forwarded_here.inc();
-        let Some(kind) = Operation::decode(request.operation).ok().and_then(|result| result.operation) else {
-            return Err(failure::invalid("this node does not support the type of a forwarded operation"));
-        };
-        let Some(group) = self.parts.groups.get(id) else {
-            return Err(failure::not_leader(id, None, String::new()));
-        };
-        let deadline = clock::now() + Duration::from_millis(request.timeout_ms);
-        let span =
-            request_metrics::begin_forwarded(self, request.trace.as_ref(), operation_label(&kind), &group);
-        let result = self.begin_local(&group, kind, deadline).await;
-        let result = result.map_err(|error| self.failure_of(id, error));
-        if let Some(span) = span {
-            span.end(
-                result.as_ref().map_or_else(request_metrics::failure_label, request_metrics::outcome_label),
-            );
-        }
-        result
-    }
-
-    /// The error for the node that forwarded a request.
-    pub(super) fn failure_of(&self, partition: PartitionId, error: LocalError) -> Failure {
-        match error {
-            LocalError::NotLeader(leader) => failure::not_leader(partition, leader, String::new()),
-            LocalError::NoLeader => failure::not_leader(partition, None, String::new()),
-            LocalError::WrongEpoch => failure::wrong_epoch(self.map_entries(self.map().partition(partition))),
-            LocalError::Failed(failure) => failure,
-        }
-    }
-}
-
-fn from_local(outcome: Result<ResultKind, LocalError>) -> Attempt {
-    match outcome {
-        Ok(outcome) => Attempt::Done(outcome),
-        Err(LocalError::NotLeader(leader)) => Attempt::Retry(leader),
-        Err(LocalError::NoLeader) => Attempt::Retry(None),
-        Err(LocalError::WrongEpoch) => Attempt::MapChanged,
-        Err(LocalError::Failed(failure)) => Attempt::Failed(failure),
-    }
-}
-
-/// Encodes an operation for another node.
-fn encoded(kind: &OperationKind) -> Bytes {
-    let mut out = BytesMut::with_capacity(kind.encoded_len());
-    kind.encode(&mut out);
-    out.freeze()
-}
-
-/// The bucket that determines the partition of an operation.
-fn bucket_of(prepared: &Prepared) -> Option<Bucket> {
-    match &prepared.kind {
-        OperationKind::Clear(clear) => u16::try_from(clear.first_bucket).ok().map(Bucket),
-        kind => kind.first_key().map(|key| prepared.table.buckets.bucket_of_key(key)),
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::context::Context;
-use super::operation_properties::operation_label;
+use super::operation_properties::{command_label, operation_label};
 use super::operations::{Parts, Router};
 use super::pages::PagedRead;
 use crate::observability::Protocol;
@@ -56,8 +56,14 @@ impl RequestMetrics {
     /// For an operation that has just arrived.
     pub fn of(router: &Arc<Router>, kind: &OperationKind, context: &Context) -> Self {
         let mut metrics = Self::new(router, kind.table(), operation_label(kind), context);
-        if matches!(kind, OperationKind::Batch(batch) if !batch.atomic) {
-            metrics.parts = kind.inner().map(operation_label).collect();
+        match kind {
+            OperationKind::Batch(batch) if !batch.atomic => {
+                metrics.parts = kind.inner().map(operation_label).collect();
+            }
+            OperationKind::Execute(execute) if !execute.atomic && execute.commands.len() > 1 => {
+                metrics.parts = execute.commands.iter().map(command_label).collect();
+            }
+            _ => {}
         }
         if router.parts.slow.is_on() {
             metrics.key = kind.first_key().cloned().unwrap_or_default();
@@ -104,12 +110,21 @@ impl RequestMetrics {
     }
 
     /// Records the result.
-    pub fn end(self, outcome: &ResultKind, attempts: Attempts) {
+    pub fn end(mut self, outcome: &ResultKind, attempts: Attempts) {
         match outcome {
             ResultKind::Batch(batch) if !self.parts.is_empty() => {
                 for (kind, result) in self.parts.iter().zip(&batch.results) {
                     let result = result.result.as_ref().map_or(OutcomeLabel::Failed, outcome_label);
                     self.table.count(self.protocol, *kind, result);
+                }
+                self.record_duration(OutcomeLabel::Done, attempts);
+            }
+            // The time of a blocked command is no latency.
+            ResultKind::Execute(response) if response.blocked.is_some() => {}
+            ResultKind::Execute(response) if !self.parts.is_empty() => {
+                self.parts.truncate(response.replies.len());
+                for (kind, reply) in self.parts.iter().zip(&response.replies) {
+                    self.table.count(self.protocol, *kind, reply_label(reply));
                 }
                 self.record_duration(OutcomeLabel::Done, attempts);
             }
@@ -182,8 +197,16 @@ pub(super) fn begin_forwarded(
 pub(super) fn outcome_label(outcome: &ResultKind) -> OutcomeLabel {
     match outcome {
         ResultKind::Failure(failure) => failure_label(failure),
+        ResultKind::Execute(response) => match &response.replies[..] {
+            [only] => reply_label(only),
+            _ => reply_label(&response.aborted),
+        },
         _ => OutcomeLabel::Done,
     }
+}
+
+fn reply_label(reply: &[u8]) -> OutcomeLabel {
+    if reply.starts_with(b"-") { OutcomeLabel::Rejected } else { OutcomeLabel::Done }
 }
 
 pub(super) fn failure_label(failure: &Failure) -> OutcomeLabel {

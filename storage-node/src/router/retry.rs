@@ -10,13 +10,15 @@
 //! reduce them from attempt to attempt. It never covers fields that are added to an operation
 //! later: nodes of an earlier release do not know them.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
-use proto::OperationKind;
 use proto::v1::compare::That;
 use proto::v1::condition::Is;
+use proto::v1::error_detail::Detail;
 use proto::v1::modify_request::Change;
-use proto::v1::{Compare, Condition, Operation, Retry};
+use proto::v1::{Compare, Condition, Failure, Operation, Retry};
+use proto::{OperationKind, ResultKind};
 
 /// Completes the retry information of the writes in a request. The operations of a non-atomic batch
 /// are applied one by one, each under the sequence number of the batch and its index in it.
@@ -36,7 +38,9 @@ pub(super) fn complete(kind: &mut OperationKind) {
         return;
     }
     let Some(mut retry) = kind.retry_mut().and_then(Option::take) else { return };
-    retry.fingerprint = fingerprint(kind);
+    if !retry.of_node {
+        retry.fingerprint = fingerprint(kind);
+    }
     if let Some(own) = kind.retry_mut() {
         *own = Some(retry);
     }
@@ -49,6 +53,64 @@ pub(super) fn with_waiting_time(kind: &OperationKind, waited: Duration) -> Opera
     let mut kind = kind.clone();
     kind.add_retry_age(u64::try_from(waited.as_millis()).unwrap_or(u64::MAX));
     kind
+}
+
+/// Removes what only a node may claim from the retry information of a client.
+pub(super) fn sanitize(kind: &mut OperationKind) {
+    if let Some(Some(retry)) = kind.retry_mut() {
+        retry.of_node = false;
+    }
+    kind.inner_mut().for_each(sanitize);
+}
+
+/// Counts an attempt that may have been applied.
+pub(super) fn count_attempt(kind: &mut OperationKind) {
+    if let Some(Some(retry)) = kind.retry_mut() {
+        retry.attempt = retry.attempt.saturating_add(1);
+    }
+    kind.inner_mut().for_each(count_attempt);
+}
+
+/// Whether a repetition of an operation has the same results. In a non-atomic batch, reads and failed writes run
+/// again, so they must not share a key with another write.
+pub(super) fn is_repeatable(kind: &OperationKind) -> bool {
+    if !matches!(kind, OperationKind::Batch(batch) if !batch.atomic) {
+        return kind.retry().is_some();
+    }
+    let mut keys = HashSet::new();
+    kind.inner().all(|inner| {
+        let own: HashSet<_> = inner.keys().into_iter().collect();
+        (!inner.is_write() || is_repeatable(inner)) && own.into_iter().all(|key| keys.insert(key))
+    })
+}
+
+/// Whether the outcome is unknown, and a retry may tell it.
+pub(super) fn may_tell(failure: &Failure) -> bool {
+    matches!(failure.reason(), Some(Detail::OutcomeUnknown(unknown)) if !unknown.is_final)
+}
+
+/// The result of a write that had an attempt with an unknown outcome. A failure says nothing about that attempt,
+/// unless the partition has stored it.
+pub(super) fn after_unknown(
+    result: Result<ResultKind, Failure>,
+    kind: &OperationKind,
+    unknown: Failure,
+) -> Result<ResultKind, Failure> {
+    match result {
+        Err(failure) if failure.failed_operation().is_none() => Err(unknown),
+        Ok(ResultKind::Batch(mut batch)) if kind.may_span_partitions() => {
+            for (result, _) in
+                batch.results.iter_mut().zip(kind.inner()).filter(|(_, inner)| inner.is_write())
+            {
+                if matches!(&result.result, Some(ResultKind::Failure(failure)) if failure.failed_operation().is_none())
+                {
+                    *result = unknown.clone().into();
+                }
+            }
+            Ok(batch.into())
+        }
+        result => result,
+    }
 }
 
 fn fingerprint(kind: &OperationKind) -> u32 {
@@ -96,8 +158,8 @@ impl Fingerprint {
                 self.operations(&txn.otherwise);
             }
             OperationKind::Batch(batch) => self.operations(&batch.operations),
-            // A clear has no sequence number.
-            OperationKind::Clear(_) => {}
+            // A clear has no sequence number, and nodes never reuse theirs.
+            OperationKind::Clear(_) | OperationKind::Execute(_) => {}
         }
     }
 
@@ -245,6 +307,7 @@ mod tests {
             buckets: BucketCount::new(4).unwrap(),
             replicas: 3,
             default_ttl_ms: settings.into(),
+            transactions: placement::Transactions::OneSlot,
         };
         let limits = Limits {
             key_bytes: 10,

@@ -74,7 +74,8 @@ impl Router {
         for (index, operation) in batch.operations.into_iter().enumerate() {
             let unknown = || failure::invalid("this node does not support the type of the operation");
             let known = operation.operation.ok_or_else(unknown);
-            match known.and_then(|kind| self.limits().check_batched(&kind).map(|()| kind)) {
+            let known = known.and_then(|kind| self.limits().check_batched(&kind).map(|()| kind));
+            match known.and_then(|kind| self.check_slots(table.id, &kind).map(|()| kind)) {
                 Ok(kind) => valid.push((index, kind)),
                 Err(failure) => rejected.push((index, failure.into())),
             }
@@ -212,7 +213,14 @@ impl Router {
                     let pause =
                         Duration::from_millis(runtime::random_between(RETRY_DELAY_MS.0, RETRY_DELAY_MS.1));
                     tokio::time::sleep(pause).await;
-                    let retried = places.into_iter().zip(prepared.kind.inner().cloned()).collect();
+                    let mut retried = Vec::with_capacity(places.len());
+                    for (place, kind) in places.into_iter().zip(prepared.kind.inner()) {
+                        // The table may no longer allow any keys.
+                        match router.check_slots(prepared.table.id, kind) {
+                            Ok(()) => retried.push((place, kind.clone())),
+                            Err(failure) => earlier.push((place, failure.into())),
+                        }
+                    }
                     router.begin_shares(&context, &prepared.table, retried).await
                 }
                 Err(failure) => refuse_all(places, &failure),

@@ -38,6 +38,9 @@ pub(super) fn fill_in(kind: &mut OperationKind, table_touch_ms: u64) {
         // Reads without the value, and stale reads, do not keep an item alive.
         OperationKind::Get(get) if get.without_value || get.stale => get.touch_ms = 0,
         OperationKind::Get(get) if get.touch_ms == 0 => get.touch_ms = table_touch_ms,
+        OperationKind::Execute(execute) => {
+            execute.environment.get_or_insert_default().touch_ms = table_touch_ms;
+        }
         _ => kind.inner_mut().for_each(|inner| fill_in(inner, table_touch_ms)),
     }
 }

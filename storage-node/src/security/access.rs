@@ -274,6 +274,18 @@ impl AccessControl {
         checked.inspect_err(|failure| self.record_refusal(protocol, None, caller, failure))
     }
 
+    /// Checks whether the caller of a request may run this Redis command. Refusals are in the audit log.
+    pub fn check_command(
+        &self,
+        protocol: Protocol,
+        caller: &Caller,
+        table: &str,
+        words: &[bytes::Bytes],
+    ) -> Result<(), Failure> {
+        let checked = self.policy().check_command(caller, table, words);
+        checked.inspect_err(|failure| self.record_refusal(protocol, None, caller, failure))
+    }
+
     /// Counts operations of a user. Rejects them if the user has reached its limit on this node.
     pub fn limit_rate(&self, caller: &Caller, operations: usize) -> Result<(), Failure> {
         let Caller::User(login) = caller else { return Ok(()) };

@@ -14,11 +14,14 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use placement::TableName;
 use proto::admin::Permission;
-use proto::v1::{Credential, Failure, Grant, User};
+use proto::v1::{Credential, ExecuteEnvironment, Failure, Grant, User};
 use proto::{OperationKind, Right, failure};
 use serde::{Deserialize, Serialize};
+
+use crate::partition::execution;
 
 /// How a cluster treats plain connections and anonymous clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -97,6 +100,8 @@ pub enum Action<'a> {
     Administer,
     /// Creates, changes or drops a table.
     AlterTable(&'a str),
+    /// Reads or writes any key of a table. A grant for a prefix is enough.
+    UseTable(&'a str),
     /// Reads or writes keys of a table that begin with a prefix. An empty one means all keys.
     Keys {
         /// The name of the table.
@@ -124,6 +129,7 @@ impl fmt::Display for Action<'_> {
             Self::Inspect => f.write_str("read the state of the cluster"),
             Self::Administer => f.write_str("administer the cluster"),
             Self::AlterTable(table) => write!(f, "create, change or drop table {:?}", name_of(table)),
+            Self::UseTable(table) => write!(f, "read or write table {:?}", name_of(table)),
             Self::Keys { table, right: Right::Read, .. } => {
                 write!(f, "read these keys of table {:?}", name_of(table))
             }
@@ -157,13 +163,45 @@ impl AccessPolicy {
     pub fn check_operation(&self, caller: &Caller, kind: &OperationKind) -> Result<(), Failure> {
         let Some(user) = self.user(caller)? else { return Ok(()) };
         let table = kind.table();
-        if kind
-            .is_permitted(&|prefix: &[u8], right: Right| permits(user, Action::Keys { table, prefix, right }))
-        {
+        let permits = |prefix: &[u8], right: Right| permits(user, Action::Keys { table, prefix, right });
+        let is_permitted = match kind {
+            OperationKind::Execute(execute) => {
+                execute.watched.iter().all(|watched| permits(&watched.key, Right::Read))
+                    && execute.commands.iter().all(|line| permits_command(user, table, &line.words))
+            }
+            kind => kind.is_permitted(&permits),
+        };
+        if is_permitted {
             return Ok(());
         }
         let action = if kind.is_write() { "run this write on" } else { "run this read on" };
         Err(failure::permission_denied(&user.name, &format!("{action} table {:?}", name_of(table))))
+    }
+
+    /// Checks whether the caller may run a Redis command.
+    pub fn check_command(&self, caller: &Caller, table: &str, words: &[Bytes]) -> Result<(), Failure> {
+        match self.user(caller)? {
+            Some(user) if !permits_command(user, table, words) => Err(failure::permission_denied(
+                &user.name,
+                &format!("run this command on table {:?}", name_of(table)),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Records whose commands these are, and which keys their scripts may use.
+    pub fn describe_caller(
+        &self,
+        caller: &Caller,
+        table: &str,
+        environment: &mut ExecuteEnvironment,
+    ) -> Result<(), Failure> {
+        if let Some(user) = self.user(caller)? {
+            environment.user.clone_from(&user.name);
+            environment.readable = prefixes(user, Some(name_of(table)), Right::Read).cloned().collect();
+            environment.writable = prefixes(user, Some(name_of(table)), Right::Write).cloned().collect();
+        }
+        Ok(())
     }
 
     /// Whether the caller may read all keys of a table with this prefix, and so see them in messages.
@@ -208,13 +246,37 @@ fn permits(user: &User, action: Action<'_>) -> bool {
         Action::Inspect => return true,
         Action::Administer => (None, &[][..], Right::Admin),
         Action::AlterTable(table) => (Some(name_of(table)), &[][..], Right::Alter),
+        Action::UseTable(table) => {
+            return user.grants.iter().any(|grant| {
+                (grant.table.is_empty() || grant.table == name_of(table))
+                    && grant.rights().any(|right| matches!(right, Right::Read | Right::Write | Right::Admin))
+            });
+        }
         Action::Keys { table, prefix, right } => (Some(name_of(table)), prefix, right),
     };
-    user.grants.iter().any(|grant: &Grant| {
+    prefixes(user, table, right).any(|granted| prefix.starts_with(granted))
+}
+
+/// The prefixes of the keys on which a user has a right.
+fn prefixes<'a>(user: &'a User, table: Option<&'a str>, right: Right) -> impl Iterator<Item = &'a Bytes> {
+    let applies = move |grant: &&Grant| {
         (grant.table.is_empty() || Some(grant.table.as_str()) == table)
-            && prefix.starts_with(&grant.prefix)
             && grant.rights().any(|granted| granted == right || granted == Right::Admin)
-    })
+    };
+    user.grants.iter().filter(applies).map(|grant| &grant.prefix)
+}
+
+/// The leader checks the keys that a script uses. Here its caller needs only some right on the table.
+fn permits_command(user: &User, table: &str, words: &[Bytes]) -> bool {
+    let Some(command) = execution::find(words) else { return false };
+    let (reads, writes) = command.rights(words);
+    let has_any = |right| prefixes(user, Some(name_of(table)), right).next().is_some();
+    let has = |key: &Bytes, right| permits(user, Action::Keys { table, prefix: key, right });
+    (has_any(Right::Read) || has_any(Right::Write))
+        && command
+            .keys
+            .of(words)
+            .all(|key| (!reads || has(key, Right::Read)) && (!writes || has(key, Right::Write)))
 }
 
 /// Requests can leave out the name of the default table.
@@ -278,6 +340,16 @@ mod tests {
             let policy = policy(SecurityMode::Open, grants.clone());
             assert_eq!(all.map(|action| policy.check(&ann(1), action).is_ok()), expected, "{grants:?}");
         }
+    }
+
+    #[test]
+    fn any_grant_to_read_or_write_a_table_permits_its_use() {
+        let permits = |table, prefix, right| {
+            let policy = policy(SecurityMode::Open, vec![grant(table, prefix, right)]);
+            policy.check(&ann(1), Action::UseTable("1")).is_ok()
+        };
+        assert!(permits("1", "a:", Right::Read) && permits("", "", Right::Write));
+        assert!(!permits("2", "", Right::Admin) && !permits("1", "", Right::Alter));
     }
 
     #[test]

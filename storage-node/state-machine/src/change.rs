@@ -3,14 +3,16 @@
 //! ```text
 //! format u8 (1) │ clock u64 │ change, change, …
 //!
-//! change   kind u8 │ revision u64 │ key length u32 │ key │ after │ before
+//! change   kind u8 │ revision u64 │ key length u32 │ key │ after │ before │ pages
 //! after    length u32 │ the new item                    only if the key was written
 //! before   length u32 │ the previous item               only if the table keeps it
+//! pages    count u32 │ page, page, …                    only if pages of a collection changed
+//! page     number u64 │ written? u8 │ length u32 │ content        the last two only if it was written
 //! cleared  kind u8 │ revision u64                         the whole bucket, nothing else
 //! ```
 //!
-//! The low four bits of the kind say what happened. The highest bit says that `before` follows. All
-//! integers are big-endian.
+//! The low four bits of the kind say what happened. The highest bit says that `before` follows, and
+//! the next one that `pages` follow. All integers are big-endian.
 
 use std::sync::Arc;
 
@@ -18,9 +20,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use placement::Bucket;
 
 use crate::item::StoredItem;
+use crate::pages::PageChange;
 
 const FORMAT: u8 = 1;
 const HAS_BEFORE: u8 = 0x80;
+const HAS_PAGES: u8 = 0x40;
 const PUT: u8 = 1;
 const DELETED: u8 = 2;
 const EXPIRED: u8 = 3;
@@ -44,6 +48,9 @@ pub enum ChangeKind {
         item: StoredItem,
         /// The previous item, if there was one and the table keeps it.
         before: Option<StoredItem>,
+        /// The pages of a collection that were written or removed. Only continuous backups need them. Of
+        /// the changes of a key in one entry, the last one has them.
+        pages: Vec<PageChange>,
     },
     /// A key was removed.
     Removed {
@@ -94,18 +101,35 @@ impl StoredChange {
     /// The approximate size in memory.
     pub fn size(&self) -> usize {
         const OVERHEAD_BYTES: usize = 96;
+        let of_page =
+            |(_, content): &PageChange| size_of::<PageChange>() + content.as_ref().map_or(0, Bytes::len);
         let of = |item: &Option<StoredItem>| item.as_ref().map_or(0, |item| item.value.len());
         OVERHEAD_BYTES
             + match &self.kind {
-                ChangeKind::Put { key, item, before } => key.len() + item.value.len() + of(before),
+                ChangeKind::Put { key, item, before, pages } => {
+                    key.len() + item.value.len() + of(before) + pages.iter().map(of_page).sum::<usize>()
+                }
                 ChangeKind::Removed { key, before, .. } => key.len() + of(before),
                 ChangeKind::Cleared => 0,
             }
     }
 
+    /// Frees the pages of a collection, which watchers do not need.
+    pub fn drop_pages(&mut self) {
+        if let ChangeKind::Put { key, item, pages, .. } = &mut self.kind
+            && item.collection().is_some()
+        {
+            *pages = Vec::new();
+            // Copies, because they can share the memory of an entry with the pages.
+            *key = Bytes::copy_from_slice(key);
+            item.value = Bytes::copy_from_slice(&item.value);
+        }
+    }
+
     fn encode(&self, out: &mut BytesMut) {
         let (kind, before) = match &self.kind {
-            ChangeKind::Put { before, .. } => (PUT, before.as_ref()),
+            ChangeKind::Put { before, pages, .. } if pages.is_empty() => (PUT, before.as_ref()),
+            ChangeKind::Put { before, .. } => (PUT | HAS_PAGES, before.as_ref()),
             ChangeKind::Removed { expired: false, before, .. } => (DELETED, before.as_ref()),
             ChangeKind::Removed { expired: true, before, .. } => (EXPIRED, before.as_ref()),
             ChangeKind::Cleared => (CLEARED, None),
@@ -121,6 +145,11 @@ impl StoredChange {
         if let Some(before) = before {
             put_block(out, &before.encode());
         }
+        if let ChangeKind::Put { pages, .. } = &self.kind
+            && !pages.is_empty()
+        {
+            put_pages(out, pages);
+        }
     }
 
     fn decode(bytes: &mut Bytes) -> Result<Self, BadChanges> {
@@ -130,9 +159,10 @@ impl StoredChange {
             |bytes: &mut Bytes| StoredItem::decode(take_block(bytes)?).map_err(|_| BadChanges::Damaged);
         let before = |bytes: &mut Bytes| (kind & HAS_BEFORE != 0).then(|| item(bytes)).transpose();
         let what = match kind & !HAS_BEFORE {
-            PUT => {
-                let key = take_block(bytes)?;
-                ChangeKind::Put { key, item: item(bytes)?, before: before(bytes)? }
+            put if put & !HAS_PAGES == PUT => {
+                let (key, item, before) = (take_block(bytes)?, item(bytes)?, before(bytes)?);
+                let pages = if put == PUT { Vec::new() } else { take_pages(bytes)? };
+                ChangeKind::Put { key, item, before, pages }
             }
             gone @ (DELETED | EXPIRED) => {
                 let key = take_block(bytes)?;
@@ -182,6 +212,32 @@ fn take_block(bytes: &mut Bytes) -> Result<Bytes, BadChanges> {
         return Err(BadChanges::Damaged);
     }
     Ok(bytes.split_to(length))
+}
+
+fn put_pages(out: &mut BytesMut, pages: &[PageChange]) {
+    out.put_u32(u32::try_from(pages.len()).unwrap_or(u32::MAX));
+    for (number, content) in pages {
+        out.put_u64(*number);
+        out.put_u8(content.is_some().into());
+        if let Some(content) = content {
+            put_block(out, content);
+        }
+    }
+}
+
+fn take_pages(bytes: &mut Bytes) -> Result<Vec<PageChange>, BadChanges> {
+    let count = bytes.try_get_u32().ok().filter(|count| *count > 0).ok_or(BadChanges::Damaged)?;
+    let mut pages = Vec::new();
+    for _ in 0..count {
+        let number = bytes.try_get_u64().map_err(|_| BadChanges::Damaged)?;
+        let content = match bytes.try_get_u8() {
+            Ok(0) => None,
+            Ok(1) => Some(take_block(bytes)?),
+            _ => return Err(BadChanges::Damaged),
+        };
+        pages.push((number, content));
+    }
+    Ok(pages)
 }
 
 /// A change, with its position in the partition's history.
@@ -236,13 +292,15 @@ mod tests {
     fn every_kind() -> ChangeSet {
         let key = Bytes::from_static(b"k");
         let change = |revision, what| StoredChange { revision, kind: what };
+        let put = |item, before, pages| ChangeKind::Put { key: key.clone(), item, before, pages };
+        let pages = vec![(1, Some(Bytes::from_static(b"page"))), (2, None), (7, Some(Bytes::new()))];
         ChangeSet {
             clock_ms: 5,
             changes: vec![
-                change(1, ChangeKind::Put { key: key.clone(), item: item(1), before: None }),
-                change(2, ChangeKind::Put { key: key.clone(), item: item(2), before: Some(item(1)) }),
+                change(1, put(item(1), None, Vec::new())),
+                change(2, put(item(2), Some(item(1)), pages)),
                 change(3, ChangeKind::Removed { key: key.clone(), expired: false, before: Some(item(2)) }),
-                change(4, ChangeKind::Removed { key, expired: true, before: None }),
+                change(4, ChangeKind::Removed { key: key.clone(), expired: true, before: None }),
                 change(5, ChangeKind::Cleared),
             ],
         }

@@ -14,12 +14,13 @@ use placement::{Bucket, BucketRange, PartitionId, TableId};
 use prost::Message;
 use proto::convert;
 use proto::v1::backup_change::Change;
-use proto::v1::{BackupChange, SavedHistory, TableRestore, TableSettings};
+use proto::v1::{BackupChange, BackupPageChange, SavedHistory, TableRestore, TableSettings};
 
 use crate::change::{ChangeKind, ChangeRef, ChangeSet};
 use crate::engine::{Changes, StateError, StateIterator, StateResult, StateView};
 use crate::item::StoredItem;
 use crate::keys::{self, GroupRecord};
+use crate::pages::PagesOf;
 use crate::partition::history::{effective_retention, has_continuous_backup};
 use crate::partition::restore::{RestoredItem, restored_item};
 use crate::partition::{Descriptor, Progress};
@@ -27,7 +28,7 @@ use crate::watch::interest::Interest;
 use crate::watch::reader::{HistoryError, read};
 use crate::watch::resume_token::RangePosition;
 
-/// The memory of a restored item in addition to its contents, which can be a few bytes.
+/// The memory of a restored item or page in addition to its contents, which can be a few bytes.
 pub const ITEM_OVERHEAD_BYTES: usize = 256;
 
 /// The changes of a partition that are not saved yet.
@@ -41,16 +42,30 @@ pub struct UnsavedChanges {
     clock_ms: u64,
     /// How far the changes are read.
     runs: Vec<(BucketRange, SavedHistory)>,
+    is_within_entry: bool,
 }
 
-/// Changes that are restored together. Only the last one of each key counts.
+/// Changes that are restored together. Only the last one of each item and of each page counts.
 #[derive(Debug, Default)]
 pub struct RestoredChanges {
     /// The buckets whose earlier items are removed.
     cleared: BTreeSet<Bucket>,
-    /// The new items. None: the key is removed.
-    items: BTreeMap<(Bucket, Bytes), Option<RestoredItem>>,
+    items: BTreeMap<(Bucket, Bytes), KeyChanges>,
     bytes: usize,
+    /// The number of all changes of pages that were added.
+    page_changes: usize,
+}
+
+/// The result of the changes of a key. It does not depend on the earlier state, so changes can be restored
+/// again after a crash.
+#[derive(Debug)]
+struct KeyChanges {
+    /// The new item. None: the key is removed.
+    item: Option<RestoredItem>,
+    /// The lowest page count after any of the changes. Earlier pages with higher numbers are dropped.
+    lowest_page_count: u64,
+    /// The new pages. None: the page is removed.
+    pages: BTreeMap<u64, Option<Bytes>>,
 }
 
 impl UnsavedChanges {
@@ -90,7 +105,7 @@ impl UnsavedChanges {
             }
             runs.push((run, known));
         }
-        Ok(Self { group, table, counter: progress.counter, clock_ms, runs })
+        Ok(Self { group, table, counter: progress.counter, clock_ms, runs, is_within_entry: false })
     }
 
     /// The next changes by revision, up to about `max_bytes`. None: there are no more.
@@ -115,16 +130,25 @@ impl UnsavedChanges {
                 }
                 Err(HistoryError::State(error)) => return Err(error),
             };
+            self.is_within_entry = false;
             for (buckets, run) in &mut self.runs {
                 run.revision = run.revision.max(page.up_to);
                 if run.revision < self.counter {
-                    let next_ms = next_change_ms(view, self.group, self.table, *buckets, run.revision)?;
+                    let (next_ms, is_within_entry) =
+                        next_change(view, self.group, self.table, *buckets, run.revision)?;
+                    self.is_within_entry |= is_within_entry;
                     run.clock_ms = run.clock_ms.max(next_ms.unwrap_or(self.clock_ms));
                 }
             }
             return Ok(Some(page.changes.iter().filter_map(saved_change).collect()));
         }
         Ok(None)
+    }
+
+    /// Whether only some of the changes of an entry to a bucket were read. An increment must not end then:
+    /// a collection is incomplete without the last change of its key.
+    pub fn is_within_entry(&self) -> bool {
+        self.is_within_entry
     }
 
     /// How far the changes are saved, if all pages were.
@@ -152,11 +176,11 @@ impl RestoredChanges {
                 // A copy, because the key shares the memory of its block.
                 let key = Bytes::copy_from_slice(&item.key);
                 let restored = restored_item(item, owned, bucket, restore.until_ms, restore);
-                self.items.insert((bucket, key), restored);
+                self.set(bucket, key, restored, change.pages);
             }
             Some(Change::Removed(key)) => {
                 self.bytes += key.len();
-                self.items.insert((bucket, Bytes::copy_from_slice(&key)), None);
+                self.set(bucket, Bytes::copy_from_slice(&key), None, Vec::new());
             }
             Some(Change::Cleared(_)) => {
                 self.items.retain(|(of, _), _| *of != bucket);
@@ -173,7 +197,7 @@ impl RestoredChanges {
 
     /// The approximate size in memory.
     pub fn memory_bytes(&self) -> usize {
-        self.bytes + self.items.len() * ITEM_OVERHEAD_BYTES
+        self.bytes + (self.items.len() + self.page_changes) * ITEM_OVERHEAD_BYTES
     }
 
     /// Converts them to changes of the state. All earlier ones must have been written.
@@ -183,19 +207,22 @@ impl RestoredChanges {
         for bucket in &cleared {
             changes.delete_range(keys::data_of(table, BucketRange { first: *bucket, last: *bucket }));
         }
-        for ((bucket, key), restored) in items {
+        for ((bucket, key), KeyChanges { item, lowest_page_count, pages }) in items {
             let record = keys::item(table, bucket, &key);
             let before = if cleared.contains(&bucket) { None } else { view.get(&record)? };
+            let stored_pages = PagesOf { table, bucket, key: &key };
             if let Some(before) = before {
-                let (_, expires_at_ms) = StoredItem::decode_head(&before).map_err(|why| {
+                let before = StoredItem::decode(before).map_err(|why| {
                     let what = format!("a restored item in bucket {} of table {table}", bucket.0);
                     StateError::Damaged { what, why: why.to_string() }
                 })?;
-                if expires_at_ms > 0 {
-                    changes.delete(keys::expiry(table, bucket, expires_at_ms, &key));
+                if before.expires_at_ms > 0 {
+                    changes.delete(keys::expiry(table, bucket, before.expires_at_ms, &key));
                 }
+                stored_pages.truncate(before.page_count(), lowest_page_count, &mut changes);
             }
-            match restored {
+            pages.into_iter().for_each(|page| stored_pages.change(page, &mut changes));
+            match item {
                 Some(item) => {
                     changes.put(item.key, item.value);
                     if let Some(entry) = item.expiry {
@@ -206,6 +233,24 @@ impl RestoredChanges {
             }
         }
         Ok(changes)
+    }
+
+    /// Replaces or removes the item of a key, and changes its pages.
+    fn set(&mut self, bucket: Bucket, key: Bytes, item: Option<RestoredItem>, pages: Vec<BackupPageChange>) {
+        let (page_count, key_bytes) = (item.as_ref().map_or(0, |item| item.page_count), key.len());
+        let unchanged = KeyChanges { item: None, lowest_page_count: u64::MAX, pages: BTreeMap::new() };
+        let changed = self.items.entry((bucket, key)).or_insert(unchanged);
+        changed.item = item;
+        changed.lowest_page_count = changed.lowest_page_count.min(page_count);
+        drop(changed.pages.split_off(&page_count.saturating_add(1)));
+        for BackupPageChange { number, content } in pages {
+            self.bytes += key_bytes + content.as_ref().map_or(0, Bytes::len);
+            self.page_changes += 1;
+            // A key outside of the restored range has no item, and so no pages.
+            if (1..=page_count).contains(&number) {
+                changed.pages.insert(number, content.as_deref().map(Bytes::copy_from_slice));
+            }
+        }
     }
 }
 
@@ -239,52 +284,60 @@ fn last_change_ms(
     let mut last_ms = 0;
     for bucket in buckets.iter() {
         let found = view.iterate(&keys::changes_up_to(table, bucket, revision), true)?;
-        last_ms = last_ms.max(current_ms(&*found, group)?.unwrap_or_default());
+        last_ms = last_ms.max(current_changes(&*found, group)?.map_or(0, |set| set.clock_ms));
     }
     Ok(last_ms)
 }
 
 /// The time of the first change after a revision, by the clock of the partition. After a merge, it need not
-/// be the one with the lowest revision. None: there is none.
-fn next_change_ms(
+/// be the one with the lowest revision. None: there is none. Also returns whether the revision divides a
+/// record of the history.
+fn next_change(
     view: &dyn StateView,
     group: PartitionId,
     table: TableId,
     buckets: BucketRange,
     revision: u64,
-) -> StateResult<Option<u64>> {
-    let mut next_ms: Option<u64> = None;
+) -> StateResult<(Option<u64>, bool)> {
+    let (mut next_ms, mut is_divided) = (None::<u64>, false);
     for bucket in buckets.iter() {
         let found = view.iterate(&keys::changes_after(table, bucket, revision), false)?;
-        next_ms = next_ms.into_iter().chain(current_ms(&*found, group)?).min();
+        let Some(set) = current_changes(&*found, group)? else { continue };
+        next_ms = next_ms.into_iter().chain([set.clock_ms]).min();
+        is_divided |= set.changes.first().is_some_and(|first| first.revision <= revision);
     }
-    Ok(next_ms)
+    Ok((next_ms, is_divided))
 }
 
-/// The time of a record of the history. None: the iterator has ended.
-fn current_ms(records: &dyn StateIterator, group: PartitionId) -> StateResult<Option<u64>> {
+/// A record of the history. None: the iterator has ended.
+fn current_changes(records: &dyn StateIterator, group: PartitionId) -> StateResult<Option<ChangeSet>> {
     let Some((_, record)) = records.current() else { return Ok(None) };
     let changes = ChangeSet::decode(Bytes::copy_from_slice(record)).map_err(|why| StateError::Damaged {
         what: format!("the history of partition {group}"),
         why: why.to_string(),
     })?;
-    Ok(Some(changes.clock_ms))
+    Ok(Some(changes))
 }
 
 fn saved_change(seen: &ChangeRef) -> Option<BackupChange> {
     let stored = seen.change()?;
-    let change = match &stored.kind {
-        ChangeKind::Put { key, item, .. } => Change::Put(item.clone().into_item(key.clone(), 0)),
-        ChangeKind::Removed { key, .. } => Change::Removed(key.clone()),
-        ChangeKind::Cleared => Change::Cleared(true),
+    let (change, pages) = match &stored.kind {
+        ChangeKind::Put { key, item, pages, .. } => {
+            (Change::Put(item.clone().into_raw_item(key.clone(), 0)), pages.clone())
+        }
+        ChangeKind::Removed { key, .. } => (Change::Removed(key.clone()), Vec::new()),
+        ChangeKind::Cleared => (Change::Cleared(true), Vec::new()),
     };
     Some(BackupChange {
         bucket: seen.bucket.0.into(),
         clock_ms: seen.clock_ms(),
         revision: seen.revision(),
         change: Some(change),
+        pages: pages.into_iter().map(|(number, content)| BackupPageChange { number, content }).collect(),
     })
 }
 
+#[cfg(test)]
+mod page_tests;
 #[cfg(test)]
 mod tests;

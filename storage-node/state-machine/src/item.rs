@@ -7,6 +7,7 @@
 //! The high half of the first byte is the format (1), the low half the content kind.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use commands::collection::Header;
 use proto::v1::{ContentKind, Item};
 
 const FORMAT: u8 = 1;
@@ -19,7 +20,7 @@ pub struct StoredItem {
     pub version: u64,
     /// When it expires, by the partition's clock; 0: never.
     pub expires_at_ms: u64,
-    /// The type of the value, as a hint for clients that display it.
+    /// The type of a collection, or a hint for clients that display a string.
     pub content: ContentKind,
     pub value: Bytes,
 }
@@ -76,8 +77,31 @@ impl StoredItem {
         is_due(self.expires_at_ms, clock_ms)
     }
 
-    /// The item with its key, for a response.
+    /// The header of a collection. None for a string.
+    pub fn collection(&self) -> Option<Header> {
+        self.content.is_collection().then(|| Header::of(&self.value).unwrap_or_default())
+    }
+
+    /// No page of the item has a higher number. 0 for a string.
+    pub fn page_count(&self) -> u64 {
+        self.collection().map_or(0, |header| header.page_count)
+    }
+
+    /// The value as other APIs, indexes and filters see it. That of a collection is empty.
+    pub fn visible_value(&self) -> &[u8] {
+        if self.collection().is_some() { &[] } else { &self.value }
+    }
+
+    /// The item with its key, for a response. A collection has its length in place of a value.
     pub fn into_item(self, key: Bytes, clock_ms: u64) -> Item {
+        match self.collection() {
+            Some(_) => self.into_item_without_value(key, clock_ms),
+            None => self.into_raw_item(key, clock_ms),
+        }
+    }
+
+    /// The same with the stored value, for a backup.
+    pub fn into_raw_item(self, key: Bytes, clock_ms: u64) -> Item {
         let ttl_ms = (self.expires_at_ms > 0).then(|| self.expires_at_ms.saturating_sub(clock_ms));
         let expires_at_ms = (self.expires_at_ms > 0).then_some(self.expires_at_ms);
         Item {
@@ -93,8 +117,8 @@ impl StoredItem {
 
     /// The same without the value, but with its length.
     pub fn into_item_without_value(self, key: Bytes, clock_ms: u64) -> Item {
-        let size = self.value.len() as u64;
-        Item { value: Bytes::new(), size, ..self.into_item(key, clock_ms) }
+        let size = self.collection().map_or(self.value.len() as u64, |header| header.length);
+        Item { value: Bytes::new(), size, ..self.into_raw_item(key, clock_ms) }
     }
 }
 

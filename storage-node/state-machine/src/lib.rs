@@ -23,6 +23,7 @@ pub mod keys;
 pub mod membership;
 pub mod memory;
 pub mod meta;
+pub mod pages;
 pub mod partition;
 pub mod position;
 pub mod watch;

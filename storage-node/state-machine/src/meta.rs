@@ -56,6 +56,7 @@ mod table_options;
 mod tables;
 #[cfg(test)]
 pub(crate) mod testing;
+mod transactions;
 pub mod users;
 pub mod voter_change;
 

@@ -12,8 +12,9 @@
 //! [`state`].
 
 pub mod command_result;
-pub mod decimal;
 pub mod descriptor;
+mod effects;
+pub mod execution;
 pub mod expiry;
 pub mod history;
 pub mod indexes;
@@ -28,6 +29,7 @@ pub mod patching;
 pub mod progress;
 pub mod query;
 pub mod read;
+pub mod removals;
 pub mod restore;
 pub mod rewrites;
 pub mod selection;

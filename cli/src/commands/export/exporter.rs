@@ -86,6 +86,14 @@ impl Exporter {
     }
 
     fn add_page(&mut self, page: Page) -> anyhow::Result<()> {
+        if let Some(item) = page.items.iter().find(|item| item.content().is_collection()) {
+            anyhow::bail!(
+                "the key {:?} holds a {}, and collections cannot be exported: a backup saves them \
+                 (`trilith backup now`)",
+                String::from_utf8_lossy(&item.key),
+                item.content().name()
+            );
+        }
         for item in page.items {
             let item = FileItem::from(item);
             self.position.items += 1;

@@ -548,6 +548,7 @@ type TableEntry struct {
 	Restored         *TableRestore          `protobuf:"bytes,23,opt,name=restored,proto3" json:"restored,omitempty"`
 	MinPartitions    uint32                 `protobuf:"varint,21,opt,name=min_partitions,json=minPartitions,proto3" json:"min_partitions,omitempty"`
 	MaxPartitions    uint32                 `protobuf:"varint,22,opt,name=max_partitions,json=maxPartitions,proto3" json:"max_partitions,omitempty"`
+	Transactions     Transactions           `protobuf:"varint,24,opt,name=transactions,proto3,enum=trilith.v1.Transactions" json:"transactions,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -671,6 +672,13 @@ func (x *TableEntry) GetMaxPartitions() uint32 {
 		return x.MaxPartitions
 	}
 	return 0
+}
+
+func (x *TableEntry) GetTransactions() Transactions {
+	if x != nil {
+		return x.Transactions
+	}
+	return Transactions_ONE_SLOT
 }
 
 type MapResponse struct {
@@ -806,7 +814,7 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\x12memory_limit_bytes\x18\t \x01(\x04R\x10memoryLimitBytes\"\"\n" +
 	"\n" +
 	"MapRequest\x12\x14\n" +
-	"\x05watch\x18\x01 \x01(\bR\x05watch\"\xe4\x03\n" +
+	"\x05watch\x18\x01 \x01(\bR\x05watch\"\xa2\x04\n" +
 	"\n" +
 	"TableEntry\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\rR\x05table\x12\x12\n" +
@@ -823,7 +831,8 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"\arestore\x18\x14 \x01(\v2\x18.trilith.v1.TableRestoreR\arestore\x124\n" +
 	"\brestored\x18\x17 \x01(\v2\x18.trilith.v1.TableRestoreR\brestored\x12%\n" +
 	"\x0emin_partitions\x18\x15 \x01(\rR\rminPartitions\x12%\n" +
-	"\x0emax_partitions\x18\x16 \x01(\rR\rmaxPartitions\"\x89\x02\n" +
+	"\x0emax_partitions\x18\x16 \x01(\rR\rmaxPartitions\x12<\n" +
+	"\ftransactions\x18\x18 \x01(\x0e2\x18.trilith.v1.TransactionsR\ftransactions\"\x89\x02\n" +
 	"\vMapResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12.\n" +
@@ -863,23 +872,25 @@ var file_trilith_v1_admin_proto_goTypes = []any{
 	(*TableEntry)(nil),     // 6: trilith.v1.TableEntry
 	(*MapResponse)(nil),    // 7: trilith.v1.MapResponse
 	(*TableSettings)(nil),  // 8: trilith.v1.TableSettings
-	(*PartitionEntry)(nil), // 9: trilith.v1.PartitionEntry
+	(Transactions)(0),      // 9: trilith.v1.Transactions
+	(*PartitionEntry)(nil), // 10: trilith.v1.PartitionEntry
 }
 var file_trilith_v1_admin_proto_depIdxs = []int32{
-	1, // 0: trilith.v1.TableRestore.source:type_name -> trilith.v1.BackupSource
-	0, // 1: trilith.v1.NodeEntry.state:type_name -> trilith.v1.NodeState
-	3, // 2: trilith.v1.NodeEntry.addresses:type_name -> trilith.v1.Addresses
-	8, // 3: trilith.v1.TableEntry.settings:type_name -> trilith.v1.TableSettings
-	2, // 4: trilith.v1.TableEntry.restore:type_name -> trilith.v1.TableRestore
-	2, // 5: trilith.v1.TableEntry.restored:type_name -> trilith.v1.TableRestore
-	6, // 6: trilith.v1.MapResponse.tables:type_name -> trilith.v1.TableEntry
-	9, // 7: trilith.v1.MapResponse.partitions:type_name -> trilith.v1.PartitionEntry
-	4, // 8: trilith.v1.MapResponse.nodes:type_name -> trilith.v1.NodeEntry
-	9, // [9:9] is the sub-list for method output_type
-	9, // [9:9] is the sub-list for method input_type
-	9, // [9:9] is the sub-list for extension type_name
-	9, // [9:9] is the sub-list for extension extendee
-	0, // [0:9] is the sub-list for field type_name
+	1,  // 0: trilith.v1.TableRestore.source:type_name -> trilith.v1.BackupSource
+	0,  // 1: trilith.v1.NodeEntry.state:type_name -> trilith.v1.NodeState
+	3,  // 2: trilith.v1.NodeEntry.addresses:type_name -> trilith.v1.Addresses
+	8,  // 3: trilith.v1.TableEntry.settings:type_name -> trilith.v1.TableSettings
+	2,  // 4: trilith.v1.TableEntry.restore:type_name -> trilith.v1.TableRestore
+	2,  // 5: trilith.v1.TableEntry.restored:type_name -> trilith.v1.TableRestore
+	9,  // 6: trilith.v1.TableEntry.transactions:type_name -> trilith.v1.Transactions
+	6,  // 7: trilith.v1.MapResponse.tables:type_name -> trilith.v1.TableEntry
+	10, // 8: trilith.v1.MapResponse.partitions:type_name -> trilith.v1.PartitionEntry
+	4,  // 9: trilith.v1.MapResponse.nodes:type_name -> trilith.v1.NodeEntry
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_trilith_v1_admin_proto_init() }

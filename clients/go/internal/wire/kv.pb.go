@@ -21,6 +21,52 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Transactions int32
+
+const (
+	Transactions_ONE_SLOT Transactions = 0
+	Transactions_ANY_KEYS Transactions = 1
+)
+
+// Enum value maps for Transactions.
+var (
+	Transactions_name = map[int32]string{
+		0: "ONE_SLOT",
+		1: "ANY_KEYS",
+	}
+	Transactions_value = map[string]int32{
+		"ONE_SLOT": 0,
+		"ANY_KEYS": 1,
+	}
+)
+
+func (x Transactions) Enum() *Transactions {
+	p := new(Transactions)
+	*p = x
+	return p
+}
+
+func (x Transactions) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Transactions) Descriptor() protoreflect.EnumDescriptor {
+	return file_trilith_v1_kv_proto_enumTypes[0].Descriptor()
+}
+
+func (Transactions) Type() protoreflect.EnumType {
+	return &file_trilith_v1_kv_proto_enumTypes[0]
+}
+
+func (x Transactions) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Transactions.Descriptor instead.
+func (Transactions) EnumDescriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{0}
+}
+
 type IndexType int32
 
 const (
@@ -57,11 +103,11 @@ func (x IndexType) String() string {
 }
 
 func (IndexType) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[0].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[1].Descriptor()
 }
 
 func (IndexType) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[0]
+	return &file_trilith_v1_kv_proto_enumTypes[1]
 }
 
 func (x IndexType) Number() protoreflect.EnumNumber {
@@ -70,15 +116,20 @@ func (x IndexType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use IndexType.Descriptor instead.
 func (IndexType) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{1}
 }
 
 type ContentKind int32
 
 const (
-	ContentKind_BYTES ContentKind = 0
-	ContentKind_TEXT  ContentKind = 1
-	ContentKind_JSON  ContentKind = 2
+	ContentKind_BYTES      ContentKind = 0
+	ContentKind_TEXT       ContentKind = 1
+	ContentKind_JSON       ContentKind = 2
+	ContentKind_HASH       ContentKind = 3
+	ContentKind_LIST       ContentKind = 4
+	ContentKind_SET        ContentKind = 5
+	ContentKind_SORTED_SET ContentKind = 6
+	ContentKind_STREAM     ContentKind = 7
 )
 
 // Enum value maps for ContentKind.
@@ -87,11 +138,21 @@ var (
 		0: "BYTES",
 		1: "TEXT",
 		2: "JSON",
+		3: "HASH",
+		4: "LIST",
+		5: "SET",
+		6: "SORTED_SET",
+		7: "STREAM",
 	}
 	ContentKind_value = map[string]int32{
-		"BYTES": 0,
-		"TEXT":  1,
-		"JSON":  2,
+		"BYTES":      0,
+		"TEXT":       1,
+		"JSON":       2,
+		"HASH":       3,
+		"LIST":       4,
+		"SET":        5,
+		"SORTED_SET": 6,
+		"STREAM":     7,
 	}
 )
 
@@ -106,11 +167,11 @@ func (x ContentKind) String() string {
 }
 
 func (ContentKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[1].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[2].Descriptor()
 }
 
 func (ContentKind) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[1]
+	return &file_trilith_v1_kv_proto_enumTypes[2]
 }
 
 func (x ContentKind) Number() protoreflect.EnumNumber {
@@ -119,7 +180,7 @@ func (x ContentKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ContentKind.Descriptor instead.
 func (ContentKind) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{1}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{2}
 }
 
 type ReplicaRole int32
@@ -152,11 +213,11 @@ func (x ReplicaRole) String() string {
 }
 
 func (ReplicaRole) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[2].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[3].Descriptor()
 }
 
 func (ReplicaRole) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[2]
+	return &file_trilith_v1_kv_proto_enumTypes[3]
 }
 
 func (x ReplicaRole) Number() protoreflect.EnumNumber {
@@ -165,7 +226,7 @@ func (x ReplicaRole) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaRole.Descriptor instead.
 func (ReplicaRole) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{2}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{3}
 }
 
 type ValueSettings_Constraint int32
@@ -198,11 +259,11 @@ func (x ValueSettings_Constraint) String() string {
 }
 
 func (ValueSettings_Constraint) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[3].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[4].Descriptor()
 }
 
 func (ValueSettings_Constraint) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[3]
+	return &file_trilith_v1_kv_proto_enumTypes[4]
 }
 
 func (x ValueSettings_Constraint) Number() protoreflect.EnumNumber {
@@ -247,11 +308,11 @@ func (x HistorySettings_Keep) String() string {
 }
 
 func (HistorySettings_Keep) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[4].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[5].Descriptor()
 }
 
 func (HistorySettings_Keep) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[4]
+	return &file_trilith_v1_kv_proto_enumTypes[5]
 }
 
 func (x HistorySettings_Keep) Number() protoreflect.EnumNumber {
@@ -305,11 +366,11 @@ func (x Renew_Only) String() string {
 }
 
 func (Renew_Only) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[5].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[6].Descriptor()
 }
 
 func (Renew_Only) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[5]
+	return &file_trilith_v1_kv_proto_enumTypes[6]
 }
 
 func (x Renew_Only) Number() protoreflect.EnumNumber {
@@ -360,11 +421,11 @@ func (x Event_Kind) String() string {
 }
 
 func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[6].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[7].Descriptor()
 }
 
 func (Event_Kind) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[6]
+	return &file_trilith_v1_kv_proto_enumTypes[7]
 }
 
 func (x Event_Kind) Number() protoreflect.EnumNumber {
@@ -373,7 +434,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{45, 0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50, 0}
 }
 
 type Unsuitable_Why int32
@@ -392,6 +453,7 @@ const (
 	Unsuitable_TOO_DEEP            Unsuitable_Why = 10
 	Unsuitable_TOO_MUCH_WORK       Unsuitable_Why = 11
 	Unsuitable_VIOLATES_CONSTRAINT Unsuitable_Why = 12
+	Unsuitable_WRONG_TYPE          Unsuitable_Why = 13
 )
 
 // Enum value maps for Unsuitable_Why.
@@ -410,6 +472,7 @@ var (
 		10: "TOO_DEEP",
 		11: "TOO_MUCH_WORK",
 		12: "VIOLATES_CONSTRAINT",
+		13: "WRONG_TYPE",
 	}
 	Unsuitable_Why_value = map[string]int32{
 		"UNSPECIFIED":         0,
@@ -425,6 +488,7 @@ var (
 		"TOO_DEEP":            10,
 		"TOO_MUCH_WORK":       11,
 		"VIOLATES_CONSTRAINT": 12,
+		"WRONG_TYPE":          13,
 	}
 )
 
@@ -439,11 +503,11 @@ func (x Unsuitable_Why) String() string {
 }
 
 func (Unsuitable_Why) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[7].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[8].Descriptor()
 }
 
 func (Unsuitable_Why) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[7]
+	return &file_trilith_v1_kv_proto_enumTypes[8]
 }
 
 func (x Unsuitable_Why) Number() protoreflect.EnumNumber {
@@ -452,7 +516,7 @@ func (x Unsuitable_Why) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Unsuitable_Why.Descriptor instead.
 func (Unsuitable_Why) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58, 0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63, 0}
 }
 
 type TableSettings struct {
@@ -579,6 +643,7 @@ type TableOptions struct {
 	TouchOnReadMs *uint64                `protobuf:"varint,4,opt,name=touch_on_read_ms,json=touchOnReadMs,proto3,oneof" json:"touch_on_read_ms,omitempty"`
 	MaxBytes      *uint64                `protobuf:"varint,5,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
 	MaxRate       *uint32                `protobuf:"varint,6,opt,name=max_rate,json=maxRate,proto3,oneof" json:"max_rate,omitempty"`
+	Transactions  *Transactions          `protobuf:"varint,7,opt,name=transactions,proto3,enum=trilith.v1.Transactions,oneof" json:"transactions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -653,6 +718,13 @@ func (x *TableOptions) GetMaxRate() uint32 {
 		return *x.MaxRate
 	}
 	return 0
+}
+
+func (x *TableOptions) GetTransactions() Transactions {
+	if x != nil && x.Transactions != nil {
+		return *x.Transactions
+	}
+	return Transactions_ONE_SLOT
 }
 
 type ValueSettings struct {
@@ -1096,6 +1168,7 @@ type Retry struct {
 	AgeMs                uint64                 `protobuf:"varint,5,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
 	BatchIndex           uint32                 `protobuf:"varint,6,opt,name=batch_index,json=batchIndex,proto3" json:"batch_index,omitempty"`
 	Fingerprint          uint32                 `protobuf:"fixed32,7,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	OfNode               bool                   `protobuf:"varint,8,opt,name=of_node,json=ofNode,proto3" json:"of_node,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -1177,6 +1250,13 @@ func (x *Retry) GetFingerprint() uint32 {
 		return x.Fingerprint
 	}
 	return 0
+}
+
+func (x *Retry) GetOfNode() bool {
+	if x != nil {
+		return x.OfNode
+	}
+	return false
 }
 
 type Condition struct {
@@ -2513,6 +2593,442 @@ func (*ClearResponse) Descriptor() ([]byte, []int) {
 	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{25}
 }
 
+type ExecuteRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Table          string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Commands       []*CommandLine         `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
+	Atomic         bool                   `protobuf:"varint,3,opt,name=atomic,proto3" json:"atomic,omitempty"`
+	Watched        []*WatchedKey          `protobuf:"bytes,4,rep,name=watched,proto3" json:"watched,omitempty"`
+	Resp3          bool                   `protobuf:"varint,5,opt,name=resp3,proto3" json:"resp3,omitempty"`
+	Retry          *Retry                 `protobuf:"bytes,6,opt,name=retry,proto3" json:"retry,omitempty"`
+	ReplyBytes     uint64                 `protobuf:"varint,7,opt,name=reply_bytes,json=replyBytes,proto3" json:"reply_bytes,omitempty"`
+	MustAdvance    bool                   `protobuf:"varint,8,opt,name=must_advance,json=mustAdvance,proto3" json:"must_advance,omitempty"`
+	BlockMs        uint64                 `protobuf:"varint,9,opt,name=block_ms,json=blockMs,proto3" json:"block_ms,omitempty"`
+	BlockedSinceMs uint64                 `protobuf:"varint,10,opt,name=blocked_since_ms,json=blockedSinceMs,proto3" json:"blocked_since_ms,omitempty"`
+	Environment    *ExecuteEnvironment    `protobuf:"bytes,11,opt,name=environment,proto3" json:"environment,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ExecuteRequest) Reset() {
+	*x = ExecuteRequest{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExecuteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExecuteRequest) ProtoMessage() {}
+
+func (x *ExecuteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExecuteRequest.ProtoReflect.Descriptor instead.
+func (*ExecuteRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *ExecuteRequest) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *ExecuteRequest) GetCommands() []*CommandLine {
+	if x != nil {
+		return x.Commands
+	}
+	return nil
+}
+
+func (x *ExecuteRequest) GetAtomic() bool {
+	if x != nil {
+		return x.Atomic
+	}
+	return false
+}
+
+func (x *ExecuteRequest) GetWatched() []*WatchedKey {
+	if x != nil {
+		return x.Watched
+	}
+	return nil
+}
+
+func (x *ExecuteRequest) GetResp3() bool {
+	if x != nil {
+		return x.Resp3
+	}
+	return false
+}
+
+func (x *ExecuteRequest) GetRetry() *Retry {
+	if x != nil {
+		return x.Retry
+	}
+	return nil
+}
+
+func (x *ExecuteRequest) GetReplyBytes() uint64 {
+	if x != nil {
+		return x.ReplyBytes
+	}
+	return 0
+}
+
+func (x *ExecuteRequest) GetMustAdvance() bool {
+	if x != nil {
+		return x.MustAdvance
+	}
+	return false
+}
+
+func (x *ExecuteRequest) GetBlockMs() uint64 {
+	if x != nil {
+		return x.BlockMs
+	}
+	return 0
+}
+
+func (x *ExecuteRequest) GetBlockedSinceMs() uint64 {
+	if x != nil {
+		return x.BlockedSinceMs
+	}
+	return 0
+}
+
+func (x *ExecuteRequest) GetEnvironment() *ExecuteEnvironment {
+	if x != nil {
+		return x.Environment
+	}
+	return nil
+}
+
+type CommandLine struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Words         [][]byte               `protobuf:"bytes,1,rep,name=words,proto3" json:"words,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommandLine) Reset() {
+	*x = CommandLine{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommandLine) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommandLine) ProtoMessage() {}
+
+func (x *CommandLine) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommandLine.ProtoReflect.Descriptor instead.
+func (*CommandLine) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *CommandLine) GetWords() [][]byte {
+	if x != nil {
+		return x.Words
+	}
+	return nil
+}
+
+type WatchedKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Revision      uint64                 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchedKey) Reset() {
+	*x = WatchedKey{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchedKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchedKey) ProtoMessage() {}
+
+func (x *WatchedKey) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchedKey.ProtoReflect.Descriptor instead.
+func (*WatchedKey) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *WatchedKey) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *WatchedKey) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *WatchedKey) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+type ExecuteEnvironment struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Writes        bool                   `protobuf:"varint,2,opt,name=writes,proto3" json:"writes,omitempty"`
+	MayGrow       bool                   `protobuf:"varint,3,opt,name=may_grow,json=mayGrow,proto3" json:"may_grow,omitempty"`
+	AnyKeys       bool                   `protobuf:"varint,4,opt,name=any_keys,json=anyKeys,proto3" json:"any_keys,omitempty"`
+	DefaultTtlMs  uint64                 `protobuf:"varint,5,opt,name=default_ttl_ms,json=defaultTtlMs,proto3" json:"default_ttl_ms,omitempty"`
+	TouchMs       uint64                 `protobuf:"varint,6,opt,name=touch_ms,json=touchMs,proto3" json:"touch_ms,omitempty"`
+	MaxKeyBytes   uint64                 `protobuf:"varint,7,opt,name=max_key_bytes,json=maxKeyBytes,proto3" json:"max_key_bytes,omitempty"`
+	MaxValueBytes uint64                 `protobuf:"varint,8,opt,name=max_value_bytes,json=maxValueBytes,proto3" json:"max_value_bytes,omitempty"`
+	NoSpace       string                 `protobuf:"bytes,9,opt,name=no_space,json=noSpace,proto3" json:"no_space,omitempty"`
+	User          string                 `protobuf:"bytes,10,opt,name=user,proto3" json:"user,omitempty"`
+	Readable      [][]byte               `protobuf:"bytes,11,rep,name=readable,proto3" json:"readable,omitempty"`
+	Writable      [][]byte               `protobuf:"bytes,12,rep,name=writable,proto3" json:"writable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExecuteEnvironment) Reset() {
+	*x = ExecuteEnvironment{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExecuteEnvironment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExecuteEnvironment) ProtoMessage() {}
+
+func (x *ExecuteEnvironment) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExecuteEnvironment.ProtoReflect.Descriptor instead.
+func (*ExecuteEnvironment) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *ExecuteEnvironment) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ExecuteEnvironment) GetWrites() bool {
+	if x != nil {
+		return x.Writes
+	}
+	return false
+}
+
+func (x *ExecuteEnvironment) GetMayGrow() bool {
+	if x != nil {
+		return x.MayGrow
+	}
+	return false
+}
+
+func (x *ExecuteEnvironment) GetAnyKeys() bool {
+	if x != nil {
+		return x.AnyKeys
+	}
+	return false
+}
+
+func (x *ExecuteEnvironment) GetDefaultTtlMs() uint64 {
+	if x != nil {
+		return x.DefaultTtlMs
+	}
+	return 0
+}
+
+func (x *ExecuteEnvironment) GetTouchMs() uint64 {
+	if x != nil {
+		return x.TouchMs
+	}
+	return 0
+}
+
+func (x *ExecuteEnvironment) GetMaxKeyBytes() uint64 {
+	if x != nil {
+		return x.MaxKeyBytes
+	}
+	return 0
+}
+
+func (x *ExecuteEnvironment) GetMaxValueBytes() uint64 {
+	if x != nil {
+		return x.MaxValueBytes
+	}
+	return 0
+}
+
+func (x *ExecuteEnvironment) GetNoSpace() string {
+	if x != nil {
+		return x.NoSpace
+	}
+	return ""
+}
+
+func (x *ExecuteEnvironment) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ExecuteEnvironment) GetReadable() [][]byte {
+	if x != nil {
+		return x.Readable
+	}
+	return nil
+}
+
+func (x *ExecuteEnvironment) GetWritable() [][]byte {
+	if x != nil {
+		return x.Writable
+	}
+	return nil
+}
+
+type ExecuteResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Replies       [][]byte               `protobuf:"bytes,1,rep,name=replies,proto3" json:"replies,omitempty"`
+	Aborted       []byte                 `protobuf:"bytes,2,opt,name=aborted,proto3" json:"aborted,omitempty"`
+	Blocked       *CommandLine           `protobuf:"bytes,3,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	Watched       []*WatchedKey          `protobuf:"bytes,4,rep,name=watched,proto3" json:"watched,omitempty"`
+	Published     [][]byte               `protobuf:"bytes,5,rep,name=published,proto3" json:"published,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExecuteResponse) Reset() {
+	*x = ExecuteResponse{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExecuteResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExecuteResponse) ProtoMessage() {}
+
+func (x *ExecuteResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExecuteResponse.ProtoReflect.Descriptor instead.
+func (*ExecuteResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *ExecuteResponse) GetReplies() [][]byte {
+	if x != nil {
+		return x.Replies
+	}
+	return nil
+}
+
+func (x *ExecuteResponse) GetAborted() []byte {
+	if x != nil {
+		return x.Aborted
+	}
+	return nil
+}
+
+func (x *ExecuteResponse) GetBlocked() *CommandLine {
+	if x != nil {
+		return x.Blocked
+	}
+	return nil
+}
+
+func (x *ExecuteResponse) GetWatched() []*WatchedKey {
+	if x != nil {
+		return x.Watched
+	}
+	return nil
+}
+
+func (x *ExecuteResponse) GetPublished() [][]byte {
+	if x != nil {
+		return x.Published
+	}
+	return nil
+}
+
 type Operation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Operation:
@@ -2526,6 +3042,7 @@ type Operation struct {
 	//	*Operation_Modify
 	//	*Operation_Copy
 	//	*Operation_Clear
+	//	*Operation_Execute
 	Operation     isOperation_Operation `protobuf_oneof:"operation"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2533,7 +3050,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	mi := &file_trilith_v1_kv_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2545,7 +3062,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	mi := &file_trilith_v1_kv_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2558,7 +3075,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{26}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Operation) GetOperation() isOperation_Operation {
@@ -2649,6 +3166,15 @@ func (x *Operation) GetClear() *ClearRequest {
 	return nil
 }
 
+func (x *Operation) GetExecute() *ExecuteRequest {
+	if x != nil {
+		if x, ok := x.Operation.(*Operation_Execute); ok {
+			return x.Execute
+		}
+	}
+	return nil
+}
+
 type isOperation_Operation interface {
 	isOperation_Operation()
 }
@@ -2689,6 +3215,10 @@ type Operation_Clear struct {
 	Clear *ClearRequest `protobuf:"bytes,9,opt,name=clear,proto3,oneof"`
 }
 
+type Operation_Execute struct {
+	Execute *ExecuteRequest `protobuf:"bytes,10,opt,name=execute,proto3,oneof"`
+}
+
 func (*Operation_Get) isOperation_Operation() {}
 
 func (*Operation_Put) isOperation_Operation() {}
@@ -2707,6 +3237,8 @@ func (*Operation_Copy) isOperation_Operation() {}
 
 func (*Operation_Clear) isOperation_Operation() {}
 
+func (*Operation_Execute) isOperation_Operation() {}
+
 type Result struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Result:
@@ -2721,6 +3253,7 @@ type Result struct {
 	//	*Result_Modify
 	//	*Result_Copy
 	//	*Result_Clear
+	//	*Result_Execute
 	Result        isResult_Result `protobuf_oneof:"result"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2728,7 +3261,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	mi := &file_trilith_v1_kv_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2740,7 +3273,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	mi := &file_trilith_v1_kv_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2753,7 +3286,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{27}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Result) GetResult() isResult_Result {
@@ -2853,6 +3386,15 @@ func (x *Result) GetClear() *ClearResponse {
 	return nil
 }
 
+func (x *Result) GetExecute() *ExecuteResponse {
+	if x != nil {
+		if x, ok := x.Result.(*Result_Execute); ok {
+			return x.Execute
+		}
+	}
+	return nil
+}
+
 type isResult_Result interface {
 	isResult_Result()
 }
@@ -2897,6 +3439,10 @@ type Result_Clear struct {
 	Clear *ClearResponse `protobuf:"bytes,10,opt,name=clear,proto3,oneof"`
 }
 
+type Result_Execute struct {
+	Execute *ExecuteResponse `protobuf:"bytes,11,opt,name=execute,proto3,oneof"`
+}
+
 func (*Result_Get) isResult_Result() {}
 
 func (*Result_Put) isResult_Result() {}
@@ -2917,6 +3463,8 @@ func (*Result_Copy) isResult_Result() {}
 
 func (*Result_Clear) isResult_Result() {}
 
+func (*Result_Execute) isResult_Result() {}
+
 type BatchRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
@@ -2929,7 +3477,7 @@ type BatchRequest struct {
 
 func (x *BatchRequest) Reset() {
 	*x = BatchRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	mi := &file_trilith_v1_kv_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2941,7 +3489,7 @@ func (x *BatchRequest) String() string {
 func (*BatchRequest) ProtoMessage() {}
 
 func (x *BatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	mi := &file_trilith_v1_kv_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2954,7 +3502,7 @@ func (x *BatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
 func (*BatchRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{28}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *BatchRequest) GetTable() string {
@@ -2995,7 +3543,7 @@ type BatchResponse struct {
 
 func (x *BatchResponse) Reset() {
 	*x = BatchResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	mi := &file_trilith_v1_kv_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3007,7 +3555,7 @@ func (x *BatchResponse) String() string {
 func (*BatchResponse) ProtoMessage() {}
 
 func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	mi := &file_trilith_v1_kv_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3020,7 +3568,7 @@ func (x *BatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
 func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{29}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BatchResponse) GetResults() []*Result {
@@ -3054,7 +3602,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	mi := &file_trilith_v1_kv_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3066,7 +3614,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	mi := &file_trilith_v1_kv_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3079,7 +3627,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{30}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Compare) GetKey() []byte {
@@ -3176,20 +3724,19 @@ func (*Compare_VersionBelow) isCompare_That() {}
 func (*Compare_ValueEquals) isCompare_That() {}
 
 type TxnRequest struct {
-	state             protoimpl.MessageState `protogen:"open.v1"`
-	Table             string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Compares          []*Compare             `protobuf:"bytes,2,rep,name=compares,proto3" json:"compares,omitempty"`
-	Then              []*Operation           `protobuf:"bytes,3,rep,name=then,proto3" json:"then,omitempty"`
-	Otherwise         []*Operation           `protobuf:"bytes,4,rep,name=otherwise,proto3" json:"otherwise,omitempty"`
-	Retry             *Retry                 `protobuf:"bytes,5,opt,name=retry,proto3" json:"retry,omitempty"`
-	ContinueOnFailure bool                   `protobuf:"varint,6,opt,name=continue_on_failure,json=continueOnFailure,proto3" json:"continue_on_failure,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Compares      []*Compare             `protobuf:"bytes,2,rep,name=compares,proto3" json:"compares,omitempty"`
+	Then          []*Operation           `protobuf:"bytes,3,rep,name=then,proto3" json:"then,omitempty"`
+	Otherwise     []*Operation           `protobuf:"bytes,4,rep,name=otherwise,proto3" json:"otherwise,omitempty"`
+	Retry         *Retry                 `protobuf:"bytes,5,opt,name=retry,proto3" json:"retry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TxnRequest) Reset() {
 	*x = TxnRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[31]
+	mi := &file_trilith_v1_kv_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3201,7 +3748,7 @@ func (x *TxnRequest) String() string {
 func (*TxnRequest) ProtoMessage() {}
 
 func (x *TxnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[31]
+	mi := &file_trilith_v1_kv_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3214,7 +3761,7 @@ func (x *TxnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnRequest.ProtoReflect.Descriptor instead.
 func (*TxnRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{31}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TxnRequest) GetTable() string {
@@ -3252,13 +3799,6 @@ func (x *TxnRequest) GetRetry() *Retry {
 	return nil
 }
 
-func (x *TxnRequest) GetContinueOnFailure() bool {
-	if x != nil {
-		return x.ContinueOnFailure
-	}
-	return false
-}
-
 type TxnResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Succeeded     bool                   `protobuf:"varint,1,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
@@ -3269,7 +3809,7 @@ type TxnResponse struct {
 
 func (x *TxnResponse) Reset() {
 	*x = TxnResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[32]
+	mi := &file_trilith_v1_kv_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3281,7 +3821,7 @@ func (x *TxnResponse) String() string {
 func (*TxnResponse) ProtoMessage() {}
 
 func (x *TxnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[32]
+	mi := &file_trilith_v1_kv_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3294,7 +3834,7 @@ func (x *TxnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResponse.ProtoReflect.Descriptor instead.
 func (*TxnResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{32}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TxnResponse) GetSucceeded() bool {
@@ -3331,7 +3871,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[33]
+	mi := &file_trilith_v1_kv_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3343,7 +3883,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[33]
+	mi := &file_trilith_v1_kv_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3356,7 +3896,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{33}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ScanRequest) GetTable() string {
@@ -3453,7 +3993,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[34]
+	mi := &file_trilith_v1_kv_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3465,7 +4005,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[34]
+	mi := &file_trilith_v1_kv_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3478,7 +4018,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{34}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ScanResponse) GetItems() []*Item {
@@ -3521,7 +4061,7 @@ type QueryRequest struct {
 
 func (x *QueryRequest) Reset() {
 	*x = QueryRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[35]
+	mi := &file_trilith_v1_kv_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3533,7 +4073,7 @@ func (x *QueryRequest) String() string {
 func (*QueryRequest) ProtoMessage() {}
 
 func (x *QueryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[35]
+	mi := &file_trilith_v1_kv_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3546,7 +4086,7 @@ func (x *QueryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRequest.ProtoReflect.Descriptor instead.
 func (*QueryRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{35}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *QueryRequest) GetTable() string {
@@ -3714,7 +4254,7 @@ type IndexValues struct {
 
 func (x *IndexValues) Reset() {
 	*x = IndexValues{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[36]
+	mi := &file_trilith_v1_kv_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3726,7 +4266,7 @@ func (x *IndexValues) String() string {
 func (*IndexValues) ProtoMessage() {}
 
 func (x *IndexValues) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[36]
+	mi := &file_trilith_v1_kv_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3739,7 +4279,7 @@ func (x *IndexValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexValues.ProtoReflect.Descriptor instead.
 func (*IndexValues) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{36}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *IndexValues) GetValues() []string {
@@ -3759,7 +4299,7 @@ type IndexRange struct {
 
 func (x *IndexRange) Reset() {
 	*x = IndexRange{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[37]
+	mi := &file_trilith_v1_kv_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3771,7 +4311,7 @@ func (x *IndexRange) String() string {
 func (*IndexRange) ProtoMessage() {}
 
 func (x *IndexRange) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[37]
+	mi := &file_trilith_v1_kv_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3784,7 +4324,7 @@ func (x *IndexRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexRange.ProtoReflect.Descriptor instead.
 func (*IndexRange) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{37}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *IndexRange) GetFrom() string {
@@ -3813,7 +4353,7 @@ type QueryResponse struct {
 
 func (x *QueryResponse) Reset() {
 	*x = QueryResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[38]
+	mi := &file_trilith_v1_kv_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3825,7 +4365,7 @@ func (x *QueryResponse) String() string {
 func (*QueryResponse) ProtoMessage() {}
 
 func (x *QueryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[38]
+	mi := &file_trilith_v1_kv_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3838,7 +4378,7 @@ func (x *QueryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryResponse.ProtoReflect.Descriptor instead.
 func (*QueryResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{38}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *QueryResponse) GetItems() []*Item {
@@ -3884,7 +4424,7 @@ type QueryPlan struct {
 
 func (x *QueryPlan) Reset() {
 	*x = QueryPlan{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[39]
+	mi := &file_trilith_v1_kv_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3896,7 +4436,7 @@ func (x *QueryPlan) String() string {
 func (*QueryPlan) ProtoMessage() {}
 
 func (x *QueryPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[39]
+	mi := &file_trilith_v1_kv_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3909,7 +4449,7 @@ func (x *QueryPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryPlan.ProtoReflect.Descriptor instead.
 func (*QueryPlan) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{39}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *QueryPlan) GetIndex() *IndexSettings {
@@ -3975,7 +4515,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[40]
+	mi := &file_trilith_v1_kv_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3987,7 +4527,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[40]
+	mi := &file_trilith_v1_kv_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4000,7 +4540,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{40}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *WatchRequest) GetRequest() isWatchRequest_Request {
@@ -4073,7 +4613,7 @@ type BeginWatch struct {
 
 func (x *BeginWatch) Reset() {
 	*x = BeginWatch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[41]
+	mi := &file_trilith_v1_kv_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4085,7 +4625,7 @@ func (x *BeginWatch) String() string {
 func (*BeginWatch) ProtoMessage() {}
 
 func (x *BeginWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[41]
+	mi := &file_trilith_v1_kv_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4098,7 +4638,7 @@ func (x *BeginWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginWatch.ProtoReflect.Descriptor instead.
 func (*BeginWatch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{41}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *BeginWatch) GetTable() string {
@@ -4160,7 +4700,7 @@ type Interest struct {
 
 func (x *Interest) Reset() {
 	*x = Interest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[42]
+	mi := &file_trilith_v1_kv_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4172,7 +4712,7 @@ func (x *Interest) String() string {
 func (*Interest) ProtoMessage() {}
 
 func (x *Interest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[42]
+	mi := &file_trilith_v1_kv_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4185,7 +4725,7 @@ func (x *Interest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interest.ProtoReflect.Descriptor instead.
 func (*Interest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{42}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Interest) GetId() uint64 {
@@ -4275,7 +4815,7 @@ type KeyRange struct {
 
 func (x *KeyRange) Reset() {
 	*x = KeyRange{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[43]
+	mi := &file_trilith_v1_kv_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4287,7 +4827,7 @@ func (x *KeyRange) String() string {
 func (*KeyRange) ProtoMessage() {}
 
 func (x *KeyRange) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[43]
+	mi := &file_trilith_v1_kv_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4300,7 +4840,7 @@ func (x *KeyRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRange.ProtoReflect.Descriptor instead.
 func (*KeyRange) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{43}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *KeyRange) GetStart() []byte {
@@ -4329,7 +4869,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[44]
+	mi := &file_trilith_v1_kv_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4341,7 +4881,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[44]
+	mi := &file_trilith_v1_kv_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4354,7 +4894,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{44}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *WatchResponse) GetEvents() []*Event {
@@ -4403,7 +4943,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[45]
+	mi := &file_trilith_v1_kv_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4415,7 +4955,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[45]
+	mi := &file_trilith_v1_kv_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4428,7 +4968,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{45}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Event) GetKind() Event_Kind {
@@ -4510,7 +5050,7 @@ type StreamRequest struct {
 
 func (x *StreamRequest) Reset() {
 	*x = StreamRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[46]
+	mi := &file_trilith_v1_kv_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4522,7 +5062,7 @@ func (x *StreamRequest) String() string {
 func (*StreamRequest) ProtoMessage() {}
 
 func (x *StreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[46]
+	mi := &file_trilith_v1_kv_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4535,7 +5075,7 @@ func (x *StreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamRequest.ProtoReflect.Descriptor instead.
 func (*StreamRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{46}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *StreamRequest) GetOperations() []*Operation {
@@ -4554,7 +5094,7 @@ type StreamResponse struct {
 
 func (x *StreamResponse) Reset() {
 	*x = StreamResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[47]
+	mi := &file_trilith_v1_kv_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4566,7 +5106,7 @@ func (x *StreamResponse) String() string {
 func (*StreamResponse) ProtoMessage() {}
 
 func (x *StreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[47]
+	mi := &file_trilith_v1_kv_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4579,7 +5119,7 @@ func (x *StreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamResponse.ProtoReflect.Descriptor instead.
 func (*StreamResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{47}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *StreamResponse) GetResults() []*Result {
@@ -4600,7 +5140,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[48]
+	mi := &file_trilith_v1_kv_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4612,7 +5152,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[48]
+	mi := &file_trilith_v1_kv_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4625,7 +5165,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{48}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Failure) GetCode() int32 {
@@ -4680,7 +5220,7 @@ type ErrorDetail struct {
 
 func (x *ErrorDetail) Reset() {
 	*x = ErrorDetail{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	mi := &file_trilith_v1_kv_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4692,7 +5232,7 @@ func (x *ErrorDetail) String() string {
 func (*ErrorDetail) ProtoMessage() {}
 
 func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	mi := &file_trilith_v1_kv_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4705,7 +5245,7 @@ func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorDetail.ProtoReflect.Descriptor instead.
 func (*ErrorDetail) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{49}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ErrorDetail) GetDetail() isErrorDetail_Detail {
@@ -5019,7 +5559,7 @@ type ConditionNotMet struct {
 
 func (x *ConditionNotMet) Reset() {
 	*x = ConditionNotMet{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
+	mi := &file_trilith_v1_kv_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5031,7 +5571,7 @@ func (x *ConditionNotMet) String() string {
 func (*ConditionNotMet) ProtoMessage() {}
 
 func (x *ConditionNotMet) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
+	mi := &file_trilith_v1_kv_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5044,7 +5584,7 @@ func (x *ConditionNotMet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConditionNotMet.ProtoReflect.Descriptor instead.
 func (*ConditionNotMet) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{55}
 }
 
 type SequenceReused struct {
@@ -5055,7 +5595,7 @@ type SequenceReused struct {
 
 func (x *SequenceReused) Reset() {
 	*x = SequenceReused{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
+	mi := &file_trilith_v1_kv_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5067,7 +5607,7 @@ func (x *SequenceReused) String() string {
 func (*SequenceReused) ProtoMessage() {}
 
 func (x *SequenceReused) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
+	mi := &file_trilith_v1_kv_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5080,7 +5620,7 @@ func (x *SequenceReused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SequenceReused.ProtoReflect.Descriptor instead.
 func (*SequenceReused) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{51}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56}
 }
 
 type UniqueViolation struct {
@@ -5093,7 +5633,7 @@ type UniqueViolation struct {
 
 func (x *UniqueViolation) Reset() {
 	*x = UniqueViolation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
+	mi := &file_trilith_v1_kv_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5105,7 +5645,7 @@ func (x *UniqueViolation) String() string {
 func (*UniqueViolation) ProtoMessage() {}
 
 func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
+	mi := &file_trilith_v1_kv_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5118,7 +5658,7 @@ func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UniqueViolation.ProtoReflect.Descriptor instead.
 func (*UniqueViolation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{52}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *UniqueViolation) GetIndex() string {
@@ -5146,7 +5686,7 @@ type IndexNotReady struct {
 
 func (x *IndexNotReady) Reset() {
 	*x = IndexNotReady{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
+	mi := &file_trilith_v1_kv_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5158,7 +5698,7 @@ func (x *IndexNotReady) String() string {
 func (*IndexNotReady) ProtoMessage() {}
 
 func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
+	mi := &file_trilith_v1_kv_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5171,7 +5711,7 @@ func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexNotReady.ProtoReflect.Descriptor instead.
 func (*IndexNotReady) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{53}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *IndexNotReady) GetIndex() string {
@@ -5204,7 +5744,7 @@ type UnknownIndex struct {
 
 func (x *UnknownIndex) Reset() {
 	*x = UnknownIndex{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
+	mi := &file_trilith_v1_kv_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5216,7 +5756,7 @@ func (x *UnknownIndex) String() string {
 func (*UnknownIndex) ProtoMessage() {}
 
 func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
+	mi := &file_trilith_v1_kv_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5229,7 +5769,7 @@ func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownIndex.ProtoReflect.Descriptor instead.
 func (*UnknownIndex) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{54}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *UnknownIndex) GetIndex() string {
@@ -5248,7 +5788,7 @@ type SnapshotExpired struct {
 
 func (x *SnapshotExpired) Reset() {
 	*x = SnapshotExpired{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
+	mi := &file_trilith_v1_kv_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5260,7 +5800,7 @@ func (x *SnapshotExpired) String() string {
 func (*SnapshotExpired) ProtoMessage() {}
 
 func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
+	mi := &file_trilith_v1_kv_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5273,7 +5813,7 @@ func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExpired.ProtoReflect.Descriptor instead.
 func (*SnapshotExpired) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{55}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SnapshotExpired) GetCoveredUpTo() uint32 {
@@ -5292,7 +5832,7 @@ type BadToken struct {
 
 func (x *BadToken) Reset() {
 	*x = BadToken{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5304,7 +5844,7 @@ func (x *BadToken) String() string {
 func (*BadToken) ProtoMessage() {}
 
 func (x *BadToken) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5317,7 +5857,7 @@ func (x *BadToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadToken.ProtoReflect.Descriptor instead.
 func (*BadToken) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *BadToken) GetWhy() string {
@@ -5338,7 +5878,7 @@ type Compacted struct {
 
 func (x *Compacted) Reset() {
 	*x = Compacted{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5350,7 +5890,7 @@ func (x *Compacted) String() string {
 func (*Compacted) ProtoMessage() {}
 
 func (x *Compacted) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5363,7 +5903,7 @@ func (x *Compacted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compacted.ProtoReflect.Descriptor instead.
 func (*Compacted) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Compacted) GetPartition() uint64 {
@@ -5396,7 +5936,7 @@ type Unsuitable struct {
 
 func (x *Unsuitable) Reset() {
 	*x = Unsuitable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5408,7 +5948,7 @@ func (x *Unsuitable) String() string {
 func (*Unsuitable) ProtoMessage() {}
 
 func (x *Unsuitable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5421,7 +5961,7 @@ func (x *Unsuitable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unsuitable.ProtoReflect.Descriptor instead.
 func (*Unsuitable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Unsuitable) GetWhy() Unsuitable_Why {
@@ -5442,7 +5982,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5454,7 +5994,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5467,7 +6007,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *NotLeader) GetPartition() uint64 {
@@ -5501,7 +6041,7 @@ type WrongEpoch struct {
 
 func (x *WrongEpoch) Reset() {
 	*x = WrongEpoch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5513,7 +6053,7 @@ func (x *WrongEpoch) String() string {
 func (*WrongEpoch) ProtoMessage() {}
 
 func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5526,7 +6066,7 @@ func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongEpoch.ProtoReflect.Descriptor instead.
 func (*WrongEpoch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *WrongEpoch) GetPartitions() []*PartitionEntry {
@@ -5554,7 +6094,7 @@ type OverLimit struct {
 
 func (x *OverLimit) Reset() {
 	*x = OverLimit{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5566,7 +6106,7 @@ func (x *OverLimit) String() string {
 func (*OverLimit) ProtoMessage() {}
 
 func (x *OverLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5579,7 +6119,7 @@ func (x *OverLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverLimit.ProtoReflect.Descriptor instead.
 func (*OverLimit) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *OverLimit) GetWhat() string {
@@ -5612,7 +6152,7 @@ type RetryAfter struct {
 
 func (x *RetryAfter) Reset() {
 	*x = RetryAfter{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5624,7 +6164,7 @@ func (x *RetryAfter) String() string {
 func (*RetryAfter) ProtoMessage() {}
 
 func (x *RetryAfter) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5637,7 +6177,7 @@ func (x *RetryAfter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryAfter.ProtoReflect.Descriptor instead.
 func (*RetryAfter) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RetryAfter) GetMilliseconds() uint64 {
@@ -5650,13 +6190,14 @@ func (x *RetryAfter) GetMilliseconds() uint64 {
 type OutcomeUnknown struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Why           string                 `protobuf:"bytes,1,opt,name=why,proto3" json:"why,omitempty"`
+	IsFinal       bool                   `protobuf:"varint,2,opt,name=is_final,json=isFinal,proto3" json:"is_final,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OutcomeUnknown) Reset() {
 	*x = OutcomeUnknown{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5668,7 +6209,7 @@ func (x *OutcomeUnknown) String() string {
 func (*OutcomeUnknown) ProtoMessage() {}
 
 func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5681,7 +6222,7 @@ func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeUnknown.ProtoReflect.Descriptor instead.
 func (*OutcomeUnknown) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *OutcomeUnknown) GetWhy() string {
@@ -5689,6 +6230,13 @@ func (x *OutcomeUnknown) GetWhy() string {
 		return x.Why
 	}
 	return ""
+}
+
+func (x *OutcomeUnknown) GetIsFinal() bool {
+	if x != nil {
+		return x.IsFinal
+	}
+	return false
 }
 
 type CrossSlot struct {
@@ -5699,7 +6247,7 @@ type CrossSlot struct {
 
 func (x *CrossSlot) Reset() {
 	*x = CrossSlot{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5711,7 +6259,7 @@ func (x *CrossSlot) String() string {
 func (*CrossSlot) ProtoMessage() {}
 
 func (x *CrossSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5724,7 +6272,7 @@ func (x *CrossSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CrossSlot.ProtoReflect.Descriptor instead.
 func (*CrossSlot) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
 }
 
 type UnknownTable struct {
@@ -5736,7 +6284,7 @@ type UnknownTable struct {
 
 func (x *UnknownTable) Reset() {
 	*x = UnknownTable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5748,7 +6296,7 @@ func (x *UnknownTable) String() string {
 func (*UnknownTable) ProtoMessage() {}
 
 func (x *UnknownTable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5761,7 +6309,7 @@ func (x *UnknownTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownTable.ProtoReflect.Descriptor instead.
 func (*UnknownTable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *UnknownTable) GetTable() string {
@@ -5780,7 +6328,7 @@ type BadCursor struct {
 
 func (x *BadCursor) Reset() {
 	*x = BadCursor{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5792,7 +6340,7 @@ func (x *BadCursor) String() string {
 func (*BadCursor) ProtoMessage() {}
 
 func (x *BadCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5805,7 +6353,7 @@ func (x *BadCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadCursor.ProtoReflect.Descriptor instead.
 func (*BadCursor) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *BadCursor) GetWhy() string {
@@ -5824,7 +6372,7 @@ type AlreadyExists struct {
 
 func (x *AlreadyExists) Reset() {
 	*x = AlreadyExists{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5836,7 +6384,7 @@ func (x *AlreadyExists) String() string {
 func (*AlreadyExists) ProtoMessage() {}
 
 func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5849,7 +6397,7 @@ func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlreadyExists.ProtoReflect.Descriptor instead.
 func (*AlreadyExists) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AlreadyExists) GetWhat() string {
@@ -5869,7 +6417,7 @@ type WrongCluster struct {
 
 func (x *WrongCluster) Reset() {
 	*x = WrongCluster{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5881,7 +6429,7 @@ func (x *WrongCluster) String() string {
 func (*WrongCluster) ProtoMessage() {}
 
 func (x *WrongCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5894,7 +6442,7 @@ func (x *WrongCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongCluster.ProtoReflect.Descriptor instead.
 func (*WrongCluster) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *WrongCluster) GetExpected() []byte {
@@ -5922,7 +6470,7 @@ type ReplicaEntry struct {
 
 func (x *ReplicaEntry) Reset() {
 	*x = ReplicaEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
+	mi := &file_trilith_v1_kv_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5934,7 +6482,7 @@ func (x *ReplicaEntry) String() string {
 func (*ReplicaEntry) ProtoMessage() {}
 
 func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
+	mi := &file_trilith_v1_kv_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5947,7 +6495,7 @@ func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaEntry.ProtoReflect.Descriptor instead.
 func (*ReplicaEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ReplicaEntry) GetReplica() uint64 {
@@ -5986,7 +6534,7 @@ type PartitionEntry struct {
 
 func (x *PartitionEntry) Reset() {
 	*x = PartitionEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[70]
+	mi := &file_trilith_v1_kv_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5998,7 +6546,7 @@ func (x *PartitionEntry) String() string {
 func (*PartitionEntry) ProtoMessage() {}
 
 func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[70]
+	mi := &file_trilith_v1_kv_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6011,7 +6559,7 @@ func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionEntry.ProtoReflect.Descriptor instead.
 func (*PartitionEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{70}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *PartitionEntry) GetPartition() uint64 {
@@ -6080,19 +6628,21 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\tunwatched\x18\x06 \x01(\bR\tunwatched\x12!\n" +
 	"\fbackup_after\x18\a \x01(\x04R\vbackupAfter\x12\x1b\n" +
 	"\tmax_bytes\x18\b \x01(\x04R\bmaxBytes\x12\x19\n" +
-	"\bmax_rate\x18\t \x01(\rR\amaxRate\"\xd6\x02\n" +
+	"\bmax_rate\x18\t \x01(\rR\amaxRate\"\xaa\x03\n" +
 	"\fTableOptions\x12)\n" +
 	"\x0edefault_ttl_ms\x18\x01 \x01(\x04H\x00R\fdefaultTtlMs\x88\x01\x01\x125\n" +
 	"\ahistory\x18\x02 \x01(\v2\x1b.trilith.v1.HistorySettingsR\ahistory\x121\n" +
 	"\x06values\x18\x03 \x01(\v2\x19.trilith.v1.ValueSettingsR\x06values\x12,\n" +
 	"\x10touch_on_read_ms\x18\x04 \x01(\x04H\x01R\rtouchOnReadMs\x88\x01\x01\x12 \n" +
 	"\tmax_bytes\x18\x05 \x01(\x04H\x02R\bmaxBytes\x88\x01\x01\x12\x1e\n" +
-	"\bmax_rate\x18\x06 \x01(\rH\x03R\amaxRate\x88\x01\x01B\x11\n" +
+	"\bmax_rate\x18\x06 \x01(\rH\x03R\amaxRate\x88\x01\x01\x12A\n" +
+	"\ftransactions\x18\a \x01(\x0e2\x18.trilith.v1.TransactionsH\x04R\ftransactions\x88\x01\x01B\x11\n" +
 	"\x0f_default_ttl_msB\x13\n" +
 	"\x11_touch_on_read_msB\f\n" +
 	"\n" +
 	"_max_bytesB\v\n" +
-	"\t_max_rate\"\x93\x01\n" +
+	"\t_max_rateB\x0f\n" +
+	"\r_transactions\"\x93\x01\n" +
 	"\rValueSettings\x12D\n" +
 	"\n" +
 	"constraint\x18\x01 \x01(\x0e2$.trilith.v1.ValueSettings.ConstraintR\n" +
@@ -6139,7 +6689,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x05paths\x18\x05 \x03(\tR\x05paths\x12\x19\n" +
 	"\btouch_ms\x18\x06 \x01(\x04R\atouchMs\"3\n" +
 	"\vGetResponse\x12$\n" +
-	"\x04item\x18\x01 \x01(\v2\x10.trilith.v1.ItemR\x04item\"\xe4\x01\n" +
+	"\x04item\x18\x01 \x01(\v2\x10.trilith.v1.ItemR\x04item\"\xfd\x01\n" +
 	"\x05Retry\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\fR\x06client\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x123\n" +
@@ -6148,7 +6698,8 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x06age_ms\x18\x05 \x01(\x04R\x05ageMs\x12\x1f\n" +
 	"\vbatch_index\x18\x06 \x01(\rR\n" +
 	"batchIndex\x12 \n" +
-	"\vfingerprint\x18\a \x01(\aR\vfingerprint\"a\n" +
+	"\vfingerprint\x18\a \x01(\aR\vfingerprint\x12\x17\n" +
+	"\aof_node\x18\b \x01(\bR\x06ofNode\"a\n" +
 	"\tCondition\x12\x18\n" +
 	"\x06absent\x18\x01 \x01(\bH\x00R\x06absent\x12\x18\n" +
 	"\x06exists\x18\x02 \x01(\bH\x00R\x06exists\x12\x1a\n" +
@@ -6253,7 +6804,48 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\ffirst_bucket\x18\x02 \x01(\rR\vfirstBucket\x12\x1f\n" +
 	"\vlast_bucket\x18\x03 \x01(\rR\n" +
 	"lastBucket\"\x0f\n" +
-	"\rClearResponse\"\xce\x03\n" +
+	"\rClearResponse\"\xaf\x03\n" +
+	"\x0eExecuteRequest\x12\x14\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x123\n" +
+	"\bcommands\x18\x02 \x03(\v2\x17.trilith.v1.CommandLineR\bcommands\x12\x16\n" +
+	"\x06atomic\x18\x03 \x01(\bR\x06atomic\x120\n" +
+	"\awatched\x18\x04 \x03(\v2\x16.trilith.v1.WatchedKeyR\awatched\x12\x14\n" +
+	"\x05resp3\x18\x05 \x01(\bR\x05resp3\x12'\n" +
+	"\x05retry\x18\x06 \x01(\v2\x11.trilith.v1.RetryR\x05retry\x12\x1f\n" +
+	"\vreply_bytes\x18\a \x01(\x04R\n" +
+	"replyBytes\x12!\n" +
+	"\fmust_advance\x18\b \x01(\bR\vmustAdvance\x12\x19\n" +
+	"\bblock_ms\x18\t \x01(\x04R\ablockMs\x12(\n" +
+	"\x10blocked_since_ms\x18\n" +
+	" \x01(\x04R\x0eblockedSinceMs\x12@\n" +
+	"\venvironment\x18\v \x01(\v2\x1e.trilith.v1.ExecuteEnvironmentR\venvironment\"#\n" +
+	"\vCommandLine\x12\x14\n" +
+	"\x05words\x18\x01 \x03(\fR\x05words\"T\n" +
+	"\n" +
+	"WatchedKey\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\"\xe8\x02\n" +
+	"\x12ExecuteEnvironment\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x16\n" +
+	"\x06writes\x18\x02 \x01(\bR\x06writes\x12\x19\n" +
+	"\bmay_grow\x18\x03 \x01(\bR\amayGrow\x12\x19\n" +
+	"\bany_keys\x18\x04 \x01(\bR\aanyKeys\x12$\n" +
+	"\x0edefault_ttl_ms\x18\x05 \x01(\x04R\fdefaultTtlMs\x12\x19\n" +
+	"\btouch_ms\x18\x06 \x01(\x04R\atouchMs\x12\"\n" +
+	"\rmax_key_bytes\x18\a \x01(\x04R\vmaxKeyBytes\x12&\n" +
+	"\x0fmax_value_bytes\x18\b \x01(\x04R\rmaxValueBytes\x12\x19\n" +
+	"\bno_space\x18\t \x01(\tR\anoSpace\x12\x12\n" +
+	"\x04user\x18\n" +
+	" \x01(\tR\x04user\x12\x1a\n" +
+	"\breadable\x18\v \x03(\fR\breadable\x12\x1a\n" +
+	"\bwritable\x18\f \x03(\fR\bwritable\"\xc8\x01\n" +
+	"\x0fExecuteResponse\x12\x18\n" +
+	"\areplies\x18\x01 \x03(\fR\areplies\x12\x18\n" +
+	"\aaborted\x18\x02 \x01(\fR\aaborted\x121\n" +
+	"\ablocked\x18\x03 \x01(\v2\x17.trilith.v1.CommandLineR\ablocked\x120\n" +
+	"\awatched\x18\x04 \x03(\v2\x16.trilith.v1.WatchedKeyR\awatched\x12\x1c\n" +
+	"\tpublished\x18\x05 \x03(\fR\tpublished\"\x86\x04\n" +
 	"\tOperation\x12*\n" +
 	"\x03get\x18\x01 \x01(\v2\x16.trilith.v1.GetRequestH\x00R\x03get\x12*\n" +
 	"\x03put\x18\x02 \x01(\v2\x16.trilith.v1.PutRequestH\x00R\x03put\x123\n" +
@@ -6263,8 +6855,10 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x03txn\x18\x06 \x01(\v2\x16.trilith.v1.TxnRequestH\x00R\x03txn\x123\n" +
 	"\x06modify\x18\a \x01(\v2\x19.trilith.v1.ModifyRequestH\x00R\x06modify\x12-\n" +
 	"\x04copy\x18\b \x01(\v2\x17.trilith.v1.CopyRequestH\x00R\x04copy\x120\n" +
-	"\x05clear\x18\t \x01(\v2\x18.trilith.v1.ClearRequestH\x00R\x05clearB\v\n" +
-	"\toperation\"\x82\x04\n" +
+	"\x05clear\x18\t \x01(\v2\x18.trilith.v1.ClearRequestH\x00R\x05clear\x126\n" +
+	"\aexecute\x18\n" +
+	" \x01(\v2\x1a.trilith.v1.ExecuteRequestH\x00R\aexecuteB\v\n" +
+	"\toperation\"\xbb\x04\n" +
 	"\x06Result\x12+\n" +
 	"\x03get\x18\x01 \x01(\v2\x17.trilith.v1.GetResponseH\x00R\x03get\x12+\n" +
 	"\x03put\x18\x02 \x01(\v2\x17.trilith.v1.PutResponseH\x00R\x03put\x124\n" +
@@ -6276,7 +6870,8 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x06modify\x18\b \x01(\v2\x1a.trilith.v1.ModifyResponseH\x00R\x06modify\x12.\n" +
 	"\x04copy\x18\t \x01(\v2\x18.trilith.v1.CopyResponseH\x00R\x04copy\x121\n" +
 	"\x05clear\x18\n" +
-	" \x01(\v2\x19.trilith.v1.ClearResponseH\x00R\x05clearB\b\n" +
+	" \x01(\v2\x19.trilith.v1.ClearResponseH\x00R\x05clear\x127\n" +
+	"\aexecute\x18\v \x01(\v2\x1b.trilith.v1.ExecuteResponseH\x00R\aexecuteB\b\n" +
 	"\x06result\"\x9c\x01\n" +
 	"\fBatchRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x125\n" +
@@ -6295,15 +6890,14 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x0eversion_equals\x18\x04 \x01(\x04H\x00R\rversionEquals\x12%\n" +
 	"\rversion_below\x18\x05 \x01(\x04H\x00R\fversionBelow\x12#\n" +
 	"\fvalue_equals\x18\x06 \x01(\fH\x00R\vvalueEqualsB\x06\n" +
-	"\x04that\"\x8c\x02\n" +
+	"\x04that\"\xdc\x01\n" +
 	"\n" +
 	"TxnRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12/\n" +
 	"\bcompares\x18\x02 \x03(\v2\x13.trilith.v1.CompareR\bcompares\x12)\n" +
 	"\x04then\x18\x03 \x03(\v2\x15.trilith.v1.OperationR\x04then\x123\n" +
 	"\totherwise\x18\x04 \x03(\v2\x15.trilith.v1.OperationR\totherwise\x12'\n" +
-	"\x05retry\x18\x05 \x01(\v2\x11.trilith.v1.RetryR\x05retry\x12.\n" +
-	"\x13continue_on_failure\x18\x06 \x01(\bR\x11continueOnFailure\"Y\n" +
+	"\x05retry\x18\x05 \x01(\v2\x11.trilith.v1.RetryR\x05retry\"Y\n" +
 	"\vTxnResponse\x12\x1c\n" +
 	"\tsucceeded\x18\x01 \x01(\bR\tsucceeded\x12,\n" +
 	"\aresults\x18\x02 \x03(\v2\x12.trilith.v1.ResultR\aresults\"\xad\x02\n" +
@@ -6481,10 +7075,10 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\tCompacted\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x1c\n" +
 	"\trequested\x18\x02 \x01(\x04R\trequested\x12\x16\n" +
-	"\x06oldest\x18\x03 \x01(\x04R\x06oldest\"\xa1\x02\n" +
+	"\x06oldest\x18\x03 \x01(\x04R\x06oldest\"\xb1\x02\n" +
 	"\n" +
 	"Unsuitable\x12,\n" +
-	"\x03why\x18\x01 \x01(\x0e2\x1a.trilith.v1.Unsuitable.WhyR\x03why\"\xe4\x01\n" +
+	"\x03why\x18\x01 \x01(\x0e2\x1a.trilith.v1.Unsuitable.WhyR\x03why\"\xf4\x01\n" +
 	"\x03Why\x12\x0f\n" +
 	"\vUNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eNOT_AN_INTEGER\x10\x01\x12\x10\n" +
@@ -6500,7 +7094,9 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\bTOO_DEEP\x10\n" +
 	"\x12\x11\n" +
 	"\rTOO_MUCH_WORK\x10\v\x12\x17\n" +
-	"\x13VIOLATES_CONSTRAINT\x10\f\"q\n" +
+	"\x13VIOLATES_CONSTRAINT\x10\f\x12\x0e\n" +
+	"\n" +
+	"WRONG_TYPE\x10\r\"q\n" +
 	"\tNotLeader\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x1f\n" +
 	"\vleader_node\x18\x02 \x01(\fR\n" +
@@ -6518,9 +7114,10 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x06actual\x18\x03 \x01(\x04R\x06actual\"0\n" +
 	"\n" +
 	"RetryAfter\x12\"\n" +
-	"\fmilliseconds\x18\x01 \x01(\x04R\fmilliseconds\"\"\n" +
+	"\fmilliseconds\x18\x01 \x01(\x04R\fmilliseconds\"=\n" +
 	"\x0eOutcomeUnknown\x12\x10\n" +
-	"\x03why\x18\x01 \x01(\tR\x03why\"\v\n" +
+	"\x03why\x18\x01 \x01(\tR\x03why\x12\x19\n" +
+	"\bis_final\x18\x02 \x01(\bR\aisFinal\"\v\n" +
 	"\tCrossSlot\"$\n" +
 	"\fUnknownTable\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\"\x1d\n" +
@@ -6543,18 +7140,28 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"lastBucket\x12\x14\n" +
 	"\x05epoch\x18\x05 \x01(\x04R\x05epoch\x124\n" +
 	"\breplicas\x18\x06 \x03(\v2\x18.trilith.v1.ReplicaEntryR\breplicas\x12\x16\n" +
-	"\x06leader\x18\a \x01(\fR\x06leader*<\n" +
+	"\x06leader\x18\a \x01(\fR\x06leader**\n" +
+	"\fTransactions\x12\f\n" +
+	"\bONE_SLOT\x10\x00\x12\f\n" +
+	"\bANY_KEYS\x10\x01*<\n" +
 	"\tIndexType\x12\n" +
 	"\n" +
 	"\x06STRING\x10\x00\x12\n" +
 	"\n" +
 	"\x06NUMBER\x10\x01\x12\b\n" +
 	"\x04BOOL\x10\x02\x12\r\n" +
-	"\tTIMESTAMP\x10\x03*,\n" +
+	"\tTIMESTAMP\x10\x03*e\n" +
 	"\vContentKind\x12\t\n" +
 	"\x05BYTES\x10\x00\x12\b\n" +
 	"\x04TEXT\x10\x01\x12\b\n" +
-	"\x04JSON\x10\x02*%\n" +
+	"\x04JSON\x10\x02\x12\b\n" +
+	"\x04HASH\x10\x03\x12\b\n" +
+	"\x04LIST\x10\x04\x12\a\n" +
+	"\x03SET\x10\x05\x12\x0e\n" +
+	"\n" +
+	"SORTED_SET\x10\x06\x12\n" +
+	"\n" +
+	"\x06STREAM\x10\a*%\n" +
 	"\vReplicaRole\x12\t\n" +
 	"\x05VOTER\x10\x00\x12\v\n" +
 	"\aLEARNER\x10\x01b\x06proto3"
@@ -6571,189 +7178,204 @@ func file_trilith_v1_kv_proto_rawDescGZIP() []byte {
 	return file_trilith_v1_kv_proto_rawDescData
 }
 
-var file_trilith_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
+var file_trilith_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
 var file_trilith_v1_kv_proto_goTypes = []any{
-	(IndexType)(0),                // 0: trilith.v1.IndexType
-	(ContentKind)(0),              // 1: trilith.v1.ContentKind
-	(ReplicaRole)(0),              // 2: trilith.v1.ReplicaRole
-	(ValueSettings_Constraint)(0), // 3: trilith.v1.ValueSettings.Constraint
-	(HistorySettings_Keep)(0),     // 4: trilith.v1.HistorySettings.Keep
-	(Renew_Only)(0),               // 5: trilith.v1.Renew.Only
-	(Event_Kind)(0),               // 6: trilith.v1.Event.Kind
-	(Unsuitable_Why)(0),           // 7: trilith.v1.Unsuitable.Why
-	(*TableSettings)(nil),         // 8: trilith.v1.TableSettings
-	(*TableOptions)(nil),          // 9: trilith.v1.TableOptions
-	(*ValueSettings)(nil),         // 10: trilith.v1.ValueSettings
-	(*IndexSettings)(nil),         // 11: trilith.v1.IndexSettings
-	(*HistorySettings)(nil),       // 12: trilith.v1.HistorySettings
-	(*Item)(nil),                  // 13: trilith.v1.Item
-	(*GetRequest)(nil),            // 14: trilith.v1.GetRequest
-	(*GetResponse)(nil),           // 15: trilith.v1.GetResponse
-	(*Retry)(nil),                 // 16: trilith.v1.Retry
-	(*Condition)(nil),             // 17: trilith.v1.Condition
-	(*PutRequest)(nil),            // 18: trilith.v1.PutRequest
-	(*PutResponse)(nil),           // 19: trilith.v1.PutResponse
-	(*DeleteRequest)(nil),         // 20: trilith.v1.DeleteRequest
-	(*DeleteResponse)(nil),        // 21: trilith.v1.DeleteResponse
-	(*ExistsRequest)(nil),         // 22: trilith.v1.ExistsRequest
-	(*ExistsResponse)(nil),        // 23: trilith.v1.ExistsResponse
-	(*Lifetime)(nil),              // 24: trilith.v1.Lifetime
-	(*ModifyRequest)(nil),         // 25: trilith.v1.ModifyRequest
-	(*Replace)(nil),               // 26: trilith.v1.Replace
-	(*Renew)(nil),                 // 27: trilith.v1.Renew
-	(*Overwrite)(nil),             // 28: trilith.v1.Overwrite
-	(*ModifyResponse)(nil),        // 29: trilith.v1.ModifyResponse
-	(*CopyRequest)(nil),           // 30: trilith.v1.CopyRequest
-	(*CopyResponse)(nil),          // 31: trilith.v1.CopyResponse
-	(*ClearRequest)(nil),          // 32: trilith.v1.ClearRequest
-	(*ClearResponse)(nil),         // 33: trilith.v1.ClearResponse
-	(*Operation)(nil),             // 34: trilith.v1.Operation
-	(*Result)(nil),                // 35: trilith.v1.Result
-	(*BatchRequest)(nil),          // 36: trilith.v1.BatchRequest
-	(*BatchResponse)(nil),         // 37: trilith.v1.BatchResponse
-	(*Compare)(nil),               // 38: trilith.v1.Compare
-	(*TxnRequest)(nil),            // 39: trilith.v1.TxnRequest
-	(*TxnResponse)(nil),           // 40: trilith.v1.TxnResponse
-	(*ScanRequest)(nil),           // 41: trilith.v1.ScanRequest
-	(*ScanResponse)(nil),          // 42: trilith.v1.ScanResponse
-	(*QueryRequest)(nil),          // 43: trilith.v1.QueryRequest
-	(*IndexValues)(nil),           // 44: trilith.v1.IndexValues
-	(*IndexRange)(nil),            // 45: trilith.v1.IndexRange
-	(*QueryResponse)(nil),         // 46: trilith.v1.QueryResponse
-	(*QueryPlan)(nil),             // 47: trilith.v1.QueryPlan
-	(*WatchRequest)(nil),          // 48: trilith.v1.WatchRequest
-	(*BeginWatch)(nil),            // 49: trilith.v1.BeginWatch
-	(*Interest)(nil),              // 50: trilith.v1.Interest
-	(*KeyRange)(nil),              // 51: trilith.v1.KeyRange
-	(*WatchResponse)(nil),         // 52: trilith.v1.WatchResponse
-	(*Event)(nil),                 // 53: trilith.v1.Event
-	(*StreamRequest)(nil),         // 54: trilith.v1.StreamRequest
-	(*StreamResponse)(nil),        // 55: trilith.v1.StreamResponse
-	(*Failure)(nil),               // 56: trilith.v1.Failure
-	(*ErrorDetail)(nil),           // 57: trilith.v1.ErrorDetail
-	(*ConditionNotMet)(nil),       // 58: trilith.v1.ConditionNotMet
-	(*SequenceReused)(nil),        // 59: trilith.v1.SequenceReused
-	(*UniqueViolation)(nil),       // 60: trilith.v1.UniqueViolation
-	(*IndexNotReady)(nil),         // 61: trilith.v1.IndexNotReady
-	(*UnknownIndex)(nil),          // 62: trilith.v1.UnknownIndex
-	(*SnapshotExpired)(nil),       // 63: trilith.v1.SnapshotExpired
-	(*BadToken)(nil),              // 64: trilith.v1.BadToken
-	(*Compacted)(nil),             // 65: trilith.v1.Compacted
-	(*Unsuitable)(nil),            // 66: trilith.v1.Unsuitable
-	(*NotLeader)(nil),             // 67: trilith.v1.NotLeader
-	(*WrongEpoch)(nil),            // 68: trilith.v1.WrongEpoch
-	(*OverLimit)(nil),             // 69: trilith.v1.OverLimit
-	(*RetryAfter)(nil),            // 70: trilith.v1.RetryAfter
-	(*OutcomeUnknown)(nil),        // 71: trilith.v1.OutcomeUnknown
-	(*CrossSlot)(nil),             // 72: trilith.v1.CrossSlot
-	(*UnknownTable)(nil),          // 73: trilith.v1.UnknownTable
-	(*BadCursor)(nil),             // 74: trilith.v1.BadCursor
-	(*AlreadyExists)(nil),         // 75: trilith.v1.AlreadyExists
-	(*WrongCluster)(nil),          // 76: trilith.v1.WrongCluster
-	(*ReplicaEntry)(nil),          // 77: trilith.v1.ReplicaEntry
-	(*PartitionEntry)(nil),        // 78: trilith.v1.PartitionEntry
+	(Transactions)(0),             // 0: trilith.v1.Transactions
+	(IndexType)(0),                // 1: trilith.v1.IndexType
+	(ContentKind)(0),              // 2: trilith.v1.ContentKind
+	(ReplicaRole)(0),              // 3: trilith.v1.ReplicaRole
+	(ValueSettings_Constraint)(0), // 4: trilith.v1.ValueSettings.Constraint
+	(HistorySettings_Keep)(0),     // 5: trilith.v1.HistorySettings.Keep
+	(Renew_Only)(0),               // 6: trilith.v1.Renew.Only
+	(Event_Kind)(0),               // 7: trilith.v1.Event.Kind
+	(Unsuitable_Why)(0),           // 8: trilith.v1.Unsuitable.Why
+	(*TableSettings)(nil),         // 9: trilith.v1.TableSettings
+	(*TableOptions)(nil),          // 10: trilith.v1.TableOptions
+	(*ValueSettings)(nil),         // 11: trilith.v1.ValueSettings
+	(*IndexSettings)(nil),         // 12: trilith.v1.IndexSettings
+	(*HistorySettings)(nil),       // 13: trilith.v1.HistorySettings
+	(*Item)(nil),                  // 14: trilith.v1.Item
+	(*GetRequest)(nil),            // 15: trilith.v1.GetRequest
+	(*GetResponse)(nil),           // 16: trilith.v1.GetResponse
+	(*Retry)(nil),                 // 17: trilith.v1.Retry
+	(*Condition)(nil),             // 18: trilith.v1.Condition
+	(*PutRequest)(nil),            // 19: trilith.v1.PutRequest
+	(*PutResponse)(nil),           // 20: trilith.v1.PutResponse
+	(*DeleteRequest)(nil),         // 21: trilith.v1.DeleteRequest
+	(*DeleteResponse)(nil),        // 22: trilith.v1.DeleteResponse
+	(*ExistsRequest)(nil),         // 23: trilith.v1.ExistsRequest
+	(*ExistsResponse)(nil),        // 24: trilith.v1.ExistsResponse
+	(*Lifetime)(nil),              // 25: trilith.v1.Lifetime
+	(*ModifyRequest)(nil),         // 26: trilith.v1.ModifyRequest
+	(*Replace)(nil),               // 27: trilith.v1.Replace
+	(*Renew)(nil),                 // 28: trilith.v1.Renew
+	(*Overwrite)(nil),             // 29: trilith.v1.Overwrite
+	(*ModifyResponse)(nil),        // 30: trilith.v1.ModifyResponse
+	(*CopyRequest)(nil),           // 31: trilith.v1.CopyRequest
+	(*CopyResponse)(nil),          // 32: trilith.v1.CopyResponse
+	(*ClearRequest)(nil),          // 33: trilith.v1.ClearRequest
+	(*ClearResponse)(nil),         // 34: trilith.v1.ClearResponse
+	(*ExecuteRequest)(nil),        // 35: trilith.v1.ExecuteRequest
+	(*CommandLine)(nil),           // 36: trilith.v1.CommandLine
+	(*WatchedKey)(nil),            // 37: trilith.v1.WatchedKey
+	(*ExecuteEnvironment)(nil),    // 38: trilith.v1.ExecuteEnvironment
+	(*ExecuteResponse)(nil),       // 39: trilith.v1.ExecuteResponse
+	(*Operation)(nil),             // 40: trilith.v1.Operation
+	(*Result)(nil),                // 41: trilith.v1.Result
+	(*BatchRequest)(nil),          // 42: trilith.v1.BatchRequest
+	(*BatchResponse)(nil),         // 43: trilith.v1.BatchResponse
+	(*Compare)(nil),               // 44: trilith.v1.Compare
+	(*TxnRequest)(nil),            // 45: trilith.v1.TxnRequest
+	(*TxnResponse)(nil),           // 46: trilith.v1.TxnResponse
+	(*ScanRequest)(nil),           // 47: trilith.v1.ScanRequest
+	(*ScanResponse)(nil),          // 48: trilith.v1.ScanResponse
+	(*QueryRequest)(nil),          // 49: trilith.v1.QueryRequest
+	(*IndexValues)(nil),           // 50: trilith.v1.IndexValues
+	(*IndexRange)(nil),            // 51: trilith.v1.IndexRange
+	(*QueryResponse)(nil),         // 52: trilith.v1.QueryResponse
+	(*QueryPlan)(nil),             // 53: trilith.v1.QueryPlan
+	(*WatchRequest)(nil),          // 54: trilith.v1.WatchRequest
+	(*BeginWatch)(nil),            // 55: trilith.v1.BeginWatch
+	(*Interest)(nil),              // 56: trilith.v1.Interest
+	(*KeyRange)(nil),              // 57: trilith.v1.KeyRange
+	(*WatchResponse)(nil),         // 58: trilith.v1.WatchResponse
+	(*Event)(nil),                 // 59: trilith.v1.Event
+	(*StreamRequest)(nil),         // 60: trilith.v1.StreamRequest
+	(*StreamResponse)(nil),        // 61: trilith.v1.StreamResponse
+	(*Failure)(nil),               // 62: trilith.v1.Failure
+	(*ErrorDetail)(nil),           // 63: trilith.v1.ErrorDetail
+	(*ConditionNotMet)(nil),       // 64: trilith.v1.ConditionNotMet
+	(*SequenceReused)(nil),        // 65: trilith.v1.SequenceReused
+	(*UniqueViolation)(nil),       // 66: trilith.v1.UniqueViolation
+	(*IndexNotReady)(nil),         // 67: trilith.v1.IndexNotReady
+	(*UnknownIndex)(nil),          // 68: trilith.v1.UnknownIndex
+	(*SnapshotExpired)(nil),       // 69: trilith.v1.SnapshotExpired
+	(*BadToken)(nil),              // 70: trilith.v1.BadToken
+	(*Compacted)(nil),             // 71: trilith.v1.Compacted
+	(*Unsuitable)(nil),            // 72: trilith.v1.Unsuitable
+	(*NotLeader)(nil),             // 73: trilith.v1.NotLeader
+	(*WrongEpoch)(nil),            // 74: trilith.v1.WrongEpoch
+	(*OverLimit)(nil),             // 75: trilith.v1.OverLimit
+	(*RetryAfter)(nil),            // 76: trilith.v1.RetryAfter
+	(*OutcomeUnknown)(nil),        // 77: trilith.v1.OutcomeUnknown
+	(*CrossSlot)(nil),             // 78: trilith.v1.CrossSlot
+	(*UnknownTable)(nil),          // 79: trilith.v1.UnknownTable
+	(*BadCursor)(nil),             // 80: trilith.v1.BadCursor
+	(*AlreadyExists)(nil),         // 81: trilith.v1.AlreadyExists
+	(*WrongCluster)(nil),          // 82: trilith.v1.WrongCluster
+	(*ReplicaEntry)(nil),          // 83: trilith.v1.ReplicaEntry
+	(*PartitionEntry)(nil),        // 84: trilith.v1.PartitionEntry
 }
 var file_trilith_v1_kv_proto_depIdxs = []int32{
-	12, // 0: trilith.v1.TableSettings.history:type_name -> trilith.v1.HistorySettings
-	11, // 1: trilith.v1.TableSettings.indexes:type_name -> trilith.v1.IndexSettings
-	10, // 2: trilith.v1.TableSettings.values:type_name -> trilith.v1.ValueSettings
-	12, // 3: trilith.v1.TableOptions.history:type_name -> trilith.v1.HistorySettings
-	10, // 4: trilith.v1.TableOptions.values:type_name -> trilith.v1.ValueSettings
-	3,  // 5: trilith.v1.ValueSettings.constraint:type_name -> trilith.v1.ValueSettings.Constraint
-	0,  // 6: trilith.v1.IndexSettings.type:type_name -> trilith.v1.IndexType
-	4,  // 7: trilith.v1.HistorySettings.keep:type_name -> trilith.v1.HistorySettings.Keep
-	1,  // 8: trilith.v1.Item.content:type_name -> trilith.v1.ContentKind
-	13, // 9: trilith.v1.GetResponse.item:type_name -> trilith.v1.Item
-	17, // 10: trilith.v1.PutRequest.condition:type_name -> trilith.v1.Condition
-	1,  // 11: trilith.v1.PutRequest.content:type_name -> trilith.v1.ContentKind
-	16, // 12: trilith.v1.PutRequest.retry:type_name -> trilith.v1.Retry
-	17, // 13: trilith.v1.DeleteRequest.condition:type_name -> trilith.v1.Condition
-	16, // 14: trilith.v1.DeleteRequest.retry:type_name -> trilith.v1.Retry
-	26, // 15: trilith.v1.ModifyRequest.replace:type_name -> trilith.v1.Replace
-	27, // 16: trilith.v1.ModifyRequest.renew:type_name -> trilith.v1.Renew
-	28, // 17: trilith.v1.ModifyRequest.overwrite:type_name -> trilith.v1.Overwrite
-	16, // 18: trilith.v1.ModifyRequest.retry:type_name -> trilith.v1.Retry
-	17, // 19: trilith.v1.ModifyRequest.condition:type_name -> trilith.v1.Condition
-	1,  // 20: trilith.v1.Replace.content:type_name -> trilith.v1.ContentKind
-	17, // 21: trilith.v1.Replace.condition:type_name -> trilith.v1.Condition
-	24, // 22: trilith.v1.Replace.lifetime:type_name -> trilith.v1.Lifetime
-	24, // 23: trilith.v1.Renew.lifetime:type_name -> trilith.v1.Lifetime
-	5,  // 24: trilith.v1.Renew.only:type_name -> trilith.v1.Renew.Only
-	13, // 25: trilith.v1.ModifyResponse.before:type_name -> trilith.v1.Item
-	16, // 26: trilith.v1.CopyRequest.retry:type_name -> trilith.v1.Retry
-	14, // 27: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
-	18, // 28: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
-	20, // 29: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
-	22, // 30: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
-	36, // 31: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
-	39, // 32: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
-	25, // 33: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
-	30, // 34: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
-	32, // 35: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
-	15, // 36: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
-	19, // 37: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
-	21, // 38: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
-	23, // 39: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
-	37, // 40: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
-	40, // 41: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
-	56, // 42: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
-	29, // 43: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
-	31, // 44: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
-	33, // 45: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
-	34, // 46: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
-	16, // 47: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
-	35, // 48: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
-	38, // 49: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
-	34, // 50: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
-	34, // 51: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
-	16, // 52: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
-	35, // 53: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
-	13, // 54: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
-	44, // 55: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
-	45, // 56: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
-	13, // 57: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
-	47, // 58: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
-	11, // 59: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
-	49, // 60: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
-	50, // 61: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
-	50, // 62: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
-	51, // 63: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
-	53, // 64: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
-	6,  // 65: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
-	13, // 66: trilith.v1.Event.item:type_name -> trilith.v1.Item
-	13, // 67: trilith.v1.Event.before:type_name -> trilith.v1.Item
-	34, // 68: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
-	35, // 69: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
-	57, // 70: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
-	67, // 71: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
-	68, // 72: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
-	69, // 73: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
-	70, // 74: trilith.v1.ErrorDetail.retry_after:type_name -> trilith.v1.RetryAfter
-	71, // 75: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
-	72, // 76: trilith.v1.ErrorDetail.cross_slot:type_name -> trilith.v1.CrossSlot
-	73, // 77: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
-	74, // 78: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
-	75, // 79: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
-	76, // 80: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
-	66, // 81: trilith.v1.ErrorDetail.unsuitable:type_name -> trilith.v1.Unsuitable
-	65, // 82: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
-	64, // 83: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
-	60, // 84: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
-	61, // 85: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
-	62, // 86: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
-	63, // 87: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
-	59, // 88: trilith.v1.ErrorDetail.sequence_reused:type_name -> trilith.v1.SequenceReused
-	58, // 89: trilith.v1.ErrorDetail.condition_not_met:type_name -> trilith.v1.ConditionNotMet
-	7,  // 90: trilith.v1.Unsuitable.why:type_name -> trilith.v1.Unsuitable.Why
-	78, // 91: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
-	2,  // 92: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
-	77, // 93: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
-	94, // [94:94] is the sub-list for method output_type
-	94, // [94:94] is the sub-list for method input_type
-	94, // [94:94] is the sub-list for extension type_name
-	94, // [94:94] is the sub-list for extension extendee
-	0,  // [0:94] is the sub-list for field type_name
+	13,  // 0: trilith.v1.TableSettings.history:type_name -> trilith.v1.HistorySettings
+	12,  // 1: trilith.v1.TableSettings.indexes:type_name -> trilith.v1.IndexSettings
+	11,  // 2: trilith.v1.TableSettings.values:type_name -> trilith.v1.ValueSettings
+	13,  // 3: trilith.v1.TableOptions.history:type_name -> trilith.v1.HistorySettings
+	11,  // 4: trilith.v1.TableOptions.values:type_name -> trilith.v1.ValueSettings
+	0,   // 5: trilith.v1.TableOptions.transactions:type_name -> trilith.v1.Transactions
+	4,   // 6: trilith.v1.ValueSettings.constraint:type_name -> trilith.v1.ValueSettings.Constraint
+	1,   // 7: trilith.v1.IndexSettings.type:type_name -> trilith.v1.IndexType
+	5,   // 8: trilith.v1.HistorySettings.keep:type_name -> trilith.v1.HistorySettings.Keep
+	2,   // 9: trilith.v1.Item.content:type_name -> trilith.v1.ContentKind
+	14,  // 10: trilith.v1.GetResponse.item:type_name -> trilith.v1.Item
+	18,  // 11: trilith.v1.PutRequest.condition:type_name -> trilith.v1.Condition
+	2,   // 12: trilith.v1.PutRequest.content:type_name -> trilith.v1.ContentKind
+	17,  // 13: trilith.v1.PutRequest.retry:type_name -> trilith.v1.Retry
+	18,  // 14: trilith.v1.DeleteRequest.condition:type_name -> trilith.v1.Condition
+	17,  // 15: trilith.v1.DeleteRequest.retry:type_name -> trilith.v1.Retry
+	27,  // 16: trilith.v1.ModifyRequest.replace:type_name -> trilith.v1.Replace
+	28,  // 17: trilith.v1.ModifyRequest.renew:type_name -> trilith.v1.Renew
+	29,  // 18: trilith.v1.ModifyRequest.overwrite:type_name -> trilith.v1.Overwrite
+	17,  // 19: trilith.v1.ModifyRequest.retry:type_name -> trilith.v1.Retry
+	18,  // 20: trilith.v1.ModifyRequest.condition:type_name -> trilith.v1.Condition
+	2,   // 21: trilith.v1.Replace.content:type_name -> trilith.v1.ContentKind
+	18,  // 22: trilith.v1.Replace.condition:type_name -> trilith.v1.Condition
+	25,  // 23: trilith.v1.Replace.lifetime:type_name -> trilith.v1.Lifetime
+	25,  // 24: trilith.v1.Renew.lifetime:type_name -> trilith.v1.Lifetime
+	6,   // 25: trilith.v1.Renew.only:type_name -> trilith.v1.Renew.Only
+	14,  // 26: trilith.v1.ModifyResponse.before:type_name -> trilith.v1.Item
+	17,  // 27: trilith.v1.CopyRequest.retry:type_name -> trilith.v1.Retry
+	36,  // 28: trilith.v1.ExecuteRequest.commands:type_name -> trilith.v1.CommandLine
+	37,  // 29: trilith.v1.ExecuteRequest.watched:type_name -> trilith.v1.WatchedKey
+	17,  // 30: trilith.v1.ExecuteRequest.retry:type_name -> trilith.v1.Retry
+	38,  // 31: trilith.v1.ExecuteRequest.environment:type_name -> trilith.v1.ExecuteEnvironment
+	36,  // 32: trilith.v1.ExecuteResponse.blocked:type_name -> trilith.v1.CommandLine
+	37,  // 33: trilith.v1.ExecuteResponse.watched:type_name -> trilith.v1.WatchedKey
+	15,  // 34: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
+	19,  // 35: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
+	21,  // 36: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
+	23,  // 37: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
+	42,  // 38: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
+	45,  // 39: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
+	26,  // 40: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
+	31,  // 41: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
+	33,  // 42: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
+	35,  // 43: trilith.v1.Operation.execute:type_name -> trilith.v1.ExecuteRequest
+	16,  // 44: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
+	20,  // 45: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
+	22,  // 46: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
+	24,  // 47: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
+	43,  // 48: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
+	46,  // 49: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
+	62,  // 50: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
+	30,  // 51: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
+	32,  // 52: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
+	34,  // 53: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
+	39,  // 54: trilith.v1.Result.execute:type_name -> trilith.v1.ExecuteResponse
+	40,  // 55: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
+	17,  // 56: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
+	41,  // 57: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
+	44,  // 58: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
+	40,  // 59: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
+	40,  // 60: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
+	17,  // 61: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
+	41,  // 62: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
+	14,  // 63: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
+	50,  // 64: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
+	51,  // 65: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
+	14,  // 66: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
+	53,  // 67: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
+	12,  // 68: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
+	55,  // 69: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
+	56,  // 70: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
+	56,  // 71: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
+	57,  // 72: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
+	59,  // 73: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
+	7,   // 74: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
+	14,  // 75: trilith.v1.Event.item:type_name -> trilith.v1.Item
+	14,  // 76: trilith.v1.Event.before:type_name -> trilith.v1.Item
+	40,  // 77: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
+	41,  // 78: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
+	63,  // 79: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
+	73,  // 80: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
+	74,  // 81: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
+	75,  // 82: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
+	76,  // 83: trilith.v1.ErrorDetail.retry_after:type_name -> trilith.v1.RetryAfter
+	77,  // 84: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
+	78,  // 85: trilith.v1.ErrorDetail.cross_slot:type_name -> trilith.v1.CrossSlot
+	79,  // 86: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
+	80,  // 87: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
+	81,  // 88: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
+	82,  // 89: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
+	72,  // 90: trilith.v1.ErrorDetail.unsuitable:type_name -> trilith.v1.Unsuitable
+	71,  // 91: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
+	70,  // 92: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
+	66,  // 93: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
+	67,  // 94: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
+	68,  // 95: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
+	69,  // 96: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
+	65,  // 97: trilith.v1.ErrorDetail.sequence_reused:type_name -> trilith.v1.SequenceReused
+	64,  // 98: trilith.v1.ErrorDetail.condition_not_met:type_name -> trilith.v1.ConditionNotMet
+	8,   // 99: trilith.v1.Unsuitable.why:type_name -> trilith.v1.Unsuitable.Why
+	84,  // 100: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
+	3,   // 101: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
+	83,  // 102: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
+	103, // [103:103] is the sub-list for method output_type
+	103, // [103:103] is the sub-list for method input_type
+	103, // [103:103] is the sub-list for extension type_name
+	103, // [103:103] is the sub-list for extension extendee
+	0,   // [0:103] is the sub-list for field type_name
 }
 
 func init() { file_trilith_v1_kv_proto_init() }
@@ -6785,7 +7407,7 @@ func file_trilith_v1_kv_proto_init() {
 		(*ModifyRequest_MergePatch)(nil),
 		(*ModifyRequest_JsonPatch)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[26].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[31].OneofWrappers = []any{
 		(*Operation_Get)(nil),
 		(*Operation_Put)(nil),
 		(*Operation_Delete)(nil),
@@ -6795,8 +7417,9 @@ func file_trilith_v1_kv_proto_init() {
 		(*Operation_Modify)(nil),
 		(*Operation_Copy)(nil),
 		(*Operation_Clear)(nil),
+		(*Operation_Execute)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[27].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[32].OneofWrappers = []any{
 		(*Result_Get)(nil),
 		(*Result_Put)(nil),
 		(*Result_Delete)(nil),
@@ -6807,33 +7430,34 @@ func file_trilith_v1_kv_proto_init() {
 		(*Result_Modify)(nil),
 		(*Result_Copy)(nil),
 		(*Result_Clear)(nil),
+		(*Result_Execute)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[30].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[35].OneofWrappers = []any{
 		(*Compare_Absent)(nil),
 		(*Compare_Exists)(nil),
 		(*Compare_VersionEquals)(nil),
 		(*Compare_VersionBelow)(nil),
 		(*Compare_ValueEquals)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[35].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[40].OneofWrappers = []any{
 		(*QueryRequest_Equals)(nil),
 		(*QueryRequest_In)(nil),
 		(*QueryRequest_Prefix)(nil),
 		(*QueryRequest_Range)(nil),
 		(*QueryRequest_Missing)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[37].OneofWrappers = []any{}
-	file_trilith_v1_kv_proto_msgTypes[40].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[42].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[45].OneofWrappers = []any{
 		(*WatchRequest_Begin)(nil),
 		(*WatchRequest_Add)(nil),
 		(*WatchRequest_Remove)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[42].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[47].OneofWrappers = []any{
 		(*Interest_Key)(nil),
 		(*Interest_Prefix)(nil),
 		(*Interest_Range)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[49].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[54].OneofWrappers = []any{
 		(*ErrorDetail_NotLeader)(nil),
 		(*ErrorDetail_WrongEpoch)(nil),
 		(*ErrorDetail_OverLimit)(nil),
@@ -6854,14 +7478,14 @@ func file_trilith_v1_kv_proto_init() {
 		(*ErrorDetail_SequenceReused)(nil),
 		(*ErrorDetail_ConditionNotMet)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[55].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[60].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trilith_v1_kv_proto_rawDesc), len(file_trilith_v1_kv_proto_rawDesc)),
-			NumEnums:      8,
-			NumMessages:   71,
+			NumEnums:      9,
+			NumMessages:   76,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

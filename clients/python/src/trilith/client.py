@@ -130,9 +130,10 @@ class Table:
     ) -> BatchResult:
         """Runs many operations in few requests.
 
-        With `atomic`, all keys must be in one slot. If a condition does not hold, nothing is written
-        and the result is false. Otherwise the operations are independent, and the list may have any
-        length. If some fail, the first error is raised. With `return_exceptions`, errors are results.
+        With `atomic`, all keys must be in one slot, unless the table allows any keys. If a condition
+        does not hold, nothing is written and the result is false. Otherwise the operations are
+        independent, and the list may have any length. If some fail, the first error is raised. With
+        `return_exceptions`, errors are results.
         """
         run = _lists.atomic_batch if atomic else _lists.batch
         result = self._io.run(run(self._io.core, self.name, operations, self._deadline))
@@ -141,9 +142,9 @@ class Table:
     def txn(self, when: Conditions, then: Operations = (), otherwise: Operations = ()) -> TxnResult:
         """Runs `then` if all conditions hold, else `otherwise`, atomically.
 
-        All keys must be in one slot. A condition is a pair of a key and `"absent"`, `"exists"`, a
-        version, or the value as bytes. If an operation fails or its own condition does not hold,
-        nothing is applied, and the error names the `operation`.
+        All keys must be in one slot, unless the table allows any keys. A condition is a pair of a key
+        and `"absent"`, `"exists"`, a version, or the value as bytes. If an operation fails or its own
+        condition does not hold, nothing is applied, and the error names the `operation`.
         """
         return self._io.run(_lists.txn(self._io.core, self.name, when, then, otherwise, self._deadline))
 

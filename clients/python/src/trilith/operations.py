@@ -13,8 +13,9 @@ Result_co = TypeVar("Result_co", covariant=True)
 Data = str | bytes
 # The key must not exist, it must exist, or it must have this version.
 Condition = Literal["absent", "exists"] | int
-Content = Literal["bytes", "text", "json"]
-_CONTENTS: tuple[Content, ...] = ("bytes", "text", "json")
+# Those after "json" are collections: their value is empty, and only Redis commands write them.
+Content = Literal["bytes", "text", "json", "hash", "list", "set", "sorted_set", "stream"]
+_CONTENTS: tuple[Content, ...] = ("bytes", "text", "json", "hash", "list", "set", "sorted_set", "stream")
 
 _Condition = _wire.message("Condition")
 _Operation = _wire.message("Operation")

@@ -10,7 +10,10 @@ fn rejected(code: Code, detail: Detail) -> AttemptFailure {
 }
 
 fn outcome_unknown() -> AttemptFailure {
-    rejected(Code::Unknown, Detail::OutcomeUnknown(OutcomeUnknown { why: "forwarded".into() }))
+    rejected(
+        Code::Unknown,
+        Detail::OutcomeUnknown(OutcomeUnknown { why: "forwarded".into(), is_final: false }),
+    )
 }
 
 fn broken() -> AttemptFailure {

@@ -79,8 +79,8 @@ impl<'a> BackupWorkload<'a> {
     }
 
     /// Restores the newest backup, a time and a mark, and adds them to the history. There must be no more
-    /// faults. Returns the number of restored tables.
-    pub async fn restore(&self, client: &Client) -> anyhow::Result<usize> {
+    /// faults. Returns the names of the restored tables.
+    pub async fn restore(&self, client: &Client) -> anyhow::Result<Vec<String>> {
         let admin = client.admin().with_deadline(JOB_TIMEOUT);
         let date = turmoil::since_epoch().context("not called within a simulation")?;
         // The date at the start of the history.
@@ -121,7 +121,7 @@ impl<'a> BackupWorkload<'a> {
             let checked = self.check(client, &admin, state).await;
             checked.with_context(|| format!("the result of {:?}", state.request))?;
         }
-        Ok(states.len())
+        Ok(states.into_iter().map(|state| state.request.name).collect())
     }
 
     /// Waits for a restored table, and adds its items to the history.

@@ -47,14 +47,14 @@ fn finds_a_log_purged_before_the_state_is_flushed() -> anyhow::Result<()> {
 #[ignore = "make test-bugs"]
 fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
     // The leader must be isolated for longer than the election timeout, and still receive reads.
-    is_found("lease-too-long", 1, 40)
+    is_found("lease-too-long", 8, 40)
 }
 
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
-    is_found("missing-vote-guard", 1, 200)
+    is_found("missing-vote-guard", 15, 200)
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn finds_a_restarted_leader_that_keeps_its_term() -> anyhow::Result<()> {
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_expiry_by_a_clock_that_jumps() -> anyhow::Result<()> {
-    is_found("unchecked-clock", 1, 10)
+    is_found("unchecked-clock", 5, 10)
 }
 
 #[test]
@@ -138,11 +138,24 @@ fn finds_a_restore_without_the_saved_changes() -> anyhow::Result<()> {
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_a_backup_that_refers_to_a_damaged_file() -> anyhow::Result<()> {
-    is_found("damaged-file-reused", 1, 100)
+    is_found("damaged-file-reused", 9, 100)
 }
 
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_a_dropped_table_that_a_new_one_hides() -> anyhow::Result<()> {
-    is_found("dropped-table-hidden", 1, 100)
+    is_found("dropped-table-hidden", 17, 100)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
+fn finds_effects_that_are_applied_to_another_state() -> anyhow::Result<()> {
+    // The network must be so slow that several entries are in flight.
+    is_found("effects-without-base", 1, 40)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
+fn finds_redis_commands_that_a_node_applies_twice() -> anyhow::Result<()> {
+    is_found("effects-without-responses", 1, 100)
 }

@@ -19,18 +19,24 @@ fn five_seeds_have_no_errors() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "make test-simulation"]
-fn forty_seeds_have_no_errors_and_cover_pipelining_and_hibernation_without_a_node() -> anyhow::Result<()> {
+fn forty_seeds_have_no_errors_and_cover_pipelining_hibernation_and_redis() -> anyhow::Result<()> {
     let log = simulate(&[
         "--runs",
         "40",
         "--log",
-        "storage_node::raft::hibernation=trace,simulation::world=debug",
+        "storage_node::raft::hibernation=trace,simulation::world=debug,simulation::clients=debug",
     ])?;
     let pipelining =
         log.lines().filter(|line| line.contains("were pipelined") && !line.contains(" 0 entries"));
     ensure!(pipelining.count() >= 10, "too few seeds had several entries in flight");
     let is_incomplete = |line: &str| line.contains("unresponsive: [") && !line.contains("unresponsive: []");
     ensure!(log.lines().any(is_incomplete), "no group hibernated while a node did not respond");
+    let ways = ["alone", "in a transaction", "in a script", "by blocking"];
+    let takes = ways.into_iter().flat_map(|way| [format!("popped {way}"), format!("moved {way}")]);
+    let others = ["GET", "SET", "DEL", "the queue has pages", "a consumer has waited"].map(str::to_owned);
+    for event in takes.chain(others) {
+        ensure!(log.matches(&format!("Redis: {event}")).count() >= 10, "too few Redis events: {event}");
+    }
     Ok(())
 }
 

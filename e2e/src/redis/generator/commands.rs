@@ -94,12 +94,24 @@ const ONE_SLOT: &[(u32, &str, Arguments, ReplyComparison)] = &[
 
 /// Trilith rejects these in a transaction, because they concern more than one slot.
 const NEVER_QUEUED: &[&str] = &["SELECT", "FLUSHDB"];
+const UNKNOWN_NAMES: &[&str] = &["NONSENSE", "GETT", "set-", "lpish", "two\r\nlines", "", "%s"];
 /// Commands that end a transaction.
 const TRANSACTION_ENDS: &[&str] = &["EXEC", "DISCARD", "RESET"];
 
 impl Generator {
-    /// The next command outside a transaction.
-    pub(super) fn command(&mut self) -> Command {
+    /// The next command.
+    pub(super) fn command(&mut self, is_queued: bool) -> Command {
+        if self.spread == Spread::OneSlot
+            && self.random.random_bool(0.6)
+            && let Some(mut command) = self.typed_command(is_queued)
+        {
+            // Without its last word, SPOP would remove a random member.
+            let is_spop = command.words.first().is_some_and(|name| name.eq_ignore_ascii_case(b"SPOP"));
+            if !is_spop && self.random.random_bool(0.02) {
+                self.make_invalid(&mut command.words);
+            }
+            return command;
+        }
         if self.random.random_bool(0.01) {
             return self.unknown();
         }
@@ -120,11 +132,12 @@ impl Generator {
     /// A command inside a transaction. It rarely aborts or ends the transaction.
     pub(super) fn queued(&mut self) -> Command {
         loop {
-            let command = self.command();
+            let command = self.command(true);
             let name = command.words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
             let is = |one: &&str| one.as_bytes() == name;
-            let known = COMMANDS.iter().chain(ONE_SLOT).any(|(_, known, _, _)| is(known));
-            let rare = !known || TRANSACTION_ENDS.iter().any(is);
+            let is_unknown =
+                UNKNOWN_NAMES.iter().any(|unknown| unknown.as_bytes().eq_ignore_ascii_case(&name));
+            let rare = is_unknown || TRANSACTION_ENDS.iter().any(is);
             if !NEVER_QUEUED.iter().any(is) && (!rare || self.random.random_bool(0.1)) {
                 return command;
             }
@@ -134,8 +147,8 @@ impl Generator {
     /// An unknown command. It contains no zero byte, because Redis treats one as the end of the
     /// word.
     fn unknown(&mut self) -> Command {
-        let names = ["NONSENSE", "GETT", "set-", "lpish", "two\r\nlines", "", "%s", &"long".repeat(50)];
-        let mut words = vec![pick(&mut self.random, &names)];
+        let long = "long".repeat(50);
+        let mut words = vec![pick(&mut self.random, &[UNKNOWN_NAMES, &[&long]].concat())];
         for _ in 0..self.random.random_range(0..4) {
             words.push(pick(&mut self.random, &["a", "", "two words", "line\r\n", &"argument".repeat(20)]));
         }
@@ -150,7 +163,7 @@ impl Generator {
             _ => {
                 // Redis cuts words at zero bytes when it repeats them in an error.
                 let word = self.key();
-                words.push(if word.contains(&0) { b"too much".to_vec() } else { word });
+                words.push(if word.contains(&0) { b"{tag}too much".to_vec() } else { word });
             }
         }
     }

@@ -6,7 +6,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use super::Generator;
+use super::{Generator, Spread};
 
 /// The minimum distance between two times of a sequence. A whole sequence takes less time.
 const MIN_DISTANCE_SECONDS: u64 = 1_000;
@@ -106,6 +106,9 @@ impl Times {
 
 impl Generator {
     pub(super) fn key(&mut self) -> Vec<u8> {
+        if self.spread == Spread::OneSlot && self.random.random_bool(0.05) {
+            return self.typed_key();
+        }
         // Some keys are used more often, so that commands find the results of earlier ones.
         let hot = if self.random.random_bool(0.6) { 4 } else { self.keys.len() };
         self.keys.get(self.random.random_range(0..hot)).cloned().unwrap_or_default()

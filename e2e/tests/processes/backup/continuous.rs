@@ -184,10 +184,15 @@ async fn write(table: &Table, value: &str) -> anyhow::Result<()> {
 
 /// The present time, and the contents of the table. There are no writes at the same time.
 async fn state_now(table: &Table) -> anyhow::Result<(String, BTreeMap<Bytes, Bytes>)> {
+    Ok((time_now().await, contents(table).await?))
+}
+
+/// A time after all earlier writes, and before all later ones.
+pub(super) async fn time_now() -> String {
     tokio::time::sleep(PAUSE).await;
     let now = Timestamp::now().to_string();
     tokio::time::sleep(PAUSE).await;
-    Ok((now, contents(table).await?))
+    now
 }
 
 async fn restore(admin: &Admin, name: &str, to: &str) -> anyhow::Result<()> {

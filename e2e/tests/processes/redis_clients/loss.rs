@@ -78,6 +78,8 @@ async fn clients_survive_the_loss_of_a_node() -> anyhow::Result<()> {
         let name = writer.name;
         let output = writer.end().await?;
         scenario.log(format_args!("{name}: {}", output.trim_end()));
+        // Its node lives and retries the writes. The other clients lose connections, or have short timeouts.
+        ensure!(name != "redis-py" || output.ends_with(", 0 errors"), "{name} has seen errors: {output}");
         anyhow::Ok(())
     });
     try_join_all(ends).await?;

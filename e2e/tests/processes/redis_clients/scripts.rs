@@ -92,7 +92,7 @@ impl Language {
 
     /// The test of Python's frameworks.
     pub fn frameworks(python: &str) -> Self {
-        Self::new(python, &[&client_path("python/frameworks.py")])
+        Self::new(python, &["-B", &client_path("python/frameworks.py")])
     }
 
     /// Adds an argument.
@@ -130,7 +130,8 @@ pub async fn prepare_clients() -> anyhow::Result<BTreeMap<String, String>> {
     Ok(folders.map(|(name, folder)| (name.to_owned(), folder.to_owned())).collect())
 }
 
-fn client_path(file: &str) -> String {
+/// The path of a file in `e2e/clients`.
+pub fn client_path(file: &str) -> String {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("clients");
     folder.join(file).display().to_string()
 }

@@ -235,6 +235,7 @@ fn reason_of(problem: &Problem) -> Reason {
         | Kind::FailedOperations
         | Kind::ClockSkew
         | Kind::MissingMetaVoters
+        | Kind::TableTooLarge
         | Kind::SettingsPendingRestart
         | Kind::Unknown => Reason::Unhealthy,
         Kind::BackupFailed => Reason::BackupFailed,

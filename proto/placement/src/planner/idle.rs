@@ -39,11 +39,14 @@ pub(super) fn describe(cluster: &Cluster<'_>, draft: &Draft<'_>, model: Option<&
     // If no table can be split, more data or load would change nothing.
     let is_fixed = draft.partitions.iter().all(|partition| is_limited(&partition));
     let limited = needy.clone().find(is_limited).or(draft.partitions.first().filter(|_| is_fixed));
+    let limited = limited.and_then(|full| cluster.map.tables.get(&full.table));
     let reason = if idle.iter().all(|node| nodes.max_replicas[*node] == 0) {
         "the disks are nearly full or failing".to_owned()
     } else if !idle.iter().any(|to| draft.partitions.iter().any(|partition| fits(partition, *to))) {
         "replicas would share a machine or a zone".to_owned()
-    } else if let Some(table) = limited.and_then(|full| cluster.map.tables.get(&full.table)) {
+    } else if let Some(table) = limited.filter(|table| table.allows_any_keys()) {
+        format!("the table {} is not split, because it allows transactions over any keys", table.name)
+    } else if let Some(table) = limited {
         format!(
             "the table {} is not split further; check its maximum number of partitions, its buckets, the memory \
              of its nodes, and the setting `rebalance`",

@@ -59,7 +59,8 @@ impl TestCluster {
         let id = TableId(self.map.tables.len() as u32 + 1);
         let buckets = BucketCount::new(1024).unwrap();
         let name = TableName::parse(name).unwrap();
-        self.map.tables.insert(id, Table { id, name, buckets, replicas, default_ttl_ms: 0 });
+        let transactions = crate::Transactions::OneSlot;
+        self.map.tables.insert(id, Table { id, name, buckets, replicas, default_ttl_ms: 0, transactions });
         let ranges = buckets.split(1024);
         for (number, places) in places.iter().enumerate() {
             let partition = PartitionId(self.map.partitions.len() as u64 + 1);

@@ -64,6 +64,7 @@ const PREVIEW_BYTES = 15;
 
 /** The beginning of a value, in one line. */
 export function preview(item: Item): string {
+  if (item.collection) return `(${item.collection.type}, length ${item.collection.length})`;
   const { kind, text } = contentOf(item);
   if (kind === 'bytes') return `Binary (${bytes(bytesIn(text))}) ${hex(text.slice(0, (PREVIEW_BYTES / 3) * 4), ' ')}`;
   // The copy lets the browser free the full value, which a slice would keep in memory.

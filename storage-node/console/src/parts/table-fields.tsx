@@ -60,6 +60,28 @@ export function TableFields({ names, values, change }: FieldsProps) {
   );
 }
 
+export type TransactionKeys = Schemas['TransactionKeys'];
+
+interface TransactionsProps {
+  /** Undefined in a new table: the cluster decides. */
+  value: TransactionKeys | undefined;
+  change: (value: TransactionKeys) => void;
+}
+
+export function TransactionsField({ value, change }: TransactionsProps) {
+  return (
+    <label>
+      Transactions
+      <select value={value ?? ''} onChange={(event) => change(event.currentTarget.value as TransactionKeys)}>
+        {value === undefined && <option value="">Automatic</option>}
+        <option value="oneSlot">One slot</option>
+        <option value="anyKeys">Any keys</option>
+      </select>
+      <small>With any keys, the table is never split. Automatic: any keys only for the databases of Redis.</small>
+    </label>
+  );
+}
+
 /** The current settings of a table. */
 export function valuesOf({ ttl, minPartitions, maxPartitions, replicas, touchOnRead, maxBytes, maxRate }: Schemas['Table']): TableFieldValues {
   const text = (value: number | null | undefined) => (value == null ? '' : String(value));

@@ -12,7 +12,7 @@ import { Indexes } from '../parts/indexes';
 import { ChartOptions, METRICS_INTERVAL_MS, OperationCharts, useRange } from '../parts/metrics';
 import { PartitionList } from '../parts/partitions';
 import { SlowOperations } from '../parts/slow-operations';
-import { CHANGEABLE_FIELDS, changesOf, TableFields, valuesOf } from '../parts/table-fields';
+import { CHANGEABLE_FIELDS, changesOf, TableFields, TransactionsField, valuesOf } from '../parts/table-fields';
 import { ErrorMessage, Facts, Loaded, tablePath, Tabs, Title } from '../parts/view';
 import { Data } from './data';
 import { LoadTest } from './load-test';
@@ -144,9 +144,11 @@ function TableSettings({ table: name }: { table: string }) {
 function SettingsForm({ table, changed }: { table: Schemas['Table']; changed: () => Promise<void> }) {
   const before = valuesOf(table);
   const [values, setValues] = useState(before);
+  const [transactions, setTransactions] = useState(table.transactions);
   const { busy, problem, run } = useAction(() => {
     const params = { path: { table: table.name } };
-    return unwrap(api.PATCH('/api/v1/tables/{table}', { params, body: changesOf(values, before) })).then(changed);
+    const body = { ...changesOf(values, before), ...(transactions === table.transactions ? {} : { transactions }) };
+    return unwrap(api.PATCH('/api/v1/tables/{table}', { params, body })).then(changed);
   });
   if (table.owner) return <p>These settings are managed by {table.owner}.</p>;
   const submit = (event: Event) => {
@@ -156,6 +158,7 @@ function SettingsForm({ table, changed }: { table: Schemas['Table']; changed: ()
   return (
     <form class="narrow" onSubmit={submit}>
       <TableFields names={CHANGEABLE_FIELDS} values={values} change={setValues} />
+      <TransactionsField value={transactions} change={setTransactions} />
       <button type="submit" class="main" disabled={busy}>
         Apply
       </button>

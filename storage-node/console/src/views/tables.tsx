@@ -9,7 +9,14 @@ import { useGet } from '../live';
 import { Allowed } from '../parts/cluster';
 import { Dialog, FormButtons, useAction } from '../parts/confirm';
 import { type Column, DataTable } from '../parts/data-table';
-import { ADVANCED_FIELDS, changesOf, TableFields, type TableFieldValues } from '../parts/table-fields';
+import {
+  ADVANCED_FIELDS,
+  changesOf,
+  TableFields,
+  type TableFieldValues,
+  type TransactionKeys,
+  TransactionsField,
+} from '../parts/table-fields';
 import { Loaded, tablePath, Title } from '../parts/view';
 
 type Table = Schemas['Table'];
@@ -55,9 +62,11 @@ function CreateTable({ close }: { close: () => void }) {
   const [name, setName] = useState('');
   const [values, setValues] = useState<TableFieldValues>({});
   const [isJson, setIsJson] = useState(false);
+  const [transactions, setTransactions] = useState<TransactionKeys>();
   const { busy, problem, run } = useAction(() => {
     const constraint = isJson ? { constraint: { values: 'json' as const } } : {};
-    return unwrap(api.POST('/api/v1/tables', { body: { name, ...changesOf(values, {}), ...constraint } }));
+    const body = { name, ...changesOf(values, {}), ...constraint, ...(transactions ? { transactions } : {}) };
+    return unwrap(api.POST('/api/v1/tables', { body }));
   });
   const submit = async (event: Event) => {
     event.preventDefault();
@@ -75,6 +84,7 @@ function CreateTable({ close }: { close: () => void }) {
         <details>
           <summary>Advanced</summary>
           <TableFields names={ADVANCED_FIELDS} {...fields} />
+          <TransactionsField value={transactions} change={setTransactions} />
           <label class="check">
             <input type="checkbox" checked={isJson} onChange={() => setIsJson(!isJson)} /> Accept only JSON values
           </label>

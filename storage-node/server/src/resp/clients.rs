@@ -5,14 +5,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
+use commands::arguments::{is, parse_integer};
+use commands::reply::Reply;
+use futures::StreamExt as _;
 use parking_lot::Mutex;
-use storage_node::seams::clock;
+use proto::v1::{ListClientsRequest, ListClientsResponse};
+use storage_node::node::Node;
+use storage_node::seams::{clock, runtime};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::RespServer;
+
+/// CLIENT LIST omits the newest connections of a node once its lines have this size.
+const MAX_LIST_BYTES: usize = 4 << 20;
+/// The most ids in the filter of CLIENT LIST.
+const MAX_LISTED_IDS: usize = 1_000;
+
 /// The open connections of all Redis listeners.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Clients {
+    /// It is random, so that an id from CLIENT LIST is very unlikely to name a connection of another node
+    /// too.
+    first_id: u64,
     all: Mutex<BTreeMap<u64, Arc<Client>>>,
     /// The number of commands received since the node started.
     pub commands: AtomicU64,
@@ -50,10 +66,12 @@ pub struct ClientState {
     pub last_command_at: Instant,
     /// The number of queued commands; `None` outside of MULTI.
     pub queued: Option<usize>,
+    /// Whether it waits for the reply of a blocking command.
+    pub is_blocked: bool,
     /// The number of watched keys.
     pub watched: usize,
-    /// The numbers of subscribed channels and patterns.
-    pub subscriptions: (usize, usize),
+    /// The numbers of subscribed channels, patterns and shard channels.
+    pub subscriptions: [usize; 3],
     /// The protocol version: 2 or 3.
     pub version: u8,
 }
@@ -66,7 +84,22 @@ pub struct Registration {
     pub client: Arc<Client>,
 }
 
+impl Default for Clients {
+    fn default() -> Self {
+        // JavaScript and Lua have exact integers only up to 2^53.
+        let first_id = runtime::random_between(0, 1 << 52);
+        Self { first_id, all: Mutex::default(), commands: AtomicU64::new(0) }
+    }
+}
+
 impl Clients {
+    /// Lets other nodes list these connections.
+    pub fn share_through(self: &Arc<Self>, node: &Node) {
+        let clients = Arc::clone(self);
+        // All listeners of a node have the same registry.
+        let _ = node.client_list.set(Box::new(move |request: &ListClientsRequest| clients.list(request)));
+    }
+
     /// Registers a connection.
     pub fn register(
         self: &Arc<Self>,
@@ -75,6 +108,7 @@ impl Clients {
         local_address: String,
         table: &str,
     ) -> Registration {
+        let id = self.first_id + id;
         let state = ClientState {
             name: String::new(),
             library: String::new(),
@@ -83,8 +117,9 @@ impl Clients {
             command: "NULL",
             last_command_at: clock::now(),
             queued: None,
+            is_blocked: false,
             watched: 0,
-            subscriptions: (0, 0),
+            subscriptions: [0; 3],
             version: 2,
         };
         let client = Arc::new(Client {
@@ -113,6 +148,20 @@ impl Clients {
     pub fn count_commands(&self, more: u64) {
         self.commands.fetch_add(more, Ordering::Relaxed);
     }
+
+    fn list(&self, request: &ListClientsRequest) -> ListClientsResponse {
+        let mut lines = String::new();
+        for client in self.all() {
+            let has_subscriptions = client.state.lock().subscriptions != [0; 3];
+            if lines.len() < MAX_LIST_BYTES
+                && (request.ids.is_empty() || request.ids.contains(&client.id))
+                && request.has_subscriptions.is_none_or(|wanted| wanted == has_subscriptions)
+            {
+                lines.push_str(&client.line());
+            }
+        }
+        ListClientsResponse { lines }
+    }
 }
 
 impl Client {
@@ -120,10 +169,16 @@ impl Client {
     pub fn line(&self) -> String {
         let state = self.state.lock().clone();
         let seconds = |since: Duration| since.as_secs();
-        let (channels, patterns) = state.subscriptions;
+        let [channels, patterns, shards] = state.subscriptions;
+        let flags = match (state.subscriptions != [0; 3], state.queued.is_some()) {
+            (true, true) => "Px",
+            (true, false) => "P",
+            (false, true) => "x",
+            (false, false) => "N",
+        };
         let multi = state.queued.map_or(-1, |queued| i64::try_from(queued).unwrap_or(i64::MAX));
         format!(
-            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub=0 multi={multi} \
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={channels} psub={patterns} ssub={shards} multi={multi} \
              watch={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} user=default \
              redir=-1 resp={} lib-name={} lib-ver={}\n",
             self.id,
@@ -132,7 +187,6 @@ impl Client {
             state.name,
             seconds(self.connected_at.elapsed()),
             seconds(state.last_command_at.elapsed()),
-            if state.queued.is_some() { "x" } else { "N" },
             if state.table == super::DEFAULT_TABLE { "0" } else { state.table.as_str() },
             state.watched,
             state.command,
@@ -147,4 +201,41 @@ impl Drop for Registration {
     fn drop(&mut self) {
         self.clients.all.lock().remove(&self.client.id);
     }
+}
+
+/// CLIENT LIST [TYPE type | ID id ...], with the connections of this node first. Nodes that do not respond
+/// are omitted.
+pub async fn list(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
+    let mut request = ListClientsRequest::default();
+    match words.get(2..).unwrap_or_default() {
+        [] => {}
+        [option, kind] if is(option, "TYPE") => match () {
+            () if is(kind, "normal") || is(kind, "pubsub") => {
+                request.has_subscriptions = Some(is(kind, "pubsub"));
+            }
+            () if is(kind, "master") || is(kind, "replica") || is(kind, "slave") => {
+                return Ok(Reply::Text(String::new()));
+            }
+            () => return Err(Reply::err(format!("Unknown client type '{}'", String::from_utf8_lossy(kind)))),
+        },
+        [option, ids @ ..] if is(option, "ID") && !ids.is_empty() => {
+            if ids.len() > MAX_LISTED_IDS {
+                return Err(Reply::err(format!("CLIENT LIST accepts at most {MAX_LISTED_IDS} ids")));
+            }
+            for id in ids {
+                request.ids.push(parse_integer(id).ok_or_else(|| Reply::err("Invalid client ID"))? as u64);
+            }
+        }
+        _ => return Err(Reply::err("syntax error")),
+    }
+    let mut lines = server.shared.clients.list(&request).lines;
+    if let Ok(member) = server.operations.member() {
+        let mut others = member.node_ids();
+        others.retain(|node| *node != member.node);
+        let mut responses = member.ask_nodes(others, request).boxed();
+        while let Some((_, response)) = responses.next().await {
+            lines.push_str(&response.unwrap_or_default().lines);
+        }
+    }
+    Ok(Reply::Text(lines))
 }

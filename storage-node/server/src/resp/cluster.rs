@@ -16,9 +16,10 @@ use proto::v1::Failure;
 use storage_node::node::Member;
 
 use super::command_batch::OPERATION_TIMEOUT;
-use super::commands::{integer, is, unknown_subcommand, word};
-use super::reply::Reply;
 use super::{DEFAULT_TABLE, RespServer, errors, table_commands};
+use commands::arguments::{integer, is, word};
+use commands::reply::Reply;
+use commands::spec::unknown_subcommand;
 
 const SLOTS: u32 = Slot::COUNT as u32;
 
@@ -77,9 +78,9 @@ fn owner_of(member: &Member, partition: PartitionId) -> SlotOwner {
 
 /// CLUSTER and its subcommands.
 pub async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
-    let subcommand = &word(words, 1);
+    let subcommand = word(words, 1);
     if is(subcommand, "KEYSLOT") {
-        return Ok(Reply::Integer(Slot::of_key(&word(words, 2)).number().into()));
+        return Ok(Reply::Integer(Slot::of_key(word(words, 2)).number().into()));
     }
     if !server.redirects() {
         return Err(Reply::err("This instance has cluster support disabled"));
@@ -97,12 +98,12 @@ pub async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, Repl
         () if is(subcommand, "NODES") => nodes(&member).map_err(to_reply),
         () if is(subcommand, "INFO") => info(&member).map_err(to_reply),
         () if is(subcommand, "COUNTKEYSINSLOT") => {
-            let number = u16::try_from(integer(&word(words, 2))?).ok();
+            let number = u16::try_from(integer(word(words, 2))?).ok();
             let slot = number.and_then(Slot::new).ok_or_else(|| Reply::err("Invalid slot"))?;
             let count = table_commands::count_of_slot(server, DEFAULT_TABLE, slot).await.map_err(to_reply)?;
             Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))
         }
-        () => Err(unknown_subcommand("cluster", subcommand)),
+        () => Err(unknown_subcommand("cluster", subcommand).into()),
     }
 }
 

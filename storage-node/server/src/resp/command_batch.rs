@@ -1,93 +1,117 @@
-//! Batching of pipelined commands. Consecutive commands on keys that arrived together become one
-//! batch, which the router distributes to their partitions. Replies are sent in request order.
+//! Batching of pipelined commands. Consecutive commands on keys that arrived together are sent to their
+//! partitions together. Replies are sent in request order.
+//!
+//! ```text
+//!   commands ─▶ by partition ─▶ each leader runs the first ones ─▶ replies, as far as they are complete
+//!                    └──────────────── the others ◀──┘
+//! ```
+//!
+//! A round returns about a megabyte, and one larger reply. So a client that requests a thousand large values and
+//! reads no reply makes the node hold only one of them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use prost::Message;
-use proto::failure;
-use proto::v1::{
-    BatchRequest, GetRequest, GetResponse, ModifyResponse, Operation, Result as OperationResult,
-};
-use proto::{OperationKind, ResultKind, TypedOperation};
-use state_machine::partition::operations::{
-    MAX_OPERATION_READ_BYTES, is_read_limit_failure, read_limit_failure,
-};
+use commands::arguments::parse_integer;
+use commands::reply::{Reply, Version};
+use commands::spec::{Access, Keys, Merge};
+use commands::{Command, Spec};
+use futures::future::join_all;
+use placement::PartitionId;
+use proto::v1::{CommandLine, ExecuteRequest, ExecuteResponse, Failure, WatchedKey};
 
-use super::commands::Plan;
-use super::reply::{Reply, Version};
+use super::errors;
+use super::parse::Request;
 use super::reply_writer::{ReplyWriter, SendError};
-use super::shape::Shape;
 use crate::Operations;
 use crate::connections::ALLOWANCE_BYTES;
 
 /// Timeout of an operation. Redis clients do not send one.
 pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// A batch is executed when it has this many operations or about this many bytes.
-const MAX_BATCH_OPERATIONS: usize = 1000;
+/// A batch is executed when it has this many commands or about this many bytes. No round has more.
+const MAX_BATCH_COMMANDS: usize = 1000;
 const MAX_BATCH_BYTES: usize = 1 << 20;
-/// Encoding overhead per batch and per operation: tags, lengths, the table's name.
-const BATCH_OVERHEAD_BYTES: usize = 256;
-const OPERATION_OVERHEAD_BYTES: usize = 8;
-/// The most bytes that one command, such as MGET, may read in separate operations, after its values
-/// did not fit into the batch's response. They form one reply and are all held until it is written.
-const MAX_SEPARATE_READ_BYTES: usize = 64 << 20;
+/// The replies of one round, from all partitions.
+const MAX_ROUND_REPLY_BYTES: usize = 1 << 20;
+/// The replies that one command may collect from several partitions.
+const MAX_MERGED_REPLY_BYTES: usize = 80 << 20;
 
-/// Commands that wait to be executed as one batch.
+/// Commands that wait for their replies.
 #[derive(Debug, Default)]
 pub struct CommandBatch {
-    operations: Vec<Operation>,
-    /// Keys whose values are read.
-    read_keys: HashSet<Bytes>,
-    /// Keys that are modified and whose previous values are returned.
-    replaced_keys: HashSet<Bytes>,
-    bytes: usize,
-    pending: Vec<PendingReply>,
+    /// The commands for partitions, in their order.
+    lines: VecDeque<Line>,
+    /// The position of the first one without a reply.
+    answered: usize,
+    request_bytes: usize,
+    reply_bytes: usize,
+    pending: VecDeque<PendingReply>,
+    /// The keys that WATCH has read.
+    pub watched: Vec<WatchedKey>,
+}
+
+#[derive(Debug)]
+struct Line {
+    words: Request,
+    /// The first key, which selects the partition.
+    key: Bytes,
+    reply: Option<Bytes>,
 }
 
 /// A reply that is still to be written.
 #[derive(Debug)]
 enum PendingReply {
-    /// The reply of a command with this many operations.
-    Of(Shape, usize),
-    /// A reply that needs no operation.
+    /// The reply of the next line.
+    Next,
+    /// The reply of a command that was split into this many lines.
+    Merged(Split, usize),
+    /// A reply that needs no partition.
     Known(Reply),
 }
 
+/// How the replies of a split command are merged, and whether it writes.
+type Split = (Merge, bool);
+
+/// Where commands run, and how their replies are encoded.
+#[derive(Clone, Copy)]
+pub struct Target<'a> {
+    pub operations: &'a Operations,
+    pub table: &'a str,
+    pub version: Version,
+}
+
+impl Target<'_> {
+    /// Runs the first commands of a request on the partition of its first key.
+    pub async fn execute(self, request: ExecuteRequest) -> Result<ExecuteResponse, Failure> {
+        let request =
+            ExecuteRequest { table: self.table.to_owned(), resp3: self.version == Version::Resp3, ..request };
+        self.operations.member()?.router.execute(&self.operations.context(OPERATION_TIMEOUT), request).await
+    }
+}
+
 impl CommandBatch {
-    /// Whether the batch must be executed before this command is added: the command writes a key
-    /// that the batch reads, or uses a key whose previous value the batch returns. Such an
-    /// operation of the batch is repeated alone if its value does not fit into the batch's
-    /// response.
-    pub fn must_run_before(&self, plan: &Plan) -> bool {
-        let uses_any = |kind: &OperationKind, keys: &HashSet<Bytes>| {
-            !keys.is_empty() && kind.keys().into_iter().any(|key| keys.contains(key))
-        };
-        let mut operations = plan.operations.iter();
-        operations.any(|kind| {
-            uses_any(kind, &self.replaced_keys) || (kind.is_write() && uses_any(kind, &self.read_keys))
-        })
+    /// Adds a command whose keys are in one partition.
+    pub fn push(&mut self, command: &Command, words: Request) {
+        let key = command.keys.of(&words).next().cloned().unwrap_or_default();
+        self.push_line(key, words);
+        self.pending.push_back(PendingReply::Next);
     }
 
-    /// Adds a command.
-    pub fn push(&mut self, plan: Plan) {
-        self.pending.push(PendingReply::Of(plan.shape, plan.operations.len()));
-        for kind in plan.operations {
-            self.bytes += kind.encoded_len();
-            match &kind {
-                OperationKind::Modify(modify) if modify.return_before => {
-                    self.replaced_keys.insert(modify.key.clone());
-                }
-                _ => self.read_keys.extend(read_key(&kind)),
-            }
-            self.operations.push(Operation::from(kind));
+    /// Adds a command as one for each of its keys.
+    pub fn push_split(&mut self, spec: &Spec, merge: Merge, words: &[Bytes]) {
+        let Some((name, arguments)) = words.split_first() else { return };
+        let parts = arguments.chunks(if let Keys::Range(_, _, step) = spec.keys { step } else { 1 });
+        self.pending.push_back(PendingReply::Merged((merge, spec.access != Access::Read), parts.len()));
+        for part in parts {
+            let key = part.first().cloned().unwrap_or_default();
+            self.push_line(key, [name].into_iter().chain(part).cloned().collect());
         }
     }
 
-    /// Adds a reply that needs no operation.
+    /// Adds a reply that needs no partition.
     pub fn push_reply(&mut self, reply: Reply) {
-        self.pending.push(PendingReply::Known(reply));
+        self.pending.push_back(PendingReply::Known(reply));
     }
 
     /// Whether no reply is pending.
@@ -97,190 +121,188 @@ impl CommandBatch {
 
     /// Whether the batch has reached its size limit and must be executed.
     pub fn is_full(&self) -> bool {
-        self.operations.len() >= MAX_BATCH_OPERATIONS
-            || self.bytes >= MAX_BATCH_BYTES
-            || self.pending.len() >= MAX_BATCH_OPERATIONS
+        self.lines.len().max(self.pending.len()) >= MAX_BATCH_COMMANDS
+            || self.request_bytes >= MAX_BATCH_BYTES
     }
 
-    /// Executes the batch and sends the replies.
-    ///
-    /// Values are read together while they fit into the response of a batch. The others are read
-    /// one at a time, when their reply is due. So a client that requests a thousand large values
-    /// and reads no reply makes the node hold only one of them.
-    pub async fn execute(
+    /// Sends the next commands to their partitions. At least the first one gets its reply. Returns what scripts
+    /// have published: a channel and a message in turn.
+    pub async fn run_round(&mut self, target: Target<'_>) -> Vec<Bytes> {
+        let groups = self.next_by_partition(target);
+        let reply_bytes = (MAX_ROUND_REPLY_BYTES / groups.len().max(1)) as u64;
+        let responses = groups.iter().map(|positions| {
+            let lines = positions.iter().filter_map(|position| self.lines.get(*position));
+            let commands = lines.map(|line| CommandLine { words: line.words.clone() }).collect();
+            let must_advance = positions.first() == Some(&self.answered);
+            target.execute(ExecuteRequest {
+                commands,
+                reply_bytes,
+                must_advance,
+                ..ExecuteRequest::default()
+            })
+        });
+        let responses = join_all(responses.collect::<Vec<_>>()).await;
+        let mut published = Vec::new();
+        for (positions, response) in groups.into_iter().zip(responses) {
+            let mut response = response.unwrap_or_else(|failure| {
+                let replies = vec![errors::from_failure(&failure).encode(target.version); positions.len()];
+                ExecuteResponse { replies, ..ExecuteResponse::default() }
+            });
+            published.append(&mut response.published);
+            self.watched.append(&mut response.watched);
+            for (position, reply) in positions.into_iter().zip(response.replies) {
+                self.answer(position, reply);
+            }
+        }
+        self.give_up_large_reply(target.version);
+        self.answered += self.lines.range(self.answered..).take_while(|line| line.reply.is_some()).count();
+        published
+    }
+
+    /// The next reply, if it is complete.
+    pub fn next_reply(&mut self) -> Option<Reply> {
+        let answered = self.answered;
+        let (merge, count) = match self.pending.pop_front_if(|pending| pending.lines() <= answered)? {
+            PendingReply::Known(reply) => return Some(reply),
+            PendingReply::Next => (None, 1),
+            PendingReply::Merged(merge, count) => (Some(merge), count),
+        };
+        self.answered -= count;
+        self.request_bytes = 0;
+        let replies = self.lines.drain(..count).filter_map(|line| line.reply);
+        let mut replies = replies.inspect(|reply| self.reply_bytes -= reply.len());
+        match merge {
+            Some(merge) => Some(merged(merge, replies.collect())),
+            None => replies.next().map(Reply::Encoded),
+        }
+    }
+
+    /// Sends the replies that are complete.
+    pub async fn write_replies(
         &mut self,
-        operations: &Operations,
-        table: &str,
         version: Version,
         out: &mut ReplyWriter<'_>,
     ) -> Result<(), SendError> {
-        self.bytes = 0;
-        self.read_keys.clear();
-        self.replaced_keys.clear();
-        let pending = std::mem::take(&mut self.pending);
-        let all = std::mem::take(&mut self.operations);
-        let retries: Vec<Option<OperationKind>> =
-            all.iter().map(|operation| separate_retry(operation.operation.as_ref()?)).collect();
-        let results = run_operations(operations, table, all, |bytes| out.hold(bytes).is_ok()).await;
-        let mut waiting: usize = results.iter().map(returned_value_bytes).sum();
-        let mut results = results.into_iter().zip(retries);
-        for next in pending {
-            let reply = match next {
-                PendingReply::Known(reply) => reply,
-                PendingReply::Of(shape, count) => {
-                    let mut parts = Vec::with_capacity(count.min(MAX_BATCH_OPERATIONS));
-                    let (mut held, mut in_reply) = (0, 0);
-                    for (mut result, retry) in results.by_ref().take(count) {
-                        waiting = waiting.saturating_sub(returned_value_bytes(&result));
-                        in_reply += returned_value_bytes(&result);
-                        let retry = retry.filter(|kind| kind.is_write() || !out.discards());
-                        if let Some(kind) =
-                            retry.filter(|_| is_over_read_limit(&result) && held < MAX_SEPARATE_READ_BYTES)
-                        {
-                            out.hold(waiting + in_reply + held)?;
-                            let context = operations.context(OPERATION_TIMEOUT);
-                            result = operations.begin(&context, in_table(kind, table)).await;
-                            held += returned_value_bytes(&result);
-                        }
-                        parts.push(result);
-                    }
-                    // Before the values are copied into the reply.
-                    if in_reply + held > ALLOWANCE_BYTES {
-                        out.hold(waiting + in_reply + held)?;
-                    }
-                    shape.reply(parts)
-                }
-            };
+        // Before the replies are copied.
+        if self.reply_bytes > ALLOWANCE_BYTES {
+            out.hold(self.reply_bytes)?;
+        }
+        while let Some(reply) = self.next_reply() {
             reply.write(version, out.bytes);
             drop(reply);
-            out.flush_if_large(waiting).await?;
+            out.flush_if_large(self.reply_bytes).await?;
         }
         Ok(())
     }
-}
 
-/// Executes operations, not atomically. Returns their results in order. `hold` reserves memory for the
-/// values that wait for further batches.
-pub async fn run_operations(
-    operations: &Operations,
-    table: &str,
-    mut all: Vec<Operation>,
-    mut hold: impl FnMut(usize) -> bool,
-) -> Vec<OperationResult> {
-    let context = operations.context(OPERATION_TIMEOUT);
-    match all.len() {
-        0 => Vec::new(),
-        1 => {
-            let Some(kind) = all.pop().and_then(|operation| operation.operation) else { return Vec::new() };
-            vec![operations.begin(&context, in_table(kind, table)).await]
+    fn push_line(&mut self, key: Bytes, words: Request) {
+        self.request_bytes += size_of_words(&words);
+        self.lines.push_back(Line { words, key, reply: None });
+    }
+
+    fn answer(&mut self, position: usize, reply: Bytes) {
+        if let Some(line) = self.lines.get_mut(position) {
+            self.reply_bytes += reply.len();
+            self.reply_bytes -= line.reply.replace(reply).map_or(0, |replaced| replaced.len());
         }
-        count => {
-            // A command may have more operations than fit into one batch.
-            let config = &operations.node().config;
-            let limits = (config.max_batch_operations, config.max_batch_bytes);
-            let mut results = Vec::with_capacity(count);
-            let mut read = 0;
-            let mut all = all.into_iter();
-            while !all.as_slice().is_empty() {
-                let size = first_batch_len(all.as_slice(), limits);
-                let mut batch_results = run_batch(operations, table, all.by_ref().take(size).collect()).await;
-                let bytes: usize = batch_results.iter().map(read_value_bytes).sum();
-                let fits = all.as_slice().is_empty() || hold((read + bytes).min(MAX_OPERATION_READ_BYTES));
-                for result in &mut batch_results {
-                    read += read_value_bytes(result);
-                    if (!fits || read > MAX_OPERATION_READ_BYTES) && read_value_bytes(result) > 0 {
-                        *result = read_limit_failure(read as u64).into();
-                    }
-                }
-                results.extend(batch_results);
+    }
+
+    /// The positions of the commands for the next round.
+    fn next_by_partition(&self, target: Target<'_>) -> Vec<Vec<usize>> {
+        let member = target.operations.member().ok().filter(|_| self.lines.len() > self.answered + 1);
+        let routing = member
+            .and_then(|member| Some((member.router.map(), member.router.find_table(target.table).ok()?)));
+        let (mut groups, mut bytes) = (BTreeMap::<Option<PartitionId>, Vec<usize>>::new(), 0);
+        let open = self.lines.iter().enumerate().skip(self.answered).filter(|(_, line)| line.reply.is_none());
+        for (position, line) in open.take(MAX_BATCH_COMMANDS) {
+            bytes += size_of_words(&line.words);
+            if bytes > MAX_BATCH_BYTES && position > self.answered {
+                break;
             }
-            results
+            let partition = routing.as_ref().and_then(|(map, table)| map.route(table, &line.key));
+            groups.entry(partition.map(|partition| partition.id)).or_default().push(position);
+        }
+        // Replies must not pile up behind a partition that returns few at a time.
+        let waiting = self
+            .lines
+            .range(self.answered..)
+            .take(2 * MAX_BATCH_COMMANDS)
+            .filter_map(|line| line.reply.as_ref());
+        let is_behind = groups.len() > 1 && waiting.map(Bytes::len).sum::<usize>() > MAX_ROUND_REPLY_BYTES;
+        groups
+            .into_values()
+            .filter(|positions| !is_behind || positions.first() == Some(&self.answered))
+            .collect()
+    }
+
+    /// Ends a split command whose reply is too large. Only reads have large replies.
+    fn give_up_large_reply(&mut self, version: Version) {
+        let Some(PendingReply::Merged((Merge::Concatenate, _), count)) = self.pending.front() else { return };
+        if self.reply_bytes > MAX_MERGED_REPLY_BYTES {
+            let message =
+                format!("the reply exceeds {} MiB: use fewer keys at once", MAX_MERGED_REPLY_BYTES >> 20);
+            let error = Reply::err(message).encode(version);
+            (0..*count).for_each(|position| self.answer(position, error.clone()));
         }
     }
 }
 
-/// The number of operations that fit into the first batch. It is at least one.
-fn first_batch_len(all: &[Operation], (max_operations, max_bytes): (usize, usize)) -> usize {
-    let mut bytes = BATCH_OVERHEAD_BYTES;
-    let fits = all.iter().take(max_operations).take_while(|operation| {
-        bytes += operation.encoded_len() + OPERATION_OVERHEAD_BYTES;
-        bytes <= max_bytes
-    });
-    fits.count().max(1)
+impl PendingReply {
+    fn lines(&self) -> usize {
+        match self {
+            Self::Next => 1,
+            Self::Merged(_, count) => *count,
+            Self::Known(_) => 0,
+        }
+    }
 }
 
-async fn run_batch(operations: &Operations, table: &str, all: Vec<Operation>) -> Vec<OperationResult> {
-    let context = operations.context(OPERATION_TIMEOUT);
-    let count = all.len();
-    let request = BatchRequest { table: table.to_owned(), operations: all, ..BatchRequest::default() };
-    let failure = match BatchRequest::response(operations.begin(&context, request.into()).await) {
-        Ok(batch) if batch.results.len() == count => return batch.results,
-        Ok(_) => failure::mismatched_result(),
-        Err(failure) => failure,
+/// The size of a command in a request.
+pub fn size_of_words(words: &[Bytes]) -> usize {
+    words.iter().map(|word| word.len() + 5).sum()
+}
+
+/// The reply of a split command. If some parts were or may have been applied, the error says that, and not why the
+/// others failed. A client must not take such a command for one that had no effect.
+fn merged((merge, writes): Split, parts: Vec<Bytes>) -> Reply {
+    let number = |part: &Bytes| parse_integer(part.strip_prefix(b":")?.strip_suffix(b"\r\n")?);
+    let Some(error) = parts.iter().find(|part| part.starts_with(b"-")) else {
+        // Each array has one element.
+        let element = |part: Bytes| Reply::Encoded(part.slice(part.len().min(b"*1\r\n".len())..));
+        return match merge {
+            Merge::Sum => Reply::Integer(parts.iter().filter_map(number).sum()),
+            Merge::Concatenate => Reply::Array(parts.into_iter().map(element).collect()),
+            Merge::AllOk => Reply::OK,
+        };
     };
-    vec![failure.into(); count]
-}
-
-/// Whether an operation failed because its value did not fit into the batch's response.
-fn is_over_read_limit(result: &OperationResult) -> bool {
-    matches!(&result.result, Some(ResultKind::Failure(failure)) if is_read_limit_failure(failure))
-}
-
-/// The operation to repeat alone if its value did not fit into the batch's response. In that case
-/// it had no effect.
-fn separate_retry(kind: &OperationKind) -> Option<OperationKind> {
-    match kind {
-        OperationKind::Modify(modify) if modify.return_before => Some(kind.clone()),
-        _ => read_key(kind).map(|key| GetRequest { key, ..GetRequest::default() }.into()),
+    let is_applied = |part: &&Bytes| writes && (part.starts_with(b"+") || number(part) > Some(0));
+    match (parts.iter().find(|part| part.starts_with(b"-UNKNOWN")), parts.iter().filter(is_applied).count()) {
+        (Some(unknown), _) => Reply::Encoded(unknown.clone()),
+        (None, 0) => Reply::Encoded(error.clone()),
+        (None, done) => Reply::Error(format!(
+            "UNKNOWN only {done} of {} keys were changed: read them to see which",
+            parts.len()
+        )),
     }
-}
-
-/// The length of the value in a result, read or returned by a write.
-fn returned_value_bytes(result: &OperationResult) -> usize {
-    match &result.result {
-        Some(ResultKind::Modify(ModifyResponse { before: Some(item), .. })) => item.value.len(),
-        _ => read_value_bytes(result),
-    }
-}
-
-/// The length of the value that a read returned.
-fn read_value_bytes(result: &OperationResult) -> usize {
-    match &result.result {
-        Some(ResultKind::Get(GetResponse { item: Some(item) })) => item.value.len(),
-        _ => 0,
-    }
-}
-
-/// The key, if the operation reads a whole value.
-fn read_key(kind: &OperationKind) -> Option<Bytes> {
-    match kind {
-        OperationKind::Get(get) if !get.without_value => Some(get.key.clone()),
-        _ => None,
-    }
-}
-
-/// Sets the table of an operation.
-pub fn in_table(mut kind: OperationKind, name: &str) -> OperationKind {
-    name.clone_into(kind.table_mut());
-    kind
 }
 
 #[cfg(test)]
 mod tests {
-    use proto::v1::PutRequest;
-
     use super::*;
 
     #[test]
-    fn a_batch_respects_its_limits() {
-        let put = |bytes: usize| {
-            let value = vec![b'v'; bytes].into();
-            Operation::from(PutRequest { value, ..PutRequest::default() })
+    fn a_split_command_that_was_partly_applied_has_an_unknown_outcome() {
+        let reply = |merge, parts: &[&'static str]| {
+            merged((merge, true), parts.iter().copied().map(Bytes::from).collect()).encode(Version::Resp2)
         };
-        let all = [put(400), put(400), put(400)];
-        assert_eq!(first_batch_len(&all, (1_000, 2_000)), 3);
-        assert_eq!(first_batch_len(&all, (2, 2_000)), 2);
-        assert_eq!(first_batch_len(&all, (1_000, 1_200)), 2);
-        assert_eq!(first_batch_len(&all, (1_000, 10)), 1, "a too large operation is sent alone and rejected");
+        assert_eq!(reply(Merge::Sum, &[":1\r\n", ":0\r\n", ":1\r\n"]), ":2\r\n");
+        assert_eq!(
+            reply(Merge::Concatenate, &["*1\r\n$1\r\na\r\n", "*1\r\n$-1\r\n"]),
+            "*2\r\n$1\r\na\r\n$-1\r\n"
+        );
+        assert_eq!(reply(Merge::Sum, &[":0\r\n", "-TRYAGAIN x\r\n"]), "-TRYAGAIN x\r\n");
+        assert!(reply(Merge::Sum, &[":1\r\n", "-TRYAGAIN x\r\n"]).starts_with(b"-UNKNOWN only 1 of 2"));
+        assert!(reply(Merge::AllOk, &["-OOM x\r\n", "+OK\r\n"]).starts_with(b"-UNKNOWN only 1 of 2"));
+        assert_eq!(reply(Merge::AllOk, &["-OOM x\r\n", "-UNKNOWN y\r\n"]), "-UNKNOWN y\r\n");
     }
 }

@@ -11,12 +11,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::RespServer;
 use super::parse::{Parser, Request};
-use super::reply::{Reply, Version};
 use super::reply_writer::{READ_BUFFER_BYTES, ReplyTarget, ReplyWriter, SendError};
 use super::session::Session;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
 use crate::connections::{ConnectionPermit, Duplex, MemoryLimitReached};
 use crate::large_requests::await_share;
+use commands::reply::{Reply, Version};
 
 /// The most requests that are parsed before they are executed.
 const MAX_PARSED_REQUESTS: usize = 1000;
@@ -50,7 +50,7 @@ pub async fn serve(
         parser: Parser::new(config.max_value_bytes, config.max_value_bytes + REQUEST_OVERHEAD_BYTES),
         input: BytesMut::with_capacity(READ_BUFFER_BYTES),
         output: BytesMut::new(),
-        session: Session::new(server, registration, memory),
+        session: Session::new(server, registration, memory, stop.clone()),
         idle_timeout: (!idle.is_zero()).then_some(idle),
     };
     let shutdown_timeout = async {

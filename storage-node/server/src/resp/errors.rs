@@ -7,19 +7,20 @@
 use proto::failure::DISK_FULL_RETRY_MS;
 use proto::v1::Failure;
 use proto::v1::error_detail::Detail;
-use proto::v1::unsuitable::Why;
 use tonic::Code;
 
-use super::reply::Reply;
+use commands::reply::Reply;
+
+const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+const CROSS_SLOT_REMEDIES: &str =
+    "give them a common {tag}, or allow any keys with `trilith table alter NAME --transactions any-keys`";
 
 /// The error for a failure.
 pub fn from_failure(failure: &Failure) -> Reply {
     let kind = match (failure.reason(), Code::from(failure.code)) {
-        (Some(Detail::CrossSlot(_)), _) => return cross_slot(),
-        (Some(Detail::Unsuitable(unsuitable)), _) => match unsuitable_text(unsuitable.why()) {
-            Some(text) => return Reply::err(text),
-            None => "ERR",
-        },
+        (Some(Detail::CrossSlot(_)), _) => {
+            return Reply::Error(format!("{CROSS_SLOT}: {CROSS_SLOT_REMEDIES}"));
+        }
         (Some(Detail::OutcomeUnknown(_)), _) => "UNKNOWN",
         (None, Code::Unauthenticated) => "NOAUTH",
         (None, Code::PermissionDenied) => "NOPERM",
@@ -38,20 +39,8 @@ pub fn from_failure(failure: &Failure) -> Reply {
     Reply::Error(format!("{kind} {}", failure.message))
 }
 
-/// The error for an atomic command whose keys are in different slots.
+/// The error for an atomic command whose keys are in different slots, in cluster mode. No option of the
+/// table helps there.
 pub fn cross_slot() -> Reply {
-    Reply::Error("CROSSSLOT Keys in request don't hash to the same slot".to_owned())
-}
-
-/// The error text of Redis; `None` if the failure's own message says more.
-fn unsuitable_text(why: Why) -> Option<&'static str> {
-    Some(match why {
-        Why::NotAnInteger => "value is not an integer or out of range",
-        Why::NotANumber => "value is not a valid float",
-        Why::Overflow => "increment or decrement would overflow",
-        Why::NotFinite => "increment would produce NaN or Infinity",
-        Why::TooLong => "string exceeds maximum allowed size (proto-max-bulk-len)",
-        Why::ViolatesConstraint => return None,
-        _ => "the operation does not support this type of value",
-    })
+    Reply::Error(CROSS_SLOT.to_owned())
 }

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use storage_node::observability::Protocol;
 use storage_node::observability::metrics::process;
 
-use super::commands::is;
-use super::reply::Reply;
 use super::{DEFAULT_TABLE, REDIS_VERSION, RespServer};
+use commands::arguments::is;
+use commands::reply::Reply;
 
 /// Timeout for counting keys. On a timeout the keyspace section is empty.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,7 +72,17 @@ async fn metrics(server: &RespServer, section: &str, count_timeout: Duration) ->
             ("connected_clients", server.shared.clients.count().to_string()),
             ("maxclients", connections.max_connections().to_string()),
             ("cluster_connections", connections.open_for(Protocol::RedisCluster).to_string()),
-            ("blocked_clients", "0".to_owned()),
+            (
+                "blocked_clients",
+                server
+                    .shared
+                    .clients
+                    .all()
+                    .iter()
+                    .filter(|client| client.state.lock().is_blocked)
+                    .count()
+                    .to_string(),
+            ),
             ("connection_bytes", connections.reserved_bytes().to_string()),
             ("max_connection_bytes", connections.max_bytes().to_string()),
             ("connection_memory_rejections", connections.rejected_reservations().to_string()),

@@ -62,11 +62,6 @@ impl<'a> ReplyWriter<'a> {
         Self { bytes, client: Some(client) }
     }
 
-    /// Whether replies are discarded.
-    pub fn discards(&self) -> bool {
-        self.client.is_none()
-    }
-
     /// A writer that discards replies.
     pub fn discarding(bytes: &'a mut BytesMut) -> Self {
         Self { bytes, client: None }
@@ -81,6 +76,21 @@ impl<'a> ReplyWriter<'a> {
     /// Reserves memory for results that will become replies.
     pub fn hold(&mut self, waiting: usize) -> Result<(), MemoryLimitReached> {
         self.client.as_mut().map_or(Ok(()), |client| client.hold(self.bytes.len() + waiting))
+    }
+
+    /// Completes when the client closes the connection. Its input is read meanwhile, up to a limit. Beyond it, a
+    /// close is not noticed.
+    pub async fn disconnected(&mut self) {
+        while let Some(client) = &mut self.client
+            && client.input.len() < MAX_READ_AHEAD_BYTES
+            && client.hold(0).is_ok()
+        {
+            client.input.reserve(READ_BUFFER_BYTES / 4);
+            if !client.stream.read_buf(client.input).await.is_ok_and(|more| more > 0) {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
     }
 
     /// Sends the buffered replies.

@@ -4,14 +4,17 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use commands::arguments::{integer, is, word};
+use commands::spec::{Access, Keys, unknown_subcommand};
+use commands::{Error, Spec, glob};
 use proto::v1::Failure;
 use storage_node::security::access::Action;
 
 use super::clients::Client;
 use super::command_batch::OPERATION_TIMEOUT;
-use super::commands::{self, Spec, glob, is, table::COMMANDS, word};
-use super::reply::Reply;
+use super::command_table::{self, Found};
 use super::{REDIS_VERSION, RespServer, errors};
+use commands::reply::Reply;
 
 /// PING [message]
 pub fn ping(words: &[Bytes]) -> Result<Reply, Reply> {
@@ -52,8 +55,8 @@ pub fn client_name(name: &[u8]) -> Result<String, Reply> {
 }
 
 /// CLIENT, except CLIENT REPLY.
-pub fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> Result<Reply, Reply> {
-    let subcommand = &word(words, 1);
+pub async fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> Result<Reply, Reply> {
+    let subcommand = word(words, 1);
     match () {
         () if is(subcommand, "ID") => Ok(Reply::Integer(i64::try_from(own.id).unwrap_or(i64::MAX))),
         () if is(subcommand, "GETNAME") => {
@@ -61,15 +64,15 @@ pub fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> Result
             Ok(if name.is_empty() { Reply::Null } else { Reply::bulk(name) })
         }
         () if is(subcommand, "SETNAME") => {
-            own.state.lock().name = client_name(&word(words, 2))?;
+            own.state.lock().name = client_name(word(words, 2))?;
             Ok(Reply::OK)
         }
         () if is(subcommand, "SETINFO") => {
-            let value = client_name(&word(words, 3)).map_err(|_| {
+            let value = client_name(word(words, 3)).map_err(|_| {
                 Reply::err("lib-name and lib-ver cannot contain spaces or special characters.")
             })?;
             let mut state = own.state.lock();
-            match &word(words, 2) {
+            match word(words, 2) {
                 name if is(name, "LIB-NAME") => state.library = value,
                 name if is(name, "LIB-VER") => state.library_version = value,
                 other => {
@@ -80,28 +83,11 @@ pub fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> Result
             Ok(Reply::OK)
         }
         () if is(subcommand, "INFO") => Ok(Reply::Text(own.line())),
-        () if is(subcommand, "LIST") => list(server, words),
+        () if is(subcommand, "LIST") => super::clients::list(server, words).await,
         () if is(subcommand, "KILL") => kill(server, own, words),
         () if is(subcommand, "NO-EVICT") || is(subcommand, "NO-TOUCH") => Ok(Reply::OK),
-        () => Err(commands::unknown_subcommand("client", subcommand)),
+        () => Err(unknown_subcommand("client", subcommand).into()),
     }
-}
-
-fn list(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
-    let all = server.shared.clients.all();
-    let ids: Vec<u64> = match words.get(2) {
-        None => all.iter().map(|client| client.id).collect(),
-        Some(option) if is(option, "ID") && words.len() > 3 => {
-            words.iter().skip(3).filter_map(|id| std::str::from_utf8(id).ok()?.parse().ok()).collect()
-        }
-        Some(option) if is(option, "TYPE") && words.len() == 4 => match &word(words, 3) {
-            kind if is(kind, "normal") => all.iter().map(|client| client.id).collect(),
-            _ => Vec::new(),
-        },
-        Some(_) => return Err(commands::syntax_error()),
-    };
-    let listed = all.iter().filter(|client| ids.contains(&client.id));
-    Ok(Reply::Text(listed.map(|client| client.line()).collect()))
 }
 
 fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, Reply> {
@@ -117,13 +103,13 @@ fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, Rep
     } else {
         let (options, rest) = words.get(2..).unwrap_or_default().as_chunks::<2>();
         if !rest.is_empty() {
-            return Err(commands::syntax_error());
+            return Err(Error::syntax().into());
         }
         let (mut chosen, mut skip_own) = (all, true);
         for [option, value] in options {
             match () {
                 () if is(option, "ID") => {
-                    let id = commands::integer(value)?;
+                    let id = integer(value)?;
                     chosen.retain(|client| i64::try_from(client.id) == Ok(id));
                 }
                 () if is(option, "ADDR") => {
@@ -135,7 +121,7 @@ fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, Rep
                 () if is(option, "SKIPME") && (is(value, "YES") || is(value, "NO")) => {
                     skip_own = is(value, "YES");
                 }
-                () => return Err(commands::syntax_error()),
+                () => return Err(Error::syntax().into()),
             }
         }
         chosen.retain(|client| !skip_own || client.id != own.id);
@@ -151,7 +137,7 @@ fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, Rep
 
 /// CONFIG GET
 pub fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
-    if !is(&word(words, 1), "GET") {
+    if !is(word(words, 1), "GET") {
         let message = "only CONFIG GET is supported: settings cannot be changed through the Redis protocol";
         return Err(Reply::err(message));
     }
@@ -161,7 +147,7 @@ pub fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
         ("appendonly", "yes".to_owned()),
         ("bind", server.listen_address.clone()),
         ("cluster-enabled", if server.redirects() { "yes" } else { "no" }.to_owned()),
-        ("databases", "1".to_owned()),
+        ("databases", super::databases::DATABASES.to_string()),
         ("maxclients", config.max_connections.to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-policy", "noeviction".to_owned()),
@@ -183,8 +169,8 @@ pub fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
 /// WAIT replicas timeout. Returns at once with the other replicas of a quorum: an acknowledged
 /// write is already on them, and acknowledgements of further replicas are not counted.
 pub async fn wait(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, Reply> {
-    commands::integer(&word(words, 1))?;
-    if commands::integer(&word(words, 2))? < 0 {
+    integer(word(words, 1))?;
+    if integer(word(words, 2))? < 0 {
         return Err(Reply::err("timeout is negative"));
     }
     let to_reply = |failure: Failure| errors::from_failure(&failure);
@@ -194,66 +180,58 @@ pub async fn wait(server: &RespServer, table: &str, words: &[Bytes]) -> Result<R
     Ok(Reply::Integer((table.replicas / 2).into()))
 }
 
-/// COMMAND and its subcommands.
+/// COMMAND and its subcommands. Without DOCS, redis-cli uses its own help.
 pub fn command(words: &[Bytes]) -> Result<Reply, Reply> {
-    let names = || words.iter().skip(2);
-    let subcommand = &word(words, 1);
+    let (subcommand, arguments) = (word(words, 1), words.get(2..).unwrap_or_default());
+    let find = |name| command_table::find(name).map(Found::spec);
+    let all = command_table::all().into_iter();
     match () {
-        () if words.len() == 1 => Ok(Reply::Array(COMMANDS.iter().map(command_info).collect())),
-        () if is(subcommand, "COUNT") => Ok(Reply::count(COMMANDS.len())),
-        () if is(subcommand, "LIST") => {
-            Ok(Reply::Array(COMMANDS.iter().map(|spec| Reply::bulk(spec.name)).collect()))
-        }
-        () if is(subcommand, "INFO") && words.len() == 2 => {
-            Ok(Reply::Array(COMMANDS.iter().map(command_info).collect()))
-        }
-        () if is(subcommand, "INFO") => {
-            let info = |name: &Bytes| commands::find(name).map_or(Reply::NullArray, command_info);
-            Ok(Reply::Array(names().map(info).collect()))
-        }
-        () if is(subcommand, "DOCS") => {
-            let specs: Vec<&Spec> = if words.len() == 2 {
-                COMMANDS.iter().collect()
-            } else {
-                names().filter_map(|name| commands::find(name)).collect()
-            };
-            Ok(Reply::Map(specs.into_iter().map(command_docs).collect()))
-        }
+        () if is(subcommand, "COUNT") => Ok(Reply::count(all.len())),
+        () if is(subcommand, "LIST") => Ok(Reply::Array(all.map(|spec| Reply::bulk(spec.name)).collect())),
         () if is(subcommand, "GETKEYS") => {
-            let words = words.get(2..).unwrap_or_default();
-            let spec = words.first().and_then(|name| commands::find(name));
-            let spec = spec.ok_or_else(|| Reply::err("Invalid command specified"))?;
-            if !spec.accepts(words.len()) {
+            let spec =
+                arguments.first().and_then(find).ok_or_else(|| Reply::err("Invalid command specified"))?;
+            if spec.check_arity(arguments).is_err() {
                 return Err(Reply::err("Invalid number of arguments specified for command"));
             }
-            let keys = spec.keys_of(words);
-            if keys.is_empty() {
+            let keys: Vec<_> = spec.keys.of(arguments).cloned().map(Reply::Bulk).collect();
+            if keys.is_empty() && spec.access != Access::Script {
                 return Err(Reply::err("The command has no key arguments"));
             }
-            Ok(Reply::Array(keys.into_iter().cloned().map(Reply::Bulk).collect()))
+            Ok(Reply::Array(keys))
         }
-        () => Err(commands::unknown_subcommand("command", subcommand)),
+        () if arguments.is_empty() => Ok(Reply::Array(all.map(command_info).collect())),
+        () => Ok(Reply::Array(
+            arguments.iter().map(|name| find(name).map_or(Reply::NullArray, command_info)).collect(),
+        )),
     }
 }
 
-fn command_info(spec: &Spec) -> Reply {
-    let (first, last, step) = spec.keys;
+fn command_info(spec: Spec) -> Reply {
+    let (first, last, step) = match spec.keys {
+        Keys::Range(first, last, step) => (first as i64, last as i64, step as i64),
+        Keys::TargetAndCounted => (1, 1, 1),
+        Keys::None | Keys::Counted(_) | Keys::Streams(_) => (0, 0, 0),
+    };
+    let flags = [
+        ("readonly", spec.access == Access::Read && spec.keys != Keys::None),
+        ("write", matches!(spec.access, Access::Write | Access::Remove)),
+        ("denyoom", spec.access == Access::Write),
+        ("blocking", spec.timeout.is_some()),
+        ("movablekeys", !matches!(spec.keys, Keys::None | Keys::Range(..))),
+    ];
     Reply::Array(vec![
         Reply::bulk(spec.name),
         Reply::Integer(spec.arity.into()),
-        Reply::Set(spec.flags.iter().map(|flag| Reply::Status(flag)).collect()),
-        Reply::Integer(first.into()),
-        Reply::Integer(last.into()),
-        Reply::Integer(step.into()),
+        Reply::Set(
+            flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| Reply::Status(flag)).collect(),
+        ),
+        Reply::Integer(first),
+        Reply::Integer(last),
+        Reply::Integer(step),
         Reply::Set(Vec::new()),
         Reply::Array(Vec::new()),
         Reply::Array(Vec::new()),
         Reply::Array(Vec::new()),
     ])
-}
-
-fn command_docs(spec: &Spec) -> (Reply, Reply) {
-    let pair = |name: &'static str, value: &'static str| (Reply::bulk(name), Reply::bulk(value));
-    let docs = vec![pair("summary", spec.summary), pair("since", spec.since), pair("group", spec.group)];
-    (Reply::bulk(spec.name), Reply::Map(docs))
 }

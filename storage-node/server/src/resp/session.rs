@@ -3,35 +3,36 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use placement::Slot;
-use proto::OperationKind;
+use commands::Error;
+use commands::arguments::{integer, is, word};
+use commands::reply::{Reply, Version};
+use commands::spec::unknown_command;
+use proto::v1::WatchedKey;
 use state_machine::access::AccessPolicy;
 use storage_node::seams::clock;
 use storage_node::security::access::Caller;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
-use self::authentication::is_allowed_without_access;
-use self::subscription_commands::is_allowed_with_subscriptions;
-use self::transaction_commands::is_never_queued;
+use self::transaction_commands::Queue;
 use super::clients::Registration;
-use super::command_batch::{CommandBatch, OPERATION_TIMEOUT};
-use super::commands::{self, ConnectionCommand, Handler, Plan, Spec, is, word};
+use super::command_batch::CommandBatch;
+use super::command_table::{self, ConnectionCommand, Found};
 use super::parse::Request;
-use super::reply::{Reply, Version};
 use super::reply_writer::{ReplyWriter, SendError};
 use super::subscription_watch::SubscriptionWatch;
 use super::subscriptions::Subscriptions;
-use super::transaction::{Queue, WatchedKey};
-use super::{DEFAULT_TABLE, RespServer, cluster, errors, info, server_commands, table_commands};
+use super::{
+    DEFAULT_TABLE, RespServer, cluster, databases, errors, info, script_commands, server_commands,
+    table_commands,
+};
 use crate::connection_memory::ConnectionMemory;
 use crate::connections::ClientConnection;
 
 mod authentication;
+mod key_commands;
 mod subscription_commands;
 mod transaction_commands;
-
-/// The most keys of a command. Each takes a few hundred bytes until the command is executed.
-const MAX_COMMAND_KEYS: usize = 100_000;
 
 /// The replies that a client receives, as set by CLIENT REPLY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,11 +64,18 @@ pub struct Session {
     subscriptions: Subscriptions,
     subscription_watch: Option<SubscriptionWatch>,
     closing: bool,
+    /// Cancelled when the node shuts down.
+    stop: CancellationToken,
 }
 
 impl Session {
     /// The session of a new connection.
-    pub fn new(server: RespServer, registration: Registration, memory: ConnectionMemory) -> Self {
+    pub fn new(
+        server: RespServer,
+        registration: Registration,
+        memory: ConnectionMemory,
+        stop: CancellationToken,
+    ) -> Self {
         Self {
             policy: server.operations.node().access.changes(),
             server,
@@ -84,6 +92,7 @@ impl Session {
             subscriptions: Subscriptions::default(),
             subscription_watch: None,
             closing: false,
+            stop,
         }
     }
 
@@ -99,19 +108,19 @@ impl Session {
 
     /// The memory of queued commands, watched keys and subscriptions.
     pub fn held_bytes(&self) -> usize {
-        let watched: usize = self.watched.iter().map(|(key, _)| key.len() + size_of::<WatchedKey>()).sum();
+        let watched: usize =
+            self.watched.iter().map(|watched| watched.key.len() + size_of::<WatchedKey>()).sum();
         let watch = self.subscription_watch.as_ref().map_or(0, SubscriptionWatch::held_bytes);
-        watched + watch + self.subscriptions.held_bytes() + self.queue.as_ref().map_or(0, Queue::queued_bytes)
+        watched + watch + self.subscriptions.held_bytes() + self.queue.as_ref().map_or(0, |queue| queue.bytes)
     }
 
     /// Executes a request, or adds it to the current batch.
     pub async fn handle(&mut self, words: Request, out: &mut ReplyWriter<'_>) -> Result<(), SendError> {
         self.server.shared.clients.count_commands(1);
-        let spec = words.first().and_then(|name| commands::find(name));
-        self.record_command(spec);
-        if let Some(spec) = spec
-            && !is_allowed_without_access(spec)
-        {
+        let found = words.first().and_then(command_table::find);
+        self.record_command(found);
+        let verb = found.and_then(Found::on_connection);
+        if found.is_some() && !verb.is_some_and(ConnectionCommand::is_allowed_without_access) {
             if let Err(error) = self.check_access() {
                 let reply = self.reject(error);
                 self.write_reply(reply, out.bytes);
@@ -120,8 +129,7 @@ impl Session {
             let operations = &self.server.operations;
             self.connection.record_request(&operations.node().access, operations.caller());
         }
-        let subcommand_error = spec.and_then(|spec| commands::subcommand_error(spec, &words));
-        let reply = match (spec, subcommand_error) {
+        let reply = match (found, found.and_then(|found| found.spec().check_arity(&words).err())) {
             // Close the connection on an HTTP request. A malicious web page can make a browser send
             // one, and its body would be executed as commands.
             (None, _) if words.first().is_some_and(|name| is(name, "POST") || is(name, "Host:")) => {
@@ -129,62 +137,34 @@ impl Session {
                 self.closing = true;
                 return Ok(());
             }
-            (None, _) => self.reject(commands::unknown_command(&words)),
-            (Some(spec), _) if !spec.accepts(words.len()) => self.reject_arity(spec),
-            (Some(_), Some(error)) => self.reject(error),
-            (Some(spec), None)
-                if self.is_limited_to_subscriptions() && !is_allowed_with_subscriptions(spec) =>
+            (None, _) => self.reject(unknown_command(&words).into()),
+            (Some(_), Some(error)) => self.reject_arity(verb, error.into()),
+            (Some(found), None)
+                if self.is_limited_to_subscriptions()
+                    && !verb.is_some_and(ConnectionCommand::is_allowed_with_subscriptions) =>
             {
-                let name = spec.name;
+                let name = found.spec().name;
                 Reply::err(format!(
                     "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are \
                      allowed in this context"
                 ))
             }
-            (Some(spec), None) if self.queue.is_some() && !is_never_queued(spec) => self.enqueue(spec, words),
-            (Some(spec), None) => match spec.handler {
-                Handler::Keys(parse) => match parse(&words).and_then(|plan| self.check(plan)) {
-                    Ok(plan) if self.reply_mode == ReplyMode::On => {
-                        if self.batch.must_run_before(&plan) {
-                            self.execute_batch(out).await?;
-                        }
-                        self.batch.push(plan);
-                        if self.batch.is_full() {
-                            self.execute_batch(out).await?;
-                        }
-                        return Ok(());
-                    }
-                    Ok(plan) => {
-                        // The client does not want the reply, but the command must be executed.
-                        let mut discarded = BytesMut::new();
-                        self.batch.push(plan);
-                        self.execute_batch(&mut ReplyWriter::discarding(&mut discarded)).await?;
-                        if self.reply_mode == ReplyMode::SkipNext {
-                            self.reply_mode = ReplyMode::On;
-                        }
-                        return Ok(());
-                    }
-                    Err(error) => error,
-                },
-                Handler::Connection(verb) => {
-                    self.execute_batch(out).await?;
-                    match self.execute_connection_command(verb, &words).await {
-                        Ok(Some(reply)) | Err(reply) => reply,
-                        Ok(None) => return Ok(()),
-                    }
+            (Some(found), None)
+                if self.queue.is_some() && !verb.is_some_and(ConnectionCommand::is_never_queued) =>
+            {
+                self.enqueue(found, &words)
+            }
+            (Some(Found::Keys(command)), None) => return self.run_on_keys(command, words, out).await,
+            (Some(Found::Connection(command)), None) => {
+                self.execute_batch(out).await?;
+                match self.execute_connection_command(command.handler, &words).await {
+                    Ok(Some(reply)) | Err(reply) => reply,
+                    Ok(None) => return Ok(()),
                 }
-            },
+            }
         };
         self.write_reply(reply, out.bytes);
         Ok(())
-    }
-
-    /// Executes the current batch.
-    pub async fn execute_batch(&mut self, out: &mut ReplyWriter<'_>) -> Result<(), SendError> {
-        if self.batch.is_empty() {
-            return Ok(());
-        }
-        self.batch.execute(&self.server.operations, &self.table, self.version, out).await
     }
 
     fn write_reply(&mut self, reply: Reply, out: &mut BytesMut) {
@@ -196,18 +176,17 @@ impl Session {
         }
     }
 
-    fn record_command(&self, spec: Option<&Spec>) {
+    fn record_command(&self, found: Option<Found>) {
         let mut state = self.registration.client.state.lock();
         state.last_command_at = clock::now();
-        state.command = spec.map_or("unknown", |spec| spec.name);
+        state.command = found.map_or("unknown", |found| found.spec().name);
     }
 
     /// Rejects a command with a wrong number of arguments. An EXEC also aborts its transaction, as
     /// in Redis.
-    fn reject_arity(&mut self, spec: &Spec) -> Reply {
-        let error = spec.wrong_arity();
-        match (spec.handler, &error) {
-            (Handler::Connection(ConnectionCommand::Exec), Reply::Error(message)) => {
+    fn reject_arity(&mut self, verb: Option<ConnectionCommand>, error: Reply) -> Reply {
+        match (verb, &error) {
+            (Some(ConnectionCommand::Exec), Reply::Error(message)) => {
                 self.queue = None;
                 self.registration.client.state.lock().queued = None;
                 self.forget_watched();
@@ -226,38 +205,6 @@ impl Session {
         reply
     }
 
-    /// Checks a command before any of its operations is executed, so that one invalid key or value
-    /// rejects the whole command. In cluster mode its keys must be in one slot that this node
-    /// serves.
-    fn check(&self, plan: Plan) -> Result<Plan, Reply> {
-        if plan.operations.len() > MAX_COMMAND_KEYS {
-            return Err(Reply::err(format!("a command has at most {MAX_COMMAND_KEYS} keys")));
-        }
-        // The router checks single operations when it executes them.
-        let several =
-            plan.operations.len() > 1 || matches!(plan.operations.first(), Some(OperationKind::Txn(_)));
-        if several && let Ok(member) = self.server.operations.member() {
-            let limits = member.router.limits();
-            let checked = plan.operations.iter().try_for_each(|kind| match kind {
-                OperationKind::Txn(_) => limits.check(kind),
-                _ => limits.check_batched(kind),
-            });
-            checked.map_err(|failure| errors::from_failure(&failure))?;
-        }
-        if !self.server.redirects() {
-            return Ok(plan);
-        }
-        let mut slots = plan.operations.iter().flat_map(OperationKind::keys).map(|key| Slot::of_key(key));
-        let Some(first) = slots.next() else { return Ok(plan) };
-        if slots.any(|slot| slot != first) {
-            return Err(errors::cross_slot());
-        }
-        match cluster::redirect(&self.server, first) {
-            Some(redirect) => Err(redirect),
-            None => Ok(plan),
-        }
-    }
-
     /// Executes a command that the connection handles itself. Returns `None` if there is no reply.
     async fn execute_connection_command(
         &mut self,
@@ -274,10 +221,11 @@ impl Session {
                 ])
             }
             ConnectionCommand::Ping => server_commands::ping(words)?,
-            ConnectionCommand::Subscribe => self.subscribe(words, false).await?,
-            ConnectionCommand::PSubscribe => self.subscribe(words, true).await?,
-            ConnectionCommand::Unsubscribe => self.unsubscribe(words, false)?,
-            ConnectionCommand::PUnsubscribe => self.unsubscribe(words, true)?,
+            ConnectionCommand::Subscribe(kind) => self.subscribe(words, kind).await?,
+            ConnectionCommand::Unsubscribe(kind) => self.unsubscribe(words, kind)?,
+            ConnectionCommand::Publish(kind) => self.publish(word(words, 1), word(words, 2), kind).await?,
+            ConnectionCommand::PubSub => self.pubsub(words).await?,
+            ConnectionCommand::Script => script_commands::script(server, &self.table, words).await?,
             ConnectionCommand::Echo => Reply::Bulk(words.get(1).cloned().unwrap_or_default()),
             ConnectionCommand::Time => server_commands::time(),
             ConnectionCommand::Role => {
@@ -285,13 +233,8 @@ impl Session {
             }
             ConnectionCommand::Acl => self.who_am_i(),
             ConnectionCommand::Auth => self.auth(words).await?,
-            ConnectionCommand::Asking | ConnectionCommand::ReadOnly | ConnectionCommand::ReadWrite => {
-                Reply::OK
-            }
-            ConnectionCommand::Debug => return Err(Reply::err("DEBUG is not supported")),
-            ConnectionCommand::FlushAll => {
-                return Err(Reply::err("FLUSHALL is not supported: FLUSHDB clears the selected table"));
-            }
+            ConnectionCommand::Ignored => Reply::OK,
+            ConnectionCommand::Unsupported(message) => return Err(Reply::err(message)),
             ConnectionCommand::Command => server_commands::command(words)?,
             ConnectionCommand::Config => server_commands::config(server, words)?,
             ConnectionCommand::Info => info::info(server, words).await,
@@ -302,7 +245,7 @@ impl Session {
             ConnectionCommand::RandomKey => table_commands::random_key(server, &self.table).await?,
             ConnectionCommand::DbSize => table_commands::count(server, &self.table).await?,
             ConnectionCommand::FlushDb => table_commands::clear(server, &self.table, words).await?,
-            ConnectionCommand::Client => return self.client(words),
+            ConnectionCommand::Client => return self.client(words).await,
             ConnectionCommand::Hello => self.hello(words).await?,
             ConnectionCommand::Select => self.select(words).await?,
             ConnectionCommand::Reset => self.reset(),
@@ -329,7 +272,7 @@ impl Session {
             version = match &requested[..] {
                 b"2" => Version::Resp2,
                 b"3" => Version::Resp3,
-                other if commands::integer(other).is_ok() => {
+                other if integer(other).is_ok() => {
                     return Err(Reply::Error("NOPROTO unsupported protocol version".to_owned()));
                 }
                 _ => return Err(Reply::err("Protocol version is not an integer or out of range")),
@@ -338,10 +281,9 @@ impl Session {
         let (mut name, mut credentials) = (None, None);
         while let Some(option) = options.next() {
             if is(option, "SETNAME") {
-                name =
-                    Some(server_commands::client_name(options.next().ok_or_else(commands::syntax_error)?)?);
+                name = Some(server_commands::client_name(options.next().ok_or_else(Error::syntax)?)?);
             } else if is(option, "AUTH") {
-                credentials = Some(options.next().zip(options.next()).ok_or_else(commands::syntax_error)?);
+                credentials = Some(options.next().zip(options.next()).ok_or_else(Error::syntax)?);
             } else {
                 let option = String::from_utf8_lossy(option);
                 return Err(Reply::err(format!("Syntax error in HELLO option '{option}'")));
@@ -365,7 +307,7 @@ impl Session {
     }
 
     async fn select(&mut self, words: &[Bytes]) -> Result<Reply, Reply> {
-        let name = String::from_utf8_lossy(&word(words, 1)).into_owned();
+        let name = String::from_utf8_lossy(word(words, 1)).into_owned();
         let name = if name == "0" { DEFAULT_TABLE.to_owned() } else { name };
         if name[..] != self.table[..] && !self.watched.is_empty() {
             return Err(Reply::err(
@@ -376,10 +318,8 @@ impl Session {
             if self.server.redirects() {
                 return Err(Reply::err("SELECT is not allowed in cluster mode"));
             }
-            let member = self.server.operations.member().map_err(|failure| errors::from_failure(&failure))?;
-            let context = self.server.operations.context(OPERATION_TIMEOUT);
-            if let Err(failure) = member.router.find_table_or_refresh(&context, &name).await {
-                let out_of_range = commands::integer(name.as_bytes()).is_ok();
+            if let Err(failure) = databases::find_or_create(&self.server, &name).await {
+                let out_of_range = integer(name.as_bytes()).is_ok() && !databases::is_database(&name);
                 return Err(if out_of_range {
                     Reply::err("DB index is out of range")
                 } else {
@@ -409,9 +349,9 @@ impl Session {
         Reply::Status("RESET")
     }
 
-    fn client(&mut self, words: &[Bytes]) -> Result<Option<Reply>, Reply> {
-        if is(&word(words, 1), "REPLY") {
-            let mode = &word(words, 2);
+    async fn client(&mut self, words: &[Bytes]) -> Result<Option<Reply>, Reply> {
+        if is(word(words, 1), "REPLY") {
+            let mode = word(words, 2);
             self.reply_mode = match () {
                 () if is(mode, "ON") => ReplyMode::On,
                 () if is(mode, "OFF") => ReplyMode::Off,
@@ -423,10 +363,10 @@ impl Session {
                     }
                     return Ok(None);
                 }
-                () => return Err(commands::syntax_error()),
+                () => return Err(Error::syntax().into()),
             };
             return Ok((self.reply_mode == ReplyMode::On).then_some(Reply::OK));
         }
-        server_commands::client(&self.server, &self.registration.client, words).map(Some)
+        server_commands::client(&self.server, &self.registration.client, words).await.map(Some)
     }
 }

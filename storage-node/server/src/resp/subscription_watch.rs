@@ -1,5 +1,5 @@
-//! The watch that feeds a connection's subscriptions. It covers one table, and its interests are
-//! updated when the subscriptions change.
+//! The watch that feeds a connection's keyspace notifications. It covers one table, and its interests
+//! are updated when the subscriptions change.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use storage_node::watch::Watch;
 use tokio::time::Instant;
 
 use super::RespServer;
-use super::subscriptions::Subscriptions;
+use super::subscriptions::notifications::Notifications;
 
 /// Timeout for starting a watch.
 const WATCH_START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ impl SubscriptionWatch {
     pub async fn begin(
         server: RespServer,
         table: Arc<str>,
-        subscriptions: &Subscriptions,
+        subscriptions: &Notifications,
     ) -> Result<Self, Failure> {
         let mut new = Self {
             server,
@@ -75,7 +75,7 @@ impl SubscriptionWatch {
     }
 
     /// Adapts the watch's interests to the current subscriptions.
-    pub fn update(&mut self, subscriptions: &Subscriptions) -> Result<(), Failure> {
+    pub fn update(&mut self, subscriptions: &Notifications) -> Result<(), Failure> {
         self.starting = None;
         let desired = subscriptions.interests(&self.table);
         let desired: BTreeMap<Vec<u8>, Interest> =

@@ -1,221 +1,146 @@
-//! Subscriptions of a Redis client to keyspace notifications. There are no other channels.
+//! The subscriptions of a Redis connection. They belong to the table that was selected at the first one.
 //!
 //! ```text
-//!   __keyspace@0__:KEY      the message is the event: set, del, expired
-//!   __keyevent@0__:EVENT    the message is the key
+//!   publishers ─▶ storage_node::pub_sub ─▶ queue ─────────┬─▶ connection
+//!   writes ─────▶ subscription watch ────▶ notifications ─┘
 //! ```
-//!
-//! The table `default` has the number 0; other tables use their name instead. A connection gets the
-//! notifications of the table that was selected at its first subscription.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use proto::v1::event::Kind;
-use proto::v1::interest::Which;
-use proto::v1::{Event, Interest};
+use bytes::Bytes;
+use commands::reply::Reply;
+pub use proto::v1::SubscriptionKind;
+use state_machine::access::AccessPolicy;
+use storage_node::node::Node;
+use storage_node::pub_sub::{Message, Subscriber};
+use storage_node::security::access::{Action, Caller};
+use tokio::sync::watch;
 
-use super::DEFAULT_TABLE;
-use super::commands::glob;
-use super::reply::Reply;
+use self::notifications::{Notifications, gets_notifications};
+use self::queue::MessageQueue;
 
-/// The most subscriptions per connection.
-pub const MAX_SUBSCRIPTIONS: usize = 1_000;
+pub mod notifications;
+pub mod queue;
+
+/// The approximate memory of a subscription without its name, in the connection and in the node.
+pub const SUBSCRIPTION_BYTES: usize = 400;
 
 /// The subscriptions of a connection.
-#[derive(Debug, Clone, Default)]
+#[derive(Default)]
 pub struct Subscriptions {
-    channels: BTreeSet<Bytes>,
-    patterns: BTreeSet<Bytes>,
+    /// `None` without subscriptions.
+    active: Option<ActiveSubscriptions>,
+    /// Those that also get keyspace notifications.
+    pub notifications: Notifications,
+    held_bytes: usize,
 }
 
-/// A notification for a client.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Message {
-    /// The matching pattern; `None` for a subscription to the channel itself.
-    pub pattern: Option<Bytes>,
-    pub channel: Bytes,
-    /// The message: the event or the key.
-    pub payload: Bytes,
+struct ActiveSubscriptions {
+    subscriber: Subscriber,
+    queue: Arc<MessageQueue>,
+    policy: watch::Receiver<Arc<AccessPolicy>>,
 }
 
-impl Message {
-    /// The message in the form that is sent.
-    pub fn reply(self) -> Reply {
-        let (channel, payload) = (Reply::Bulk(self.channel), Reply::Bulk(self.payload));
-        Reply::Push(match self.pattern {
-            Some(pattern) => vec![Reply::bulk("pmessage"), Reply::Bulk(pattern), channel, payload],
-            None => vec![Reply::bulk("message"), channel, payload],
-        })
-    }
-}
-
-/// Whether a channel belongs to the notifications of a table.
-pub fn is_notification_channel(channel: &[u8], table: &str) -> bool {
-    ["keyspace", "keyevent"].iter().any(|kind| channel.starts_with(&prefix(kind, table)))
-}
+/// The caller may no longer read a subscribed channel.
+pub struct AccessLost;
 
 impl Subscriptions {
-    /// The number of subscriptions.
-    pub fn count(&self) -> usize {
-        self.channels.len() + self.patterns.len()
+    /// Prepares for the first subscription of the connection with this id.
+    pub fn start(&mut self, node: &Node, id: u64, table: Arc<str>, queue: MessageQueue) {
+        let queue = Arc::new(queue);
+        let subscriber = node.channels.subscriber(id, table, queue.clone());
+        let mut policy = node.access.changes();
+        // The policy may have changed since the rights were checked.
+        policy.mark_changed();
+        self.active = Some(ActiveSubscriptions { subscriber, queue, policy });
     }
 
-    /// The memory of the names.
+    /// The table of the channels. `None` without subscriptions.
+    pub fn table(&self) -> Option<&Arc<str>> {
+        self.active.as_ref().map(|active| active.subscriber.table())
+    }
+
+    /// The numbers of channels, patterns and shard channels.
+    pub fn counts(&self) -> [usize; 3] {
+        [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::Shard]
+            .map(|kind| self.active.as_ref().map_or(0, |active| active.subscriber.names(kind).len()))
+    }
+
+    /// The memory of the subscriptions. The queue reserves its own.
     pub fn held_bytes(&self) -> usize {
-        self.channels.iter().chain(&self.patterns).map(|name| name.len() + size_of::<Bytes>()).sum()
+        self.held_bytes
     }
 
-    /// The numbers of subscribed channels and patterns.
-    pub fn counts(&self) -> (usize, usize) {
-        (self.channels.len(), self.patterns.len())
+    /// All subscriptions of one kind.
+    pub fn names(&self, kind: SubscriptionKind) -> Vec<Bytes> {
+        self.active.iter().flat_map(|active| active.subscriber.names(kind)).cloned().collect()
     }
 
-    /// Subscribes to a channel or to a pattern.
-    pub fn add(&mut self, channel: Bytes, pattern: bool) {
-        if pattern {
-            self.patterns.insert(channel)
-        } else {
-            self.channels.insert(channel)
-        };
+    /// Subscribes to published messages, after [`Self::start`].
+    pub fn add(&mut self, kind: SubscriptionKind, name: &Bytes) {
+        if self.active.as_mut().is_some_and(|active| active.subscriber.add(kind, name.clone())) {
+            self.held_bytes += name.len() + SUBSCRIPTION_BYTES;
+        }
     }
 
-    pub fn remove(&mut self, channel: &Bytes, pattern: bool) {
-        if pattern {
-            self.patterns.remove(channel)
-        } else {
-            self.channels.remove(channel)
-        };
+    /// Unsubscribes from published messages.
+    pub fn remove(&mut self, kind: SubscriptionKind, name: &Bytes) {
+        if self.active.as_mut().is_some_and(|active| active.subscriber.remove(kind, name)) {
+            self.held_bytes -= name.len() + SUBSCRIPTION_BYTES;
+        }
     }
 
-    /// All subscribed patterns, or all subscribed channels.
-    pub fn all(&self, pattern: bool) -> Vec<Bytes> {
-        let all = if pattern { &self.patterns } else { &self.channels };
-        all.iter().cloned().collect()
+    /// The published messages that were not sent yet.
+    pub fn queue(&self) -> Option<&MessageQueue> {
+        self.active.as_ref().map(|active| &*active.queue)
     }
 
-    /// The parts of a table that must be watched for these subscriptions.
-    pub fn interests(&self, table: &str) -> Vec<Interest> {
-        let space = prefix("keyspace", table);
-        let of_channel = |channel: &Bytes| {
-            channel.strip_prefix(&space[..]).map(|key| Which::Key(Bytes::copy_from_slice(key)))
-        };
-        let of_pattern = |pattern: &Bytes| {
-            let rest = pattern.strip_prefix(&space[..])?;
-            let plain = rest.iter().position(|byte| b"*?[\\".contains(byte)).unwrap_or(rest.len());
-            Some(Which::Prefix(Bytes::copy_from_slice(rest.get(..plain)?)))
-        };
-        let all = || Which::Prefix(Bytes::new());
-        let channels = self.channels.iter().map(|channel| of_channel(channel).unwrap_or_else(all));
-        let patterns = self.patterns.iter().map(|pattern| of_pattern(pattern).unwrap_or_else(all));
-        let which: BTreeSet<(u8, Bytes)> = channels.chain(patterns).map(sort_key).collect();
-        let interest = |(id, (kind, bytes)): (usize, (u8, Bytes))| Interest {
-            id: id as u64,
-            which: Some(if kind == 0 { Which::Key(bytes) } else { Which::Prefix(bytes) }),
-            without_values: true,
-            before: false,
-        };
-        which.into_iter().enumerate().map(interest).collect()
-    }
-
-    /// The messages that an event of a table causes.
-    pub fn messages(&self, table: &str, event: &Event) -> Vec<Message> {
-        let name = match event.kind() {
-            Kind::Put => "set",
-            Kind::Delete => "del",
-            Kind::Expire => "expired",
-            // Redis sends no notification for FLUSHDB.
-            Kind::Clear | Kind::Item => return Vec::new(),
-        };
-        let name = Bytes::from_static(name.as_bytes());
-        let channel = |kind, suffix: &[u8]| Bytes::from([&prefix(kind, table)[..], suffix].concat());
-        let both = [
-            (channel("keyspace", &event.key), name.clone()),
-            (channel("keyevent", &name), event.key.clone()),
-        ];
-        let mut messages = Vec::new();
-        for (channel, payload) in both {
-            if self.channels.contains(&channel) {
-                messages.push(Message { pattern: None, channel: channel.clone(), payload: payload.clone() });
+    /// Waits until the queue has a message. Cancel safe.
+    pub async fn wait(&mut self, caller: &Caller) -> Result<(), AccessLost> {
+        let Some(active) = &mut self.active else { return std::future::pending().await };
+        if active.queue.set_caller(caller) {
+            active.policy.mark_changed();
+        }
+        loop {
+            tokio::select! {
+                biased;
+                Ok(()) = active.policy.changed() => {}
+                () = active.queue.wait() => return Ok(()),
             }
-            for pattern in self.patterns.iter().filter(|pattern| glob::matches(pattern, &channel)) {
-                let pattern = Some(pattern.clone());
-                messages.push(Message { pattern, channel: channel.clone(), payload: payload.clone() });
+            if !active.is_permitted(caller) {
+                return Err(AccessLost);
             }
         }
-        messages
     }
 }
 
-/// The common prefix of a table's channels, for "keyspace" or "keyevent".
-fn prefix(kind: &str, table: &str) -> Bytes {
-    let table = if table == DEFAULT_TABLE { "0" } else { table };
-    let mut prefix = BytesMut::with_capacity(table.len() + 16);
-    prefix.put_slice(b"__");
-    prefix.put_slice(kind.as_bytes());
-    prefix.put_u8(b'@');
-    prefix.put_slice(table.as_bytes());
-    prefix.put_slice(b"__:");
-    prefix.freeze()
-}
-
-fn sort_key(which: Which) -> (u8, Bytes) {
-    match which {
-        Which::Key(key) => (0, key),
-        Which::Prefix(prefix) => (1, prefix),
-        Which::Range(range) => (1, range.start),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn event(kind: Kind, key: &'static str) -> Event {
-        Event { kind: kind.into(), key: key.into(), ..Event::default() }
-    }
-
-    fn messages(subscriptions: &Subscriptions, kind: Kind, key: &'static str) -> Vec<String> {
-        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let messages = subscriptions.messages(DEFAULT_TABLE, &event(kind, key));
-        messages
-            .iter()
-            .map(|message| {
-                let pattern = message.pattern.as_ref().map(text).unwrap_or_default();
-                format!("{pattern} {} {}", text(&message.channel), text(&message.payload))
-            })
-            .collect()
-    }
-
-    #[test]
-    fn events_match_channels_and_patterns() {
-        let mut all = Subscriptions::default();
-        all.add("__keyspace@0__:a".into(), false);
-        all.add("__keyevent@0__:expired".into(), false);
-        all.add("__key*__:a*".into(), true);
-        assert_eq!(
-            messages(&all, Kind::Put, "a"),
-            [" __keyspace@0__:a set", "__key*__:a* __keyspace@0__:a set"]
-        );
-        assert_eq!(messages(&all, Kind::Expire, "b"), [" __keyevent@0__:expired b"]);
-        assert_eq!(messages(&all, Kind::Delete, "b"), [""; 0]);
-        all.remove(&"__key*__:a*".into(), true);
-        assert_eq!((messages(&all, Kind::Delete, "a").len(), all.count()), (1, 2));
-    }
-
-    #[test]
-    fn only_matching_keys_are_watched() {
-        let mut some = Subscriptions::default();
-        some.add("__keyspace@0__:a".into(), false);
-        some.add("__keyspace@0__:user:*".into(), true);
-        let which = |subscriptions: &Subscriptions, table| -> Vec<Which> {
-            subscriptions.interests(table).into_iter().filter_map(|interest| interest.which).collect()
+impl ActiveSubscriptions {
+    fn is_permitted(&self, caller: &Caller) -> bool {
+        let (policy, table) = (Arc::clone(&self.policy.borrow()), self.subscriber.table());
+        let may_read_all = |kind: SubscriptionKind| {
+            let mut names = self.subscriber.names(kind).iter();
+            names.all(|name| !needs_read_right(kind, name, table) || policy.may_read(caller, table, name))
         };
-        assert_eq!(which(&some, DEFAULT_TABLE), [Which::Key("a".into()), Which::Prefix("user:".into())]);
-        some.add("__keyevent@0__:del".into(), false);
-        assert!(which(&some, DEFAULT_TABLE).contains(&Which::Prefix(Bytes::new())));
-        let mut other = Subscriptions::default();
-        other.add("__keyspace@orders__:a".into(), false);
-        assert_eq!(which(&other, "orders"), [Which::Key("a".into())]);
+        policy.check(caller, Action::Inspect).is_ok()
+            && may_read_all(SubscriptionKind::Channel)
+            && may_read_all(SubscriptionKind::Shard)
     }
+}
+
+/// Whether a subscription needs the right to read the key with its name. For a pattern, each message is
+/// checked instead. For keyspace notifications, the watch checks the keys.
+pub fn needs_read_right(kind: SubscriptionKind, name: &[u8], table: &str) -> bool {
+    kind != SubscriptionKind::Pattern && !gets_notifications(kind, name, table)
+}
+
+/// A message in the form that is sent.
+pub fn message_reply(message: Message) -> Reply {
+    let (channel, payload) = (Reply::Bulk(message.channel), Reply::Bulk(message.payload));
+    Reply::Push(match message.kind {
+        SubscriptionKind::Channel => vec![Reply::bulk("message"), channel, payload],
+        SubscriptionKind::Pattern => {
+            vec![Reply::bulk("pmessage"), Reply::Bulk(message.subscription), channel, payload]
+        }
+        SubscriptionKind::Shard => vec![Reply::bulk("smessage"), channel, payload],
+    })
 }

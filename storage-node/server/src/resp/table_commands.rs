@@ -6,18 +6,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use placement::{Bucket, Slot};
 use proto::Right;
-use proto::v1::{Failure, ScanRequest};
+use proto::v1::{Failure, Item, ScanRequest};
+use state_machine::partition::execution::kind_of;
 use storage_node::router::Context;
 use storage_node::router::whole_table::FromKey;
 use storage_node::seams::runtime;
 
 use super::RespServer;
 use super::cluster;
-use super::commands::{glob, integer, is, syntax_error, word};
 use super::cursors::at_bucket;
 use super::errors;
-use super::reply::Reply;
 use crate::connection_memory::ConnectionMemory;
+use commands::arguments::{integer, is, word};
+use commands::reply::Reply;
+use commands::{Error, glob};
 
 /// Timeout of a command on a whole table.
 const TABLE_COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,32 +35,32 @@ const RANDOM_KEY_SAMPLE: u64 = 64;
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
 pub async fn scan(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, Reply> {
     let bad_cursor = || Reply::err("invalid cursor");
-    let cursor: u64 = std::str::from_utf8(&word(words, 1))
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .ok_or_else(bad_cursor)?;
-    let (mut pattern, mut count, mut other_type) = (None, 10, false);
+    let cursor: u64 =
+        std::str::from_utf8(word(words, 1)).ok().and_then(|text| text.parse().ok()).ok_or_else(bad_cursor)?;
+    let (mut pattern, mut count, mut kind) = (None, 10, None);
     let mut options = words.iter().skip(2);
     while let Some(option) = options.next() {
-        let value = options.next().ok_or_else(syntax_error)?;
+        let value = options.next().ok_or_else(Error::syntax)?;
         if is(option, "MATCH") {
             pattern = Some(value);
         } else if is(option, "COUNT") {
             count =
-                u64::try_from(integer(value)?).ok().filter(|count| *count > 0).ok_or_else(syntax_error)?;
+                u64::try_from(integer(value)?).ok().filter(|count| *count > 0).ok_or_else(Error::syntax)?;
         } else if is(option, "TYPE") {
-            // All values are strings.
-            other_type = !is(value, "string");
+            kind = Some(value);
         } else {
-            return Err(syntax_error());
+            return Err(Error::syntax().into());
         }
     }
     let (bucket, from) = server.shared.cursors.position(table, cursor).ok_or_else(bad_cursor)?;
-    let (next, keys) = scan_page(server, table, bucket, from, count.min(MAX_SCAN_KEYS))
+    let (next, items) = scan_page(server, table, bucket, from, count.min(MAX_SCAN_KEYS))
         .await
         .map_err(|f| errors::from_failure(&f))?;
-    let matches = |key: &Bytes| !other_type && pattern.is_none_or(|pattern| glob::matches(pattern, key));
-    let keys = keys.into_iter().filter(matches).map(Reply::Bulk).collect();
+    let matches = |item: &Item| {
+        kind.is_none_or(|kind| is(kind, kind_of(item.content()).name()))
+            && pattern.is_none_or(|pattern| glob::matches(pattern, &item.key))
+    };
+    let keys = items.into_iter().filter(matches).map(|item| Reply::Bulk(item.key)).collect();
     Ok(Reply::Array(vec![Reply::bulk(next.to_string()), Reply::Array(keys)]))
 }
 
@@ -68,7 +70,7 @@ async fn scan_page(
     first: u16,
     mut from: FromKey,
     count: u64,
-) -> Result<(u64, Vec<Bytes>), Failure> {
+) -> Result<(u64, Vec<Item>), Failure> {
     let member = server.operations.member()?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let buckets = member.router.table_or_refresh(&context, table, &[], Right::Read).await?.buckets.get();
@@ -85,9 +87,9 @@ async fn scan_page(
         }
         scanned += 1;
         let page = member.router.keys_of_bucket(&context, table, Bucket(bucket), start, missing).await?;
-        keys.extend(page.items.into_iter().map(|item| item.key));
+        keys.extend(page.items);
         if let Some(last) = keys.last().filter(|_| page.more) {
-            let cursor = server.shared.cursors.after(table, Bucket(bucket), last);
+            let cursor = server.shared.cursors.after(table, Bucket(bucket), &last.key);
             return Ok((cursor, keys));
         }
     }
@@ -113,7 +115,7 @@ pub async fn keys(
     words: &[Bytes],
     memory: &ConnectionMemory,
 ) -> Result<Reply, Reply> {
-    let pattern = &word(words, 1);
+    let pattern = word(words, 1);
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let mut request = ScanRequest { table: table.to_owned(), keys_only: true, ..ScanRequest::default() };
     let (mut found, mut bytes) = (Vec::new(), 0);
@@ -207,9 +209,9 @@ pub async fn count(server: &RespServer, table: &str) -> Result<Reply, Reply> {
 
 /// FLUSHDB [ASYNC|SYNC]
 pub async fn clear(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, Reply> {
-    let option = &word(words, 1);
+    let option = word(words, 1);
     if words.len() > 2 || !(option.is_empty() || is(option, "ASYNC") || is(option, "SYNC")) {
-        return Err(syntax_error());
+        return Err(Error::syntax().into());
     }
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let clear = async { server.operations.member()?.router.clear(&context, table).await };

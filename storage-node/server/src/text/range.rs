@@ -30,11 +30,12 @@ pub async fn range<S: Store>(
             Err(failure) => return response::from_failure(&failure),
         };
         for item in page.items {
-            bytes += escaped_len(&item.key) + escaped_len(&item.value) + 2;
+            let value = item.display_value();
+            bytes += escaped_len(&item.key) + escaped_len(&value) + 2;
             if !items.is_empty() && (items.len() >= MAX_ITEMS || bytes > MAX_RESPONSE_BYTES) {
                 return too_large(items.len(), &item.key);
             }
-            items.push((item.key, item.value));
+            items.push((item.key, value));
         }
         if portion.resize(bytes + size_of_val(items.as_slice())).is_err() {
             return response::error(

@@ -8,13 +8,14 @@ use placement::{Bucket, BucketRange, TableId};
 use proto::v1::{BackupBucket, Item};
 use state_machine::engine::{Changes, StateEngine, StateResult, StateView};
 use state_machine::incremental::{ITEM_OVERHEAD_BYTES, RestoredChanges};
+use state_machine::item::StoredItem;
 use state_machine::keys::{self, GroupRecord};
 use state_machine::partition::restore::{RestoreMarker, restored_group, restored_item};
 
 use super::changes::ChangeReader;
 use super::table::{TableBackup, share};
 use super::{RestoreError, Restorer, Target};
-use crate::backup::item::stored_item;
+use crate::backup::item::BucketScan;
 use crate::raft::network::scratch::Scratch;
 use crate::raft::network::throttle::SnapshotThrottle;
 use crate::seams::threads;
@@ -51,14 +52,14 @@ struct OpenBucket {
     saved: BackupBucket,
     /// The restored time, by the clock of the partition.
     clock_ms: u64,
-    /// The number of items that were read.
+    /// The number of items and pages that were read.
     items: u64,
 }
 
 /// The records of the next items, or the next changes, in memory.
 #[derive(Default)]
 pub(super) struct Step {
-    /// The item records, and the entries of the expiry index.
+    /// The records of items and pages, and the entries of the expiry index.
     records: Vec<(Bytes, Bytes)>,
     bytes: usize,
     /// In a restore test: the buckets that are complete after this step.
@@ -144,19 +145,12 @@ impl PartitionRestore {
     /// Writes a step with the position after it. The last step completes the partition. Returns whether
     /// it is complete. A restore test fails if a bucket differs from the backup.
     pub async fn write(&mut self, step: Step) -> Result<bool, RestoreError> {
-        let (mut records, restored, mut changes) = (step.records, step.changes, Changes::default());
+        let (mut records, restored) = (step.records, step.changes);
         let (table, complete) = (self.target.owned.table, step.complete);
         let marker = keys::group_record(self.target.group, GroupRecord::Restore);
         let is_complete = self.position.is_complete() && self.changes.is_none();
-        if is_complete {
-            let Target { group, owned, replicas, restore } = &self.target;
-            for (key, value) in restored_group(*group, owned, replicas, self.table.revision(), restore) {
-                changes.put(key, value);
-            }
-            changes.delete(marker);
-        } else {
-            changes.put(marker, self.position.encode());
-        }
+        let position = self.position.encode();
+        let completed = is_complete.then(|| (self.target.clone(), self.table.revision()));
         let (engine, folder) = (Arc::clone(&self.engine), self.scratch.folder("restore")?);
         threads::blocking(move || -> Result<(), RestoreError> {
             // The expiry entries of a bucket follow its items. They are imported too: in the memtable, they
@@ -171,9 +165,15 @@ impl PartitionRestore {
                 }
             }
             let mut written = restored.into_changes(&*engine, table)?;
-            written.append(changes);
+            written.put(marker.clone(), position);
             engine.write(written)?;
-            if is_complete {
+            if let Some((Target { group, owned, replicas, restore }, revision)) = completed {
+                let mut changes = Changes::default();
+                for (key, value) in restored_group(&*engine, group, &owned, &replicas, revision, &restore)? {
+                    changes.put(key, value);
+                }
+                changes.delete(marker);
+                engine.write(changes)?;
                 engine.flush()?;
             }
             Ok(())
@@ -209,7 +209,7 @@ impl PartitionRestore {
         };
         let current = self.bucket.as_ref().map_or(0, |bucket| {
             let bytes = self.table.bytes_of(BucketRange { first: next, last: next });
-            share(bytes, bucket.items, bucket.saved.items)
+            share(bytes, bucket.items, bucket.saved.items.saturating_add(bucket.saved.pages))
         });
         complete + current
     }
@@ -237,9 +237,9 @@ impl PartitionRestore {
     }
 
     fn add(&mut self, items: Vec<Item>, clock_ms: u64, step: &mut Step) {
-        if let Some(last) = items.last() {
+        if let Some((key, page)) = items.last().map(Item::backup_position) {
             // A copy, because the key shares the memory of its block.
-            self.position.after = Some(Bytes::copy_from_slice(&last.key));
+            self.position.after = Some((Bytes::copy_from_slice(key), page));
         }
         let Target { owned, restore, .. } = &self.target;
         for item in items {
@@ -253,32 +253,36 @@ impl PartitionRestore {
     }
 }
 
-/// The number of items in some buckets.
-pub(super) fn count_items(view: &dyn StateView, table: TableId, buckets: BucketRange) -> StateResult<u64> {
+/// The number of restored items in some buckets. Expired collections do not count: their deadline is the
+/// start of the restore.
+pub(super) fn count_items(
+    view: &dyn StateView,
+    table: TableId,
+    buckets: BucketRange,
+    started_ms: u64,
+) -> StateResult<u64> {
     let mut count = 0;
     for bucket in buckets.iter() {
         let mut items = view.iterate(&keys::items_of(table, bucket), false)?;
-        while items.current().is_some() {
-            count += 1;
+        while let Some((_, item)) = items.current() {
+            count += u64::from(
+                StoredItem::decode_head(item).is_ok_and(|(_, deadline_ms)| deadline_ms != started_ms),
+            );
             items.advance()?;
         }
     }
     Ok(count)
 }
 
-/// Compares a restored bucket with its entry in the backup. None: it has the same items.
+/// Compares a restored bucket with its entry in the backup. None: it has the same items and pages.
 fn difference(
     view: &dyn StateView,
     table: TableId,
     bucket: Bucket,
     saved: &BackupBucket,
 ) -> StateResult<Option<String>> {
-    let mut digest = BucketDigest::default();
-    let mut items = view.iterate(&keys::items_of(table, bucket), false)?;
-    while let Some((key, value)) = items.current() {
-        digest.add(&stored_item(table, bucket, key, value)?);
-        items.advance()?;
-    }
+    let (mut digest, mut bytes_left) = (BucketDigest::default(), usize::MAX);
+    BucketScan::new(table, bucket).read(view, &mut bytes_left, |item| digest.add(item))?;
     Ok(digest.difference(saved))
 }
 

@@ -6,6 +6,7 @@ use state_machine::engine::{Changes, StateEngine, StateView};
 use state_machine::keys::{self, KeyRange};
 use state_machine::meta::MetaState;
 use state_machine::meta::map_cache::apply_changes;
+use state_machine::partition::Progress;
 
 use super::*;
 use crate::raft::tests::eventually;
@@ -78,8 +79,12 @@ async fn a_crash_after_any_step_does_not_change_the_result() {
     let host = Host::start(1, &book).await;
     assert!(restore(&host, &backup, &map, usize::MAX).await);
     let expected = dump(&host);
+    let has_pages = GROUPS.map(|group| Progress::read(&*host.state, group).unwrap().has_pages);
+    assert_ne!(has_pages[0], has_pages[1], "only one partition has the list");
     host.stop().await;
-    assert_eq!(expected.keys().filter(|key| keys::is_item(key)).count(), 64);
+    assert_eq!(expected.keys().filter(|key| keys::is_item(key)).count(), 65);
+    let pages = expected.keys().filter_map(|key| keys::parse_page(key));
+    assert!(pages.map(|(_, number)| number).eq([1, 2, 3, 5, 6]));
     // Without a flush, the position is lost, but not the imported items.
     for is_flushed in [false, true] {
         for steps in 0.. {

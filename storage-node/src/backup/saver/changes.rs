@@ -144,7 +144,9 @@ async fn save_table(
             UnsavedChanges::new(&*state, group, table, buckets, clock_ms, &saved)
         });
         let (mut unsaved, mut has_more) = (unsaved.await?, true);
-        while has_more && deadline.is_none_or(|deadline| clock::now() < deadline) {
+        while has_more
+            && (unsaved.is_within_entry() || deadline.is_none_or(|deadline| clock::now() < deadline))
+        {
             let (state, bucket) = (Arc::clone(&partition.state), partition.buckets.first.0);
             let step = threads::blocking(move || {
                 let page = unsaved.next_page(&*state, PAGE_BYTES);

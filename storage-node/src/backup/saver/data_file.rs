@@ -7,42 +7,33 @@
 use std::collections::VecDeque;
 
 use backup_store::{Catalog, DataFileEncoder};
-use bytes::Bytes;
-use placement::Bucket;
 use proto::v1::BackupFile;
 use state_machine::engine::StateResult;
-use state_machine::keys::{self, KeyRange};
 
 use super::node_backup::{NodeBackup, SaveError};
 use super::partition::PinnedPartition;
-use crate::backup::item::stored_item;
+use crate::backup::item::BucketScan;
 use crate::seams::threads;
 
-/// The size of the items that are read at a time.
+/// The size of the items and pages that are read at a time.
 const STEP_BYTES: usize = 1 << 20;
 
 /// Encodes the items of a file.
 struct ItemReader {
     partition: PinnedPartition,
-    /// The keys that are left, by bucket.
-    rest: VecDeque<(Bucket, KeyRange)>,
+    /// The buckets that are left.
+    rest: VecDeque<BucketScan>,
     encoder: DataFileEncoder,
 }
 
 impl ItemReader {
     /// Encodes the next items. Returns whether there are more.
     fn encode_next(&mut self) -> StateResult<bool> {
-        let mut bytes = 0;
-        while let Some((bucket, range)) = self.rest.front_mut() {
-            let mut items = self.partition.state.iterate(range, false)?;
-            while let Some((key, value)) = items.current() {
-                if bytes >= STEP_BYTES {
-                    range.start = Bytes::copy_from_slice(key);
-                    return Ok(true);
-                }
-                bytes += key.len() + value.len();
-                self.encoder.add(bucket.0, &stored_item(self.partition.table, *bucket, key, value)?);
-                items.advance()?;
+        let mut bytes_left = STEP_BYTES;
+        while let Some(scan) = self.rest.front_mut() {
+            let bucket = scan.bucket.0;
+            if scan.read(&*self.partition.state, &mut bytes_left, |item| self.encoder.add(bucket, item))? {
+                return Ok(true);
             }
             self.rest.pop_front();
         }
@@ -75,7 +66,7 @@ impl NodeBackup {
         };
         let mut reader = ItemReader {
             partition: partition.clone(),
-            rest: buckets.iter().map(|bucket| (bucket, keys::items_of(table, bucket))).collect(),
+            rest: buckets.iter().map(|bucket| BucketScan::new(table, bucket)).collect(),
             encoder: DataFileEncoder::new(catalog.store(), entry),
         };
         let mut upload = catalog.store().upload(&path);

@@ -62,9 +62,10 @@ impl PinnedPartition {
         bucket_run(self.table, self.buckets)
     }
 
-    /// The approximate size of the items of a bucket.
+    /// The approximate size of the items and pages of a bucket.
     pub fn approximate_bytes(&self, bucket: Bucket) -> u64 {
-        self.state.approximate_bytes(&[keys::items_of(self.table, bucket)])
+        self.state
+            .approximate_bytes(&[keys::items_of(self.table, bucket), keys::pages_of(self.table, bucket)])
     }
 }
 

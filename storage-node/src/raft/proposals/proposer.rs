@@ -4,19 +4,23 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::stream::{FuturesOrdered, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver;
 use placement::TableId;
-use proto::v1::CommandBatch;
+use prost::Message;
+use proto::v1::effects::Base;
+use proto::v1::{CommandBatch, command};
 use tokio::time::{Instant, sleep_until};
 
 use super::pacer::{MAX_ENTRIES_IN_FLIGHT, Pacer};
-use super::{MAX_ENTRY_BYTES, Proposals, add_waiting_times, distribute, submit};
+use super::{Evaluation, MAX_ENTRY_BYTES, Proposals, submit};
 use crate::fair_share::{Lease, MIN_SHARED_BYTES};
 use crate::observability::metrics::Metrics;
 use crate::raft::group::RaftHandle;
 use crate::raft::network::peers::Peers;
 use crate::seams::clock;
+use crate::seams::simulation::{self, Rule};
 
 /// Without a majority, an entry stays in flight. Commands that wait behind it for this long are rejected: their
 /// clients have given up, and they occupy memory that writes to other partitions need.
@@ -58,11 +62,13 @@ pub struct Proposer {
 
 impl Proposer {
     /// Proposes entries until the queue is closed. Each entry waits until `ready` completes.
-    pub async fn run<R: Future<Output = ()>>(self, ready: impl Fn() -> R) {
+    pub async fn run<R: Future<Output = ()>>(self, mut evaluation: Evaluation, ready: impl Fn() -> R) {
         let proposals = &*self.proposals;
         let (mut results, mut in_flight) =
             (FuturesOrdered::new(), VecDeque::<(Instant, Option<Turn>)>::new());
         let (mut pacer, mut next_lookup) = (Pacer::new(clock::now()), clock::now());
+        // The size of effects is known only after the turn. So that of the previous ones stands in for it.
+        let mut effect_bytes = 0;
         let mut stall = Box::pin(sleep_until(clock::now()));
         loop {
             let (queued, now) = (proposals.ready_bytes(), clock::now());
@@ -74,7 +80,12 @@ impl Proposer {
             }
             let (round_trip, oldest) = (pacer.round_trip, in_flight.front().map(|(at, _)| *at));
             let limits = self.limits(queued, now);
+            // Redis commands read the state, so they need the effects of all entries in flight.
+            let may_evaluate = in_flight.is_empty()
+                || evaluation.can_continue()
+                || !simulation::is_enabled(Rule::EffectsNeedTheirBase);
             let is_blocked = in_flight.len() >= MAX_ENTRIES_IN_FLIGHT as usize
+                || !may_evaluate && proposals.has_requests()
                 || oldest.is_some_and(|at| now > at + round_trip + OVERDUE_AFTER);
             let start = match oldest {
                 _ if is_blocked => None,
@@ -95,18 +106,26 @@ impl Proposer {
             };
             tokio::select! {
                 biased;
-                Some((written, replies)) = results.next() => {
+                Some((written, receivers)) = results.next() => {
                     in_flight.pop_front().inspect(|(at, _)| pacer.record_latency(at.elapsed()));
                     proposals.complete_entry();
-                    distribute(written, replies);
+                    proposals.put_back(evaluation.complete(written, receivers));
+                    if in_flight.is_empty() {
+                        evaluation.reset();
+                    }
                     stall.as_mut().reset(clock::now() + STALL_TIMEOUT);
                 }
-                turn = self.turn(limits, round_trip), if is_due => {
-                    let Some((mut commands, replies)) = proposals.take(limits.entry_bytes) else { continue };
+                turn = self.turn(limits, round_trip, effect_bytes), if is_due => {
+                    let Some(commands) = proposals.take(limits.entry_bytes, may_evaluate) else { continue };
                     ready().await;
-                    add_waiting_times(&mut commands, &replies);
+                    let count = commands.len();
+                    let (mut entry, receivers, rest) =
+                        evaluation.entry(commands, (self.stamp)(), limits.entry_bytes).await;
+                    effect_bytes = effect_bytes_of(&entry);
+                    inject_bugs(&mut entry, in_flight.len());
                     self.metrics.entries_proposed.inc();
-                    self.metrics.commands_proposed.inc_by(commands.len() as u64);
+                    self.metrics.commands_proposed.inc_by((count - rest.len()) as u64);
+                    proposals.put_back(rest);
                     let now = clock::now();
                     if in_flight.is_empty() {
                         stall.as_mut().reset(now + STALL_TIMEOUT);
@@ -115,8 +134,7 @@ impl Proposer {
                     }
                     pacer.record_proposal(now);
                     in_flight.push_back((now, turn));
-                    let entry = CommandBatch { clock_ms: (self.stamp)(), commands };
-                    results.push_back(submit(&self.raft, entry, replies).await);
+                    results.push_back(submit(&self.raft, entry).await.map(|written| (written, receivers)));
                 }
                 () = due, if !is_due => {}
                 () = &mut stall, if oldest.is_some() => {
@@ -136,10 +154,10 @@ impl Proposer {
     }
 
     /// Waits until the table and the node may have the next entry in flight.
-    async fn turn(&self, limits: Limits, round_trip: Duration) -> Option<Turn> {
+    async fn turn(&self, limits: Limits, round_trip: Duration, effect_bytes: usize) -> Option<Turn> {
         let (table, lifetime) = (self.table?, round_trip + OVERDUE_AFTER);
         let threads = tokio::runtime::Handle::current().metrics().num_workers();
-        let bytes = || self.proposals.ready_bytes().unwrap_or(0).min(limits.entry_bytes);
+        let bytes = || self.proposals.ready_bytes().unwrap_or(0).min(limits.entry_bytes).max(effect_bytes);
         let capacity = threads * limits.in_flight_bytes
             + round_trip.as_micros() as usize * NETWORK_BYTES_PER_MICROSECOND;
         let share = match bytes() >= MIN_SHARED_BYTES {
@@ -157,5 +175,27 @@ impl Proposer {
             nodes.filter_map(|place| self.peers.liveness().round_trip(place.node)).collect();
         others.sort_unstable();
         others.into_iter().take(membership.voter_ids().count() / 2).next_back().unwrap_or_default()
+    }
+}
+
+/// The size of the effects in an entry. Small commands can have large ones.
+fn effect_bytes_of(entry: &CommandBatch) -> usize {
+    match entry.commands.first().and_then(|first| first.command.as_ref()) {
+        Some(command::Command::Effects(effects)) => effects.encoded_len(),
+        _ => 0,
+    }
+}
+
+/// Breaks the rule for effects that a simulation has disabled. It changes nothing on a real node.
+fn inject_bugs(entry: &mut CommandBatch, entries_in_flight: usize) {
+    let first = entry.commands.first_mut().and_then(|first| first.command.as_mut());
+    let Some(command::Command::Effects(effects)) = first else { return };
+    if !simulation::is_enabled(Rule::EffectsNeedTheirBase)
+        && let Some(Base::AfterIndex(index)) = &mut effects.base
+    {
+        *index = index.saturating_add(entries_in_flight as u64);
+    }
+    if !simulation::is_enabled(Rule::EffectsStoreResponses) {
+        effects.requests.iter_mut().for_each(|request| request.response = None);
     }
 }

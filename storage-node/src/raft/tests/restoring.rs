@@ -10,8 +10,8 @@ use prost::Message;
 use proto::v1::backup_change::Change;
 use proto::v1::meta_command::Command;
 use proto::v1::{
-    AdvanceMove, BackupChange, BackupFile, BackupIncrement, BackupManifest, BackupTable, CreateTable, Item,
-    MoveStage, NodeList, RestoreTable, ShowTable, StartMoves, TableEntry, TableRestore,
+    AdvanceMove, BackupChange, BackupFile, BackupIncrement, BackupManifest, BackupTable, ContentKind,
+    CreateTable, Item, MoveStage, NodeList, RestoreTable, ShowTable, StartMoves, TableEntry, TableRestore,
 };
 use state_machine::item::StoredItem;
 use state_machine::partition::read::{ReadResult, read_key};
@@ -49,7 +49,8 @@ pub(crate) struct TestBackup {
 }
 
 impl TestBackup {
-    /// Saves 60 small items, a third of which expires, and a bucket with several blocks.
+    /// Saves 60 small items, a third of which expires, a bucket with several blocks, and a list
+    /// whose pages are in several blocks.
     pub(crate) async fn write() -> Self {
         let mut items: Vec<Item> = (0..60)
             .map(|number| Item {
@@ -66,7 +67,13 @@ impl TestBackup {
             version: 100,
             ..Item::default()
         }));
-        items.sort_by(|one, other| one.key.cmp(&other.key));
+        let header = [6_u64.to_be_bytes(), 900_u64.to_be_bytes()].concat().into();
+        let content = ContentKind::List.into();
+        items.push(Item { key: "list".into(), value: header, version: 100, content, ..Item::default() });
+        let page =
+            |number: u8| Item::backup_page("list".into(), number.into(), vec![number; 600 << 10].into());
+        items.extend([1, 2, 3, 5, 6].map(page));
+        items.sort_by(|one, other| one.backup_position().cmp(&other.backup_position()));
 
         let store = tempfile::tempdir().unwrap();
         let url = format!("file://{}", store.path().display());
@@ -186,6 +193,7 @@ async fn add_increment(catalog: &Catalog, number: u64, key: &'static str, value:
         clock_ms: UNTIL_MS,
         revision: SAVED_REVISION + number,
         change: Some(change),
+        pages: Vec::new(),
     };
     let file = BackupFile {
         path: format!("changes/0/{number}"),

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::host::{Host, open_groups};
 use super::splitting::{PARENT, TestCluster};
 use super::{DEADLINE, eventually};
+use crate::config::LiveConfig;
 use crate::observability::Protocol;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
@@ -20,6 +21,7 @@ use crate::observability::traces::Traces;
 use crate::raft::network::tests::node::cluster;
 use crate::router::operations::Parts;
 use crate::router::{Context, Limits, Router};
+use crate::scripts::Scripts;
 use crate::seams::clock::WallClock;
 use crate::security::access::{AccessControl, Caller};
 use crate::storage::disk::DiskMonitor;
@@ -55,6 +57,7 @@ pub(super) fn router_of(
         slow: Arc::new(SlowOperations::new(None, metrics.registry(), WallClock::default())),
         traces: Arc::new(Traces::start(None, "node", metrics.registry()).unwrap()),
         metrics,
+        scripts: Scripts::new(LiveConfig::with_defaults(), None),
     })
 }
 

@@ -155,8 +155,8 @@ impl NodeScrub {
     }
 }
 
-/// Visits the keys of a group from `start` on: items, indexes, history and its own records. Returns the start
-/// of the next range, which is empty at the end, and the size of this one.
+/// Visits the keys of a group from `start` on: items, pages, indexes, history and its own records. Returns
+/// the start of the next range, which is empty at the end, and the size of this one.
 fn read_range(
     group: PartitionId,
     pinned: &PinnedEntry,

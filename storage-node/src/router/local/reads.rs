@@ -91,9 +91,9 @@ fn count(group: &Group, kind: &OperationKind, result: &ResultKind) {
 }
 
 /// Serves reads that need not wait: the leader lease is valid, the partition owns the keys, no
-/// item is on a slow disk, and none is about to expire. That is the common case.
-pub fn read_at_once(group: &Group, kind: &OperationKind) -> Option<ResultKind> {
-    if kind.is_write() || kind.is_stale() || !cold_items(group, kind).is_empty() {
+/// item is on a slow disk, and none is about to expire.
+pub(super) fn read_at_once(group: &Group, kind: &OperationKind) -> Option<ResultKind> {
+    if kind.is_stale() || !cold_items(group, kind).is_empty() {
         return None;
     }
     let read = |engine: &dyn StateEngine, clock_ms, now_ms| read(group, kind, engine, clock_ms, now_ms);

@@ -240,7 +240,11 @@ fn restore(items: &[(Bucket, Item)], backup_ms: u64, changes: &[BackupChange], u
     for (bucket, item) in items {
         let change = Some(Change::Put(item.clone()));
         let bucket = bucket.0.into();
-        base.add(BackupChange { bucket, clock_ms: backup_ms, revision: 0, change }, &owned, &restore);
+        base.add(
+            BackupChange { bucket, clock_ms: backup_ms, change, ..BackupChange::default() },
+            &owned,
+            &restore,
+        );
     }
     engine.write(base.into_changes(&*engine, RESTORED).unwrap()).unwrap();
     for step in changes.chunks(5) {
@@ -281,7 +285,7 @@ proptest! {
             let name = name(key);
             let bucket = whole.bucket_of(&name).unwrap();
             if let Some(item) = table.engine.get(&keys::item(TABLE, bucket, &name)).unwrap() {
-                items.push((bucket, StoredItem::decode(item).unwrap().into_item(name, 0)));
+                items.push((bucket, StoredItem::decode(item).unwrap().into_raw_item(name, 0)));
             }
         }
         let (backup_ms, mut states) = (table.clock_ms, Vec::new());

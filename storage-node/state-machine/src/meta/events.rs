@@ -355,6 +355,7 @@ fn kind_of(problem: problem::Kind) -> Option<Kind> {
         | Cause::DataRepaired
         | Cause::NoHealthyReplica
         | Cause::DiskFailing
+        | Cause::TableTooLarge
         | Cause::ReplicasDiffer => Some(Kind::Disk),
         Cause::WriteQueueFull
         | Cause::StorageQuotaExceeded

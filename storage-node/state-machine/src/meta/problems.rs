@@ -51,7 +51,7 @@ struct Rule {
 
 /// All kinds of problems. Among those with the same severity, the first is the most important.
 /// `docs/operating/observability.md` has the same table.
-const RULES: [Rule; 28] = [
+const RULES: [Rule; 29] = [
     Rule {
         kind: Kind::NoMetadataLeader,
         severities: &[(5 * SECOND, Severity::Critical)],
@@ -184,6 +184,13 @@ const RULES: [Rule; 28] = [
         one: "table NAME rejects operations, because clients exceed its rate quota",
         several: "tables reject operations, because clients exceed their rate quotas",
         advice: "Slow the clients, or raise the quota: `trilith table alter NAME --max-rate N`.",
+    },
+    Rule {
+        kind: Kind::TableTooLarge,
+        severities: &[(MINUTE, Severity::Warning)],
+        one: "table NAME has outgrown one partition, but transactions over any keys prevent a split",
+        several: "tables have outgrown one partition, but transactions over any keys prevent splits",
+        advice: "Give keys a {tag}, then run `trilith table alter NAME --transactions one-slot`.",
     },
     Rule {
         kind: Kind::BackupFailed,
@@ -600,6 +607,7 @@ fn find(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<Symptom> {
     symptoms.extend(operation_symptoms(map, reports.operations(&alive)));
     symptoms.extend(damage::symptoms(state, reports));
     symptoms.extend(super::quotas::symptoms(state, observed));
+    symptoms.extend(super::transactions::symptoms(state, observed));
     let mut starting: Option<BTreeSet<PartitionId>> = None;
     for partition in map.partitions.values().filter(|partition| !state.is_being_restored(partition.table)) {
         let health = PartitionHealth::new(map, partition, &groups, &alive, observed.max_lag);

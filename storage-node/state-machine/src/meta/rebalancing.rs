@@ -39,7 +39,11 @@ pub fn plan(
         .iter()
         .filter(|(_, details)| details.restore.is_none() && details.wanted_partitions == 0);
     let limits = settled.filter_map(|(id, details)| {
-        let most = max_partitions(details.max_partitions, map.tables.get(id)?.buckets.get().into());
+        let table = map.tables.get(id)?;
+        let most = match table.allows_any_keys() {
+            true => 1,
+            false => max_partitions(details.max_partitions, table.buckets.get().into()),
+        };
         Some((
             *id,
             details.min_partitions as usize..=if has_room { most } else { details.partitions } as usize,

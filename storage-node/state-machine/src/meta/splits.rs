@@ -34,6 +34,10 @@ impl MetaState {
         let id = PartitionId(start.partition);
         let partition = self.map.partitions.get(&id).ok_or(Rejection::UnknownPartition(id))?;
         let reject = |why: String| Err(Rejection::SplitRejected(format!("partition {id} {why}")));
+        // The split may have been planned before the option was changed.
+        if self.map.tables.get(&partition.table).is_some_and(placement::Table::allows_any_keys) {
+            return reject("cannot be split: its table allows transactions over any keys".to_owned());
+        }
         if let Some(why) = self.busy_reason(id) {
             return reject(why);
         }

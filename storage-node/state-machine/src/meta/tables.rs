@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use placement::{
     BucketCount, Epoch, NodeId, Partition, PartitionId, Replica, Role, Table, TableId, TableName,
+    Transactions,
 };
 use proto::convert;
 use proto::v1::cluster_event::Kind;
@@ -20,6 +21,7 @@ use super::restores::check_existing_restore;
 use super::splits::{check_partition_limits, max_partitions};
 use super::state::{BootstrapData, CommandOutcome, MetaState, MoveId, TableDetails};
 use super::table_options::with_options;
+use super::transactions;
 
 /// The maximum number of tables in a cluster.
 pub const MAX_TABLES: usize = 4_096;
@@ -75,6 +77,9 @@ impl MetaState {
             min => min.min(partitions.into()),
         };
         check_partition_limits(min_partitions, create.max_partitions, create.buckets)?;
+        // The proposer has filled in the default, which depends on the name.
+        let transactions = transactions::requested(create.options.as_ref())?.unwrap_or(Transactions::OneSlot);
+        transactions::check_limits(&name, transactions, (partitions.into(), create.max_partitions))?;
         check_limit("tables", MAX_TABLES, self.map.tables.len() + 1)?;
         check_limit("partitions", MAX_PARTITIONS, self.map.partitions.len() + ranges.len())?;
         let places = create
@@ -90,7 +95,7 @@ impl MetaState {
         let id = TableId(self.counters.table);
         self.counters.table += 1;
         self.add_creation_event(name.as_str(), restore.as_ref());
-        let table = Table { id, name, buckets, replicas, default_ttl_ms };
+        let table = Table { id, name, buckets, replicas, default_ttl_ms, transactions };
         self.map.tables.insert(id, table);
         self.tables.insert(
             id,
@@ -211,6 +216,10 @@ impl MetaState {
         let had_limits = self.tables.get(&id).map(|details| (details.min_partitions, details.max_partitions));
         let had_limits = had_limits.unwrap_or_default();
         let limits = (alter.partitions.unwrap_or(had_limits.0), alter.max_partitions.unwrap_or(had_limits.1));
+        let had_transactions =
+            self.map.tables.get(&id).map_or(Transactions::OneSlot, |table| table.transactions);
+        let transactions = transactions::requested(alter.options.as_ref())?.unwrap_or(had_transactions);
+        self.check_transactions(id, transactions, limits)?;
         let wanted = match alter.partitions.is_some() || alter.max_partitions.is_some() {
             true => Some(self.check_partitions(id, limits.0, limits.1)?),
             false => None,
@@ -219,12 +228,15 @@ impl MetaState {
         let had_wanted = self.tables.get(&id).map(|details| details.wanted_partitions);
         let cut = wanted.is_none() || wanted == had_wanted;
         let settled = settings == had;
-        let same =
-            settled && cut && limits == had_limits && (replicas, default_ttl_ms) == (had_replicas, had_ttl);
+        let same = settled
+            && cut
+            && limits == had_limits
+            && (replicas, default_ttl_ms, transactions) == (had_replicas, had_ttl, had_transactions);
         if !same {
             if let Some(table) = self.map.tables.get_mut(&id) {
                 table.replicas = replicas;
                 table.default_ttl_ms = default_ttl_ms;
+                table.transactions = transactions;
             }
             if let Some(details) = self.tables.get_mut(&id) {
                 if !settled {

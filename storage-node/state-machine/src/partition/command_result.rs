@@ -7,6 +7,10 @@ use proto::v1::{ExpireResult, Result as OperationResult};
 #[derive(Debug, Clone, PartialEq)]
 pub enum CommandResult {
     Operation(OperationResult),
+    /// Of effects that were applied, and the collections that they changed, with their lengths.
+    EffectsApplied(Vec<(Bytes, u64)>),
+    /// Of effects that changed nothing. Each request has its result, or must be evaluated again.
+    EffectsRejected(Vec<Option<OperationResult>>),
     /// Of an expiry.
     Expired(ExpireResult),
     /// Of a meta command: an encoded `MetaResult`.

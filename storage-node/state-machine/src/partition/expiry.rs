@@ -13,6 +13,7 @@ use crate::change::{ChangeKind, StoredChange};
 use crate::engine::{StateResult, StateView};
 use crate::item::StoredItem;
 use crate::keys::{self, KeyRange};
+use crate::pages::{MAX_SINGLE_DELETES, PagesOf};
 
 impl PartitionState {
     /// Removes expired items, bucket by bucket, the earliest deadlines of each bucket first.
@@ -66,8 +67,11 @@ impl PartitionState {
         let index_bytes = self.indexes.bytes();
         // No index rejects a removal.
         let _ = self.indexes.replace(&it, &view)?;
-        let bytes = item.value.len() + self.indexes.bytes() - index_bytes;
+        let page_key_bytes = item.page_count().min(MAX_SINGLE_DELETES) as usize * (key.len() + 64);
+        let bytes = item.value.len() + page_key_bytes + self.indexes.bytes() - index_bytes;
         self.progress.counter += 1;
+        let pages = PagesOf { table: self.descriptor.table, bucket, key: &key };
+        pages.truncate(item.page_count(), 0, self.overlay.pages());
         let before = self.history.keeps_before().then_some(item);
         let what = ChangeKind::Removed { key: key.clone(), expired: true, before };
         self.history.record(bucket, StoredChange { revision: self.progress.counter, kind: what });

@@ -198,10 +198,11 @@ impl History {
         }
         for (bucket, entry) in sets {
             let last = entry.last().map_or(progress.counter, |change| change.revision);
-            let set = ChangeSet { clock_ms, changes: entry };
+            let mut set = ChangeSet { clock_ms, changes: entry };
             let (key, record) = (keys::changes(descriptor.table, bucket, last), set.encode());
             progress.history_bytes += (key.len() + record.len()) as u64;
             changes.put(key, record);
+            set.changes.iter_mut().for_each(StoredChange::drop_pages);
             self.feed_changes.push(FeedChanges { bucket, set: Arc::new(set) });
         }
         let mark = Mark { clock_ms, bytes: progress.history_bytes };

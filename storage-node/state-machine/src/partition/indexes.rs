@@ -179,10 +179,12 @@ impl Indexes {
         let counting: Vec<&Index> = self.list.iter().filter(|kept| kept.is_active()).collect();
         let definitions: Vec<&Definition> = counting.iter().map(|kept| &kept.definition).collect();
         let none = || vec![Values::default(); definitions.len()];
-        let before = replacement.before.map_or_else(none, |item| extract(&definitions, &item.value));
+        let before = replacement.before.map_or_else(none, |item| extract(&definitions, item.visible_value()));
         let after = match (replacement.before, replacement.after) {
-            (Some(before_item), Some(item)) if before_item.value == item.value => before.clone(),
-            (_, Some(item)) => extract(&definitions, &item.value),
+            (Some(before_item), Some(item)) if before_item.visible_value() == item.visible_value() => {
+                before.clone()
+            }
+            (_, Some(item)) => extract(&definitions, item.visible_value()),
             (_, None) => none(),
         };
         for (definition, values) in definitions.iter().zip(&after) {
@@ -426,7 +428,7 @@ fn index_existing_item(
     item: &StoredItem,
     view: &PartitionView<'_>,
 ) -> StateResult<Result<(), IndexViolation>> {
-    let values = extract(&[definition], &item.value).pop().unwrap_or_default();
+    let values = extract(&[definition], item.visible_value()).pop().unwrap_or_default();
     if let Err(unfit) = pending.check(definition, bucket, key, &values, view)? {
         return Ok(Err(unfit));
     }

@@ -59,6 +59,7 @@ impl PartitionState {
                 let key = kind.first_key().map_or(&[][..], |key| &key[..]);
                 CommandResult::Operation(wrong_epoch(key))
             }
+            command::Command::Effects(_) => CommandResult::EffectsRejected(Vec::new()),
             command::Command::Freeze(freeze) => CommandResult::Reshaped(self.freeze(&freeze)),
             command::Command::Thaw(thaw) => CommandResult::Reshaped(self.thaw(thaw, entry)),
             command::Command::Split(_) | command::Command::Absorb(_) => CommandResult::Reshaped(false),
@@ -107,6 +108,7 @@ impl PartitionState {
         let floors =
             [self.history.floor(owned.buckets, &self.progress), other.history.floor(upper, &other.progress)];
         self.progress.absorb(&other.progress);
+        self.removals.record_all(self.progress.counter);
         self.sessions.absorb(other.sessions);
         let both = BucketRange { first: owned.buckets.first, last: upper.last };
         self.set_descriptor(Descriptor {

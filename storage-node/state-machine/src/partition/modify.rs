@@ -2,6 +2,8 @@
 //! write comes between the read and the write.
 
 use bytes::{Bytes, BytesMut};
+use commands::arguments::parse_integer;
+use commands::decimal::Decimal;
 use proto::v1::modify_request::Change;
 use proto::v1::renew::Only;
 use proto::v1::unsuitable::Why;
@@ -11,7 +13,6 @@ use proto::v1::{
 };
 use proto::{Code, ResultKind};
 
-use super::decimal::Decimal;
 use super::operations::{Evaluation, holds, version_of};
 use super::patching;
 use crate::engine::StateResult;
@@ -26,6 +27,11 @@ impl Evaluation<'_> {
         let max_bytes = usize::try_from(modify.max_bytes).unwrap_or(usize::MAX);
         let ModifyRequest { key, change, return_before, default_ttl_ms, condition, .. } = modify;
         let current = self.item(&key)?;
+        let uses_value =
+            return_before || !matches!(change, Some(Change::Replace(_) | Change::Take(_) | Change::Renew(_)));
+        if uses_value && current.as_ref().is_some_and(|item| item.collection().is_some()) {
+            return Ok(unsuitable(Why::WrongType).into());
+        }
         let before = match (&current, return_before) {
             (Some(item), true) => match self.show(&key, item.clone()) {
                 Ok(shown) => Some(shown),
@@ -105,8 +111,15 @@ impl Evaluation<'_> {
     }
 
     /// Copies or renames an item within the partition.
-    pub(super) fn copy(&mut self, copy: CopyRequest) -> StateResult<CopyResponse> {
-        let Some(item) = self.item(&copy.from)? else {
+    pub(super) fn copy(&mut self, copy: CopyRequest) -> StateResult<ResultKind> {
+        match self.item(&copy.from)? {
+            Some(item) if item.collection().is_some() => Ok(unsuitable(Why::WrongType).into()),
+            source => self.copy_item(copy, source).map(Into::into),
+        }
+    }
+
+    fn copy_item(&mut self, copy: CopyRequest, source: Option<StoredItem>) -> StateResult<CopyResponse> {
+        let Some(item) = source else {
             self.require(false);
             return Ok(CopyResponse { source_absent: true, ..CopyResponse::default() });
         };
@@ -254,12 +267,6 @@ fn unchanged(current: Option<&StoredItem>) -> ModifyResponse {
     }
 }
 
-/// Parses an integer in its shortest notation. Other notations are rejected.
-pub fn parse_integer(text: &[u8]) -> Option<i64> {
-    let number: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
-    (number.to_string().as_bytes() == text).then_some(number)
-}
-
 fn add_integer(current: Option<&StoredItem>, by: i64) -> Result<i64, Why> {
     let number = match current {
         Some(item) => parse_integer(&item.value).ok_or(Why::NotAnInteger)?,
@@ -300,13 +307,14 @@ fn unknown_change() -> Failure {
     Failure::new(Code::InvalidArgument, "this node does not know this kind of change", None)
 }
 
-fn unsuitable(why: Why) -> Failure {
+pub(super) fn unsuitable(why: Why) -> Failure {
     let message = match why {
         Why::NotAnInteger => "the value is not a 64-bit integer",
         Why::NotANumber => "the value is not a number",
         Why::Overflow => "the sum does not fit into a 64-bit integer",
         Why::NotFinite => "the sum is not finite",
         Why::TooLong => "the new value would exceed the size limit",
+        Why::WrongType => "the key holds a collection: use the Redis protocol for its elements",
         _ => "the value has the wrong type for this operation",
     };
     let detail = Detail::Unsuitable(Unsuitable { why: why.into() });

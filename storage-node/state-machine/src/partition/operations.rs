@@ -21,6 +21,8 @@ use super::value_constraint::ValueConstraint;
 use crate::change::{ChangeKind, StoredChange};
 use crate::engine::{StateResult, StateView};
 use crate::item::StoredItem;
+use crate::keys;
+use crate::pages::{PageChange, PagesOf};
 
 /// Limit on the bytes of values that one batch or transaction may read.
 pub const MAX_OPERATION_READ_BYTES: usize = 16 << 20;
@@ -87,7 +89,10 @@ impl Evaluation<'_> {
             }
             OperationKind::Modify(modify) => self.modify(modify)?.into(),
             OperationKind::Copy(copy) => self.copy(copy)?.into(),
-            OperationKind::Batch(_) | OperationKind::Txn(_) | OperationKind::Clear(_) => {
+            OperationKind::Batch(_)
+            | OperationKind::Txn(_)
+            | OperationKind::Clear(_)
+            | OperationKind::Execute(_) => {
                 let message = "a batch or transaction cannot contain another one";
                 Failure::new(Code::InvalidArgument, message, None).into()
             }
@@ -152,6 +157,9 @@ impl Evaluation<'_> {
             self.history.record(bucket, StoredChange { revision, kind: ChangeKind::Cleared });
         }
         self.overlay.clear(buckets);
+        for bucket in buckets.iter().filter(|_| self.progress.has_pages) {
+            self.overlay.pages().delete_range(keys::pages_of(self.descriptor.table, bucket));
+        }
         self.indexes.clear(buckets, self.descriptor);
         ClearResponse {}.into()
     }
@@ -207,9 +215,20 @@ impl Evaluation<'_> {
     /// an index rejects the item, nothing is set, and the caller rolls back the rest of the
     /// operation.
     pub(super) fn set(&mut self, key: Bytes, item: Option<StoredItem>) -> StateResult<()> {
+        self.set_with_pages(key, item, Vec::new())
+    }
+
+    /// The same for a collection whose pages change too.
+    pub(super) fn set_with_pages(
+        &mut self,
+        key: Bytes,
+        item: Option<StoredItem>,
+        pages: Vec<PageChange>,
+    ) -> StateResult<()> {
         // Ownership was checked before the operation began.
         let bucket = self.descriptor.bucket_of(&key).unwrap_or(Bucket(0));
-        let found = match self.indexes.has_active() || self.history.keeps_before() {
+        let found = match self.indexes.has_active() || self.history.keeps_before() || self.progress.has_pages
+        {
             true => self.overlay.get(&key, bucket, self.descriptor.table, self.state)?,
             false => None,
         };
@@ -218,12 +237,20 @@ impl Evaluation<'_> {
             self.rejection.get_or_insert(refused);
             return Ok(());
         }
+        let [old_count, new_count] =
+            [&found, &item].map(|item| item.as_ref().map_or(0, StoredItem::page_count));
+        let owner = PagesOf { table: self.descriptor.table, bucket, key: &key };
+        owner.truncate(old_count, new_count, self.overlay.pages());
+        pages.iter().for_each(|page| owner.change(page.clone(), self.overlay.pages()));
+        self.progress.has_pages |= new_count > 0;
         if self.history.is_on() {
+            // Only a continuous backup needs the pages.
+            let pages = if self.history.records_renewals() { pages } else { Vec::new() };
             let clock_ms = self.progress.clock_ms;
             let before = found.filter(|item| self.history.keeps_before() && !item.is_due(clock_ms));
             self.rewritten_bytes += before.as_ref().map_or(0, |item| item.value.len());
             let what = match &item {
-                Some(item) => ChangeKind::Put { key: key.clone(), item: item.clone(), before },
+                Some(item) => ChangeKind::Put { key: key.clone(), item: item.clone(), before, pages },
                 None => ChangeKind::Removed { key: key.clone(), expired: false, before },
             };
             self.history.record(bucket, StoredChange { revision: self.progress.counter, kind: what });
@@ -248,7 +275,8 @@ impl Evaluation<'_> {
         let _ = self.update_indexes(&replacement)?;
         if self.history.records_renewals() {
             let revision = self.next_version();
-            let kind = ChangeKind::Put { key: key.clone(), item: renewed.clone(), before: None };
+            let kind =
+                ChangeKind::Put { key: key.clone(), item: renewed.clone(), before: None, pages: Vec::new() };
             self.history.record(bucket, StoredChange { revision, kind });
         }
         self.rewritten_bytes += renewed.value.len();
@@ -298,15 +326,6 @@ pub fn read_limit_failure(actual: u64) -> Failure {
     );
     let what = VALUES_READ.to_owned();
     Failure::new(Code::InvalidArgument, message, Some(Detail::OverLimit(OverLimit { what, limit, actual })))
-}
-
-/// Whether a read failed only because the read budget was used up.
-pub fn is_read_limit_failure(failure: &Failure) -> bool {
-    match failure.reason() {
-        Some(Detail::OverLimit(OverLimit { what, .. })) => what == VALUES_READ,
-        Some(Detail::RetryAfter(_)) => failure.status_code() == Code::ResourceExhausted,
-        _ => false,
-    }
 }
 
 pub(super) fn holds(condition: &Condition, current: Option<&StoredItem>) -> bool {

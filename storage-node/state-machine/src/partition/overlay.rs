@@ -7,6 +7,7 @@ use bytes::Bytes;
 use placement::{Bucket, BucketRange, TableId};
 
 use super::descriptor::Descriptor;
+use super::removals::Removals;
 use crate::engine::{Changes, StateError, StateResult, StateView};
 use crate::item::StoredItem;
 use crate::keys;
@@ -16,7 +17,11 @@ use crate::keys;
 pub struct Overlay {
     pending: HashMap<Bytes, Pending>,
     /// The pending items that were replaced since [`Overlay::begin`].
-    undo: Vec<(Bytes, Option<Pending>)>,
+    undo: HashMap<Bytes, Option<Pending>>,
+    /// Changes of pages, in their order. Replicas never read pages.
+    pages: Changes,
+    /// Their number at [`Overlay::begin`].
+    committed_pages: usize,
     recording: bool,
     bytes: usize,
     /// Buckets whose stored items are all deleted.
@@ -57,13 +62,32 @@ impl Overlay {
         self.bytes += key.len() + item.as_ref().map_or(0, |item| item.value.len()) + 64;
         let before = self.pending.insert(key.clone(), Pending { bucket, item });
         if self.recording {
-            self.undo.push((key, before));
+            self.undo.entry(key).or_insert(before);
         }
+    }
+
+    /// The pending items. None: the key is removed.
+    pub fn items(&self) -> impl Iterator<Item = (&Bytes, Option<&StoredItem>)> {
+        self.pending.iter().map(|(key, pending)| (key, pending.item.as_ref()))
+    }
+
+    /// The pending changes of pages.
+    pub fn pages(&mut self) -> &mut Changes {
+        &mut self.pages
+    }
+
+    /// Records the pending removals.
+    pub fn record_removals(&self, removals: &Removals, revision: u64) {
+        if !self.cleared.is_empty() {
+            removals.record_all(revision);
+        }
+        self.items().filter(|(_, item)| item.is_none()).for_each(|(key, _)| removals.record(key, revision));
     }
 
     /// Begins a group of changes that can be rolled back together.
     pub fn begin(&mut self) {
         self.undo.clear();
+        self.committed_pages = self.pages.count();
         self.recording = true;
     }
 
@@ -76,7 +100,8 @@ impl Overlay {
     /// Reverts the changes since [`Overlay::begin`].
     pub fn roll_back(&mut self) {
         self.recording = false;
-        for (key, before) in std::mem::take(&mut self.undo).into_iter().rev() {
+        self.pages.truncate(self.committed_pages);
+        for (key, before) in self.undo.drain() {
             match before {
                 Some(before) => self.pending.insert(key, before),
                 None => self.pending.remove(&key),
@@ -91,7 +116,7 @@ impl Overlay {
 
     /// The approximate size of the pending changes.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.pages.bytes()
     }
 
     /// Moves all pending changes into a write batch.
@@ -100,6 +125,7 @@ impl Overlay {
     /// another deadline, and only the entry is removed.
     pub fn drain_into(&mut self, descriptor: &Descriptor, changes: &mut Changes) {
         self.bytes = 0;
+        changes.append(std::mem::take(&mut self.pages));
         for bucket in std::mem::take(&mut self.cleared) {
             changes.delete_range(keys::items_of(descriptor.table, bucket));
             changes.delete_range(keys::due_by(descriptor.table, bucket, u64::MAX));

@@ -18,6 +18,9 @@ pub fn show(item: StoredItem, get: &GetRequest, clock_ms: u64, max_bytes: usize)
     if get.without_value {
         return Ok(item.into_item_without_value(key, clock_ms));
     }
+    if item.collection().is_some() {
+        return Err(super::modify::unsuitable(Why::WrongType));
+    }
     let projection = projection_of(&get.paths)?;
     match projection {
         None => Ok(item.into_item(key, clock_ms)),

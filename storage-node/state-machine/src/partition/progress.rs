@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! format u8 (1) │ applied? u8 │ term u64 │ index u64 │ clock u64 │ counter u64 │ session watermark u64
-//!               │ history from u64 │ history bytes u64
+//!               │ history from u64 │ history bytes u64 │ last effects u64 │ has pages? u8
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -13,7 +13,7 @@ use crate::engine::{StateError, StateResult, StateView};
 use crate::keys::{self, GroupRecord};
 
 const FORMAT: u8 = 1;
-const LENGTH: usize = 2 + 7 * 8;
+const LENGTH: usize = 3 + 8 * 8;
 
 /// The progress of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -31,6 +31,10 @@ pub struct Progress {
     /// How many bytes of history were ever written. It never decreases: how much is kept follows
     /// from the marks.
     pub history_bytes: u64,
+    /// The id of the effects in the last entry, if they were applied and it had nothing else. Otherwise 0.
+    pub last_effects: u64,
+    /// Whether a collection has ever had pages. Until then, a put need not read the item that it replaces.
+    pub has_pages: bool,
 }
 
 impl Progress {
@@ -50,6 +54,7 @@ impl Progress {
         self.counter = self.counter.max(other.counter);
         self.session_watermark_ms = self.session_watermark_ms.max(other.session_watermark_ms);
         self.history_bytes = self.history_bytes.saturating_add(other.history_bytes);
+        self.has_pages |= other.has_pages;
     }
 
     pub fn encode(&self) -> Bytes {
@@ -64,6 +69,8 @@ impl Progress {
         out.put_u64(self.session_watermark_ms);
         out.put_u64(self.history_from);
         out.put_u64(self.history_bytes);
+        out.put_u64(self.last_effects);
+        out.put_u8(self.has_pages.into());
         out.freeze()
     }
 
@@ -85,6 +92,8 @@ impl Progress {
             session_watermark_ms: bytes.get_u64(),
             history_from: bytes.get_u64(),
             history_bytes: bytes.get_u64(),
+            last_effects: bytes.get_u64(),
+            has_pages: bytes.get_u8() != 0,
         })
     }
 }
@@ -102,11 +111,13 @@ mod tests {
             session_watermark_ms: 6,
             history_from: 7,
             history_bytes: 8,
+            last_effects: 9,
+            has_pages: true,
         };
         let bytes = progress.encode();
         assert_eq!(bytes.len(), LENGTH);
         assert_eq!(&bytes[..2], [1, 1]);
-        assert_eq!([9, 17, 25, 33, 41, 49, 57].map(|last| bytes[last]), [2, 3, 4, 5, 6, 7, 8]);
+        assert_eq!([9, 17, 25, 33, 41, 49, 57, 65, 66].map(|last| bytes[last]), [2, 3, 4, 5, 6, 7, 8, 9, 1]);
         assert_eq!(Progress::decode(&bytes), Ok(progress));
         assert_eq!(Progress::decode(&Progress::default().encode()), Ok(Progress::default()));
         assert!(Progress::decode(&bytes[1..]).is_err());

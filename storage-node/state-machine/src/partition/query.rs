@@ -147,7 +147,7 @@ impl IndexQuery<'_> {
 
     /// Whether this is the first value of the item that matches, in the order of the query.
     fn is_first_match(&self, place: &IndexPosition, item: &StoredItem) -> bool {
-        let values = extract(&[self.definition], &item.value).pop().unwrap_or_default().values;
+        let values = extract(&[self.definition], item.visible_value()).pop().unwrap_or_default().values;
         let mut wanted = values.iter().filter(|value| self.ranges.iter().any(|run| run.contains(value)));
         let first = if self.request.reverse { wanted.next_back() } else { wanted.next() };
         first.is_some_and(|value| value.encoded == place.value)

@@ -2,9 +2,11 @@
 //!
 //! ```text
 //!   item in the backup   ─▶ item record, entry of the expiry index     with a later deadline
+//!   page in the backup   ─▶ page record
 //!   after the last item  ─▶ progress, membership, descriptor           as after a split
 //!
-//!   marker until then:   format u8 (1) │ length u8 │ descriptor │ next bucket u16 │ after a key? u8 │ key
+//!   marker until then:   format u8 (1) │ length u8 │ descriptor │ next bucket u16 │ is started? u8 │ after
+//!   after:               page u64 │ key                                only if the bucket is started
 //! ```
 //!
 //! All bytes follow from the backup and from [`TableRestore`]. So all replicas begin with the same
@@ -24,15 +26,17 @@ use crate::keys::{self, GroupRecord};
 
 const FORMAT: u8 = 1;
 
-/// The records of a restored item.
+/// The records of a restored item or page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoredItem {
-    /// The key of the item record.
+    /// The key of the record.
     pub key: Bytes,
-    /// The item record.
+    /// The record.
     pub value: Bytes,
     /// The key of its entry in the expiry index; none: it does not expire.
     pub expiry: Option<Bytes>,
+    /// The page count of a collection. Otherwise 0.
+    pub page_count: u64,
 }
 
 /// The position of a restore. It is stored beside the data until the partition has all of it.
@@ -42,13 +46,14 @@ pub struct RestoreMarker {
     pub owned: Descriptor,
     /// The next bucket. All buckets before it are complete.
     pub bucket: Bucket,
-    /// The last restored key of this bucket; none: the bucket is not started.
-    pub after: Option<Bytes>,
+    /// The last restored key of this bucket, and its last restored page or 0; none: the bucket is not
+    /// started.
+    pub after: Option<(Bytes, u64)>,
 }
 
-/// Converts an item of a bucket. `clock_ms` is the clock of the partition when it was saved. None: the
-/// item had expired by then, or the restore does not include its key. A restore test changes nothing, so
-/// that the records can be compared with the backup.
+/// Converts an item or a page of a bucket. `clock_ms` is the clock of the partition when it was saved. None:
+/// it is a string that had expired by then, or the restore does not include its key. A restore test changes
+/// nothing, so that the records can be compared with the backup.
 pub fn restored_item(
     item: Item,
     owned: &Descriptor,
@@ -57,42 +62,55 @@ pub fn restored_item(
     restore: &TableRestore,
 ) -> Option<RestoredItem> {
     let is_included = restore.start <= item.key && (restore.end.is_empty() || item.key < restore.end);
-    let deadline_ms = item.expires_at_ms.unwrap_or_default();
-    let is_test = !restore.test.is_empty();
-    if !is_included || !is_test && is_due(deadline_ms, clock_ms) {
+    if !is_included {
         return None;
     }
-    // The item keeps the time to live that it had at the moment of the backup.
-    let expires_at_ms = match deadline_ms.saturating_sub(clock_ms) {
-        _ if is_test => deadline_ms,
-        0 => 0,
-        left_ms => restore.started_ms.saturating_add(left_ms),
+    if let Some(number) = item.backup_page_number() {
+        let key = keys::page(owned.table, bucket, &item.key, number);
+        return Some(RestoredItem { key, value: item.value, expiry: None, page_count: 0 });
+    }
+    let (content, deadline_ms) = (item.content(), item.expires_at_ms.unwrap_or_default());
+    let expires_at_ms = if deadline_ms == 0 || !restore.test.is_empty() {
+        deadline_ms
+    } else if is_due(deadline_ms, clock_ms) && !content.is_collection() {
+        return None;
+    } else {
+        // The item keeps the time to live that it had at the moment of the backup. An expired collection
+        // is restored too, because a later change can extend its deadline and has only the changed pages.
+        // Otherwise it is due from the start: no client sees it, and expiry removes it.
+        restore.started_ms.saturating_add(deadline_ms.saturating_sub(clock_ms))
     };
     let expiry = (expires_at_ms > 0).then(|| keys::expiry(owned.table, bucket, expires_at_ms, &item.key));
     let key = keys::item(owned.table, bucket, &item.key);
-    let content = item.content();
-    let value = StoredItem { version: item.version, expires_at_ms, content, value: item.value }.encode();
-    Some(RestoredItem { key, value, expiry })
+    let stored = StoredItem { version: item.version, expires_at_ms, content, value: item.value };
+    Some(RestoredItem { key, value: stored.encode(), expiry, page_count: stored.page_count() })
 }
 
 /// The first records of a partition whose data is complete. `revision` is the greatest one of the
-/// backup.
+/// backup. `view` must have all the data.
 pub fn restored_group(
+    view: &dyn StateView,
     group: PartitionId,
     owned: &Descriptor,
     replicas: &[Replica],
     revision: u64,
     restore: &TableRestore,
-) -> [(Bytes, Bytes); 3] {
+) -> StateResult<[(Bytes, Bytes); 3]> {
+    let mut has_pages = false;
+    for bucket in owned.buckets.iter() {
+        has_pages =
+            has_pages || view.iterate(&keys::pages_of(owned.table, bucket), false)?.current().is_some();
+    }
     let counter = version_floor(revision, restore.started_ms);
     let progress = Progress {
         clock_ms: restore.started_ms,
         counter,
         // The backup has no history.
         history_from: counter,
+        has_pages,
         ..Progress::default()
     };
-    first_records(group, progress, owned, replicas)
+    Ok(first_records(group, progress, owned, replicas))
 }
 
 impl RestoreMarker {
@@ -125,7 +143,10 @@ impl RestoreMarker {
         out.put_slice(&owned);
         out.put_u16(self.bucket.0);
         out.put_u8(self.after.is_some().into());
-        out.put_slice(self.after.as_deref().unwrap_or_default());
+        if let Some((key, page)) = &self.after {
+            out.put_u64(*page);
+            out.put_slice(key);
+        }
         out.freeze()
     }
 
@@ -143,7 +164,8 @@ impl RestoreMarker {
         let owned = Descriptor::decode(&bytes.split_to(length))?;
         let bucket = Bucket(bytes.try_get_u16().map_err(truncated)?);
         let is_started = bytes.try_get_u8().map_err(truncated)? != 0;
-        Ok(Self { owned, bucket, after: is_started.then_some(bytes) })
+        let page = is_started.then(|| bytes.try_get_u64()).transpose().map_err(truncated)?;
+        Ok(Self { owned, bucket, after: page.map(|page| (bytes, page)) })
     }
 }
 

@@ -58,11 +58,14 @@ impl Selection {
         let length = item.value.len();
         if let Some(filter) = &self.filter {
             self.work = self.work.saturating_add(filter.max_bytes_read(length));
-            if !filter.matches(&item.value) {
+            if !filter.matches(item.visible_value()) {
                 return Ok(None);
             }
         }
-        let Some(projection) = &self.projection else { return Ok(Some(item)) };
+        // A collection has no parts, and keeps its type and its length.
+        let Some(projection) = self.projection.as_ref().filter(|_| item.collection().is_none()) else {
+            return Ok(Some(item));
+        };
         self.work = self.work.saturating_add(projection.max_bytes_read(length));
         Ok(Some(match projection.apply(&item.value, MAX_PAGE_WORK_BYTES) {
             Ok(part) if !part.is_empty() => parts::part_of(item, part),

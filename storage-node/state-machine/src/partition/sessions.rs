@@ -40,8 +40,10 @@ const MAX_RESPONSES: usize = 1024;
 /// Limit on the applied writes of which only the fingerprint is stored. Beyond it, the outcome of
 /// writes as old as the oldest of them is unknown.
 const MAX_APPLIED_WRITES: usize = 4096;
-/// Larger responses are not stored. A retry then gets an unknown outcome.
+/// Larger responses are not stored, unless a node has numbered the write. A retry then gets an unknown outcome.
 const MAX_RESPONSE_BYTES: usize = 1024;
+/// Limit on all responses of a session. A node acknowledges them with its next write.
+const MAX_SESSION_BYTES: usize = 24 << 20;
 /// The approximate memory of a session and of each write in it, without the stored responses.
 const SESSION_MEMORY: usize = 600;
 const WRITE_MEMORY: usize = 64;
@@ -97,6 +99,18 @@ pub enum Verdict {
     Unknown(&'static str),
     /// Its sequence number belongs to another write.
     Reused,
+}
+
+impl Verdict {
+    /// The result of a write that must not be applied. None: it must.
+    pub fn into_result(self) -> Option<OperationResult> {
+        match self {
+            Self::Apply => None,
+            Self::AlreadyApplied(answer) => Some(answer),
+            Self::Unknown(why) => Some(unknown(why)),
+            Self::Reused => Some(reused()),
+        }
+    }
 }
 
 impl Sessions {
@@ -157,13 +171,14 @@ impl Sessions {
             session.responses = session.responses.split_off(&(retry.lowest_unacknowledged, 0));
             session.applied = session.applied.split_off(&(retry.lowest_unacknowledged, 0));
         }
-        let kept = if answer.encoded_len() <= MAX_RESPONSE_BYTES {
+        let kept = if retry.of_node || answer.encoded_len() <= MAX_RESPONSE_BYTES {
             answer.encode_to_vec()
         } else {
             unknown("its response was too large to store").encode_to_vec()
         };
+        let is_large = kept.len() > MAX_RESPONSE_BYTES;
         session.responses.insert((retry.sequence, retry.batch_index), (retry.fingerprint, kept.into()));
-        session.enforce_limits();
+        session.enforce_limits(is_large);
         self.changed.insert(client);
     }
 
@@ -262,10 +277,14 @@ impl ClientSession {
     }
 
     /// Drops responses over the limit, and later the fingerprints of their writes.
-    fn enforce_limits(&mut self) {
-        while self.responses.len() > MAX_RESPONSES {
-            self.applied
-                .extend(self.responses.pop_first().map(|(write, (fingerprint, _))| (write, fingerprint)));
+    fn enforce_limits(&mut self, has_large_response: bool) {
+        let sizes = self.responses.values().map(|(_, response)| response.len());
+        let mut bytes: usize = if has_large_response { sizes.sum() } else { 0 };
+        while (self.responses.len() > MAX_RESPONSES || bytes > MAX_SESSION_BYTES)
+            && let Some((write, (fingerprint, response))) = self.responses.pop_first()
+        {
+            bytes = bytes.saturating_sub(response.len());
+            self.applied.insert(write, fingerprint);
         }
         while self.applied.len() > MAX_APPLIED_WRITES {
             if let Some(((sequence, _), _)) = self.applied.pop_first() {
@@ -293,7 +312,7 @@ impl ClientSession {
         }
         self.responses = self.responses.split_off(&(self.lowest_unacknowledged, 0));
         self.applied = self.applied.split_off(&(self.lowest_unacknowledged, 0));
-        self.enforce_limits();
+        self.enforce_limits(true);
     }
 
     fn encode(&self) -> Bytes {
@@ -321,7 +340,7 @@ impl ClientSession {
 
 /// The result of a write that may or may not have been applied.
 pub fn unknown(why: &str) -> OperationResult {
-    let detail = Detail::OutcomeUnknown(OutcomeUnknown { why: why.to_owned() });
+    let detail = Detail::OutcomeUnknown(OutcomeUnknown { why: why.to_owned(), is_final: true });
     let message = format!("the outcome of this write is unknown: {why}; read the key to see");
     Failure::new(Code::Unknown, message, Some(detail)).into()
 }
@@ -349,7 +368,7 @@ mod tests {
             attempt,
             age_ms: u64::from(attempt) * 100,
             batch_index: 0,
-            fingerprint: 0,
+            ..Retry::default()
         }
     }
 

@@ -1,5 +1,7 @@
 //! The replicated state of a partition: entries go in, results and changes come out.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use placement::PartitionId;
 use prost::Message;
@@ -17,8 +19,9 @@ use super::indexes::{Indexes, PartitionView};
 use super::operations::{self, Evaluation, MAX_ENTRY_READ_BYTES, MAX_OPERATION_READ_BYTES};
 use super::overlay::Overlay;
 use super::progress::Progress;
+use super::removals::Removals;
 use super::rewrites::EntryRewrites;
-use super::sessions::{self, SessionUsage, Sessions, Verdict};
+use super::sessions::{SessionUsage, Sessions};
 use super::split::SplitChild;
 use super::value_constraint::ValueConstraint;
 use crate::LogPosition;
@@ -40,6 +43,7 @@ pub struct PartitionState {
     pub(super) indexes: Indexes,
     pub(super) sessions: Sessions,
     pub(super) overlay: Overlay,
+    pub removals: Arc<Removals>,
     /// Changes outside the items: removed expiry entries, settings, history.
     pub(super) direct: Changes,
     /// Partitions that were split off and are not published yet.
@@ -114,6 +118,7 @@ impl PartitionState {
             indexes,
             sessions,
             overlay: Overlay::default(),
+            removals: Arc::new(Removals::new(progress.counter)),
             direct: Changes::default(),
             split_children: Vec::new(),
             feed_reset: false,
@@ -151,6 +156,8 @@ impl PartitionState {
             self.progress.applied = Some(id);
             return answers.ok_or_else(|| unknown("no known field is set".to_owned()));
         }
+        let (last_effects, command_count) =
+            (std::mem::take(&mut self.progress.last_effects), batch.commands.len());
         self.entry_read_budget = MAX_ENTRY_READ_BYTES;
         self.entry_rewrites = EntryRewrites::default();
         let mut expired = None;
@@ -200,6 +207,13 @@ impl PartitionState {
                 }
                 Some(command::Command::Expire(_)) => {
                     Some(CommandResult::Expired(expired.unwrap_or_default()))
+                }
+                Some(command::Command::Effects(effects)) if answers.is_empty() && expire.is_none() => {
+                    let result = self.apply_effects(effects, last_effects, state)?;
+                    if command_count > 1 {
+                        self.progress.last_effects = 0;
+                    }
+                    Some(result)
                 }
                 _ => self.apply_command(command, state)?,
             };
@@ -274,6 +288,7 @@ impl PartitionState {
             }
             Some(
                 command::Command::Expire(_)
+                | command::Command::Effects(_)
                 | command::Command::Split(_)
                 | command::Command::Freeze(_)
                 | command::Command::Thaw(_)
@@ -362,24 +377,20 @@ impl PartitionState {
         let Some(retry) = kind.retry_mut().and_then(Option::take) else {
             return self.evaluate(kind, state, room);
         };
-        match self.sessions.judge(&retry, self.progress.clock_ms) {
-            Verdict::AlreadyApplied(answer) => Ok(answer),
-            Verdict::Unknown(why) => Ok(sessions::unknown(why)),
-            Verdict::Reused => Ok(sessions::reused()),
-            Verdict::Apply => {
-                let answer = self.evaluate(kind, state, room)?;
-                // A failed write changed nothing, and may still be applied by another partition. But
-                // the rollback of a transaction is final.
-                let is_final = match &answer.result {
-                    Some(ResultKind::Failure(failure)) => failure.failed_operation().is_some(),
-                    result => result.is_some(),
-                };
-                if is_final {
-                    self.sessions.remember(&retry, &answer, self.progress.clock_ms);
-                }
-                Ok(answer)
-            }
+        if let Some(answer) = self.sessions.judge(&retry, self.progress.clock_ms).into_result() {
+            return Ok(answer);
         }
+        let answer = self.evaluate(kind, state, room)?;
+        // A failed write changed nothing, and may still be applied by another partition. But the rollback of a
+        // transaction is final.
+        let is_final = match &answer.result {
+            Some(ResultKind::Failure(failure)) => failure.failed_operation().is_some(),
+            result => result.is_some(),
+        };
+        if is_final {
+            self.sessions.remember(&retry, &answer, self.progress.clock_ms);
+        }
+        Ok(answer)
     }
 
     /// Applies the operations of a batch that is not atomic: each succeeds or fails by itself. If
@@ -422,7 +433,20 @@ impl PartitionState {
         };
         let earliest = earliest_deadline_of(&kind, self.progress.clock_ms);
         self.next_due_ms = self.next_due_ms.min(earliest);
-        let mut evaluation = Evaluation {
+        let mut evaluation = self.evaluation(state, *room);
+        let result = evaluation.run(kind);
+        *room = evaluation.read_budget;
+        let rewritten_bytes = evaluation.rewritten_bytes;
+        self.entry_rewrites.add(rewritten_bytes, replaced);
+        result
+    }
+
+    pub(super) fn evaluation<'a>(
+        &'a mut self,
+        state: &'a dyn StateView,
+        read_budget: usize,
+    ) -> Evaluation<'a> {
+        Evaluation {
             descriptor: &self.descriptor,
             state,
             overlay: &mut self.overlay,
@@ -432,14 +456,10 @@ impl PartitionState {
             indexes: &mut self.indexes,
             rejection: None,
             has_unmet_condition: false,
-            read_budget: *room,
+            read_budget,
             entry_read_budget: &mut self.entry_read_budget,
             rewritten_bytes: 0,
-        };
-        let result = evaluation.run(kind);
-        *room = evaluation.read_budget;
-        self.entry_rewrites.add(evaluation.rewritten_bytes, replaced);
-        result
+        }
     }
 
     /// The number of client sessions, and their approximate memory.
@@ -480,6 +500,7 @@ impl PartitionState {
     /// All pending changes, together with the progress that they lead to.
     pub fn take_changes(&mut self) -> Changes {
         let mut changes = std::mem::take(&mut self.direct);
+        self.overlay.record_removals(&self.removals, self.progress.counter);
         self.overlay.drain_into(&self.descriptor, &mut changes);
         self.indexes.drain_into(&mut changes);
         self.sessions.drain_into(self.group, &mut changes);

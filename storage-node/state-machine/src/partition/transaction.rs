@@ -13,7 +13,7 @@ use proto::v1::{
 };
 use proto::{Code, OperationKind, ResultKind, failure};
 
-use super::operations::{Evaluation, is_read_limit_failure};
+use super::operations::Evaluation;
 use crate::engine::StateResult;
 use crate::item::StoredItem;
 
@@ -43,18 +43,13 @@ impl Evaluation<'_> {
 
     /// Evaluates a transaction.
     pub(super) fn transaction(&mut self, txn: TxnRequest) -> StateResult<OperationResult> {
-        let continues = txn.continue_on_failure;
-        if continues && let Err(failure) = self.constraint.check_txn(&txn) {
-            return Ok(failure.into());
-        }
-        let Abort { operation, cause } = match self.commit_or_roll_back(|this| this.branch(txn, continues))? {
+        let Abort { operation, cause } = match self.commit_or_roll_back(|this| this.branch(txn))? {
             Ok(result) => return Ok(result),
             Err(abort) => abort,
         };
         let failure = match cause.reason() {
             // Only the read budget of the entry is used up, so a retry can succeed.
             Some(Detail::RetryAfter(_)) => Failure { code: Code::Unavailable as i32, ..cause },
-            _ if continues => cause,
             _ => cause.in_transaction(&operation),
         };
         Ok(failure.into())
@@ -66,7 +61,7 @@ impl Evaluation<'_> {
         let mut results = Vec::with_capacity(batch.operations.len());
         for operation in batch.operations.into_iter().filter_map(|operation| operation.operation) {
             let result = self.single(operation)?;
-            let Some(cause) = self.take_abort_cause(&result, false) else {
+            let Some(cause) = self.take_abort_cause(&result) else {
                 results.push(result);
                 continue;
             };
@@ -83,7 +78,7 @@ impl Evaluation<'_> {
     }
 
     /// Evaluates the compares, and the list of operations that they select.
-    fn branch(&mut self, txn: TxnRequest, continues: bool) -> StateResult<Result<OperationResult, Abort>> {
+    fn branch(&mut self, txn: TxnRequest) -> StateResult<Result<OperationResult, Abort>> {
         let mut succeeded = true;
         for compare in &txn.compares {
             succeeded &= compares(compare, self.item(&compare.key)?.as_ref());
@@ -93,7 +88,7 @@ impl Evaluation<'_> {
         for (index, operation) in operations.into_iter().enumerate() {
             match operation.operation {
                 // Requests are limited to one level of nesting.
-                Some(OperationKind::Txn(inner)) => match self.branch(inner, continues)? {
+                Some(OperationKind::Txn(inner)) => match self.branch(inner)? {
                     Ok(result) => results.push(result),
                     Err(Abort { operation, cause }) => {
                         return Ok(Err(Abort { operation: format!("{list}[{index}].{operation}"), cause }));
@@ -101,7 +96,7 @@ impl Evaluation<'_> {
                 },
                 Some(single) => {
                     let result = self.single(single)?;
-                    if let Some(cause) = self.take_abort_cause(&result, continues) {
+                    if let Some(cause) = self.take_abort_cause(&result) {
                         return Ok(Err(Abort { operation: format!("{list}[{index}]"), cause }));
                     }
                     results.push(result);
@@ -112,21 +107,18 @@ impl Evaluation<'_> {
         Ok(Ok(TxnResponse { succeeded, results }.into()))
     }
 
-    /// Why the last operation requires a rollback. A Redis transaction `continues` after the failures
-    /// that Redis has too. It must not delete a value that it could not return.
-    fn take_abort_cause(&mut self, result: &OperationResult, continues: bool) -> Option<Failure> {
+    /// Why the last operation requires a rollback.
+    fn take_abort_cause(&mut self, result: &OperationResult) -> Option<Failure> {
         let has_unmet_condition = std::mem::take(&mut self.has_unmet_condition);
         self.rejection.take().or_else(|| match &result.result {
-            Some(ResultKind::Failure(failure)) => {
-                (!continues || is_read_limit_failure(failure)).then(|| failure.clone())
-            }
-            _ => (!continues && has_unmet_condition).then(failure::condition_not_met),
+            Some(ResultKind::Failure(failure)) => Some(failure.clone()),
+            _ => has_unmet_condition.then(failure::condition_not_met),
         })
     }
 
     /// Keeps the changes of `evaluate` only if it succeeds. Otherwise its reads are not returned, so they
     /// do not count either.
-    fn commit_or_roll_back<E>(
+    pub(super) fn commit_or_roll_back<E>(
         &mut self,
         evaluate: impl FnOnce(&mut Self) -> StateResult<Result<OperationResult, E>>,
     ) -> StateResult<Result<OperationResult, E>> {
@@ -183,7 +175,9 @@ fn compares(compare: &Compare, current: Option<&StoredItem>) -> bool {
         Some(That::Exists(_)) => current.is_some(),
         Some(That::VersionEquals(version)) => current.is_some_and(|item| item.version == *version),
         Some(That::VersionBelow(version)) => current.is_some_and(|item| item.version < *version),
-        Some(That::ValueEquals(value)) => current.is_some_and(|item| item.value == *value),
+        Some(That::ValueEquals(value)) => {
+            current.is_some_and(|item| item.collection().is_none() && item.value == *value)
+        }
         None => true,
     }
 }

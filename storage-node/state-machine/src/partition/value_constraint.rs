@@ -3,12 +3,9 @@
 //! Table settings arrive through the group's log, so all replicas check a write against the same
 //! constraint.
 
+use proto::Code;
 use proto::v1::unsuitable::Why;
-use proto::v1::{
-    Failure, Operation, TableSettings, TxnRequest, Unsuitable, error_detail::Detail, modify_request::Change,
-    value_settings,
-};
-use proto::{Code, OperationKind};
+use proto::v1::{Failure, TableSettings, Unsuitable, error_detail::Detail, value_settings};
 
 use crate::json::schema::Schema;
 use crate::json::text::Json;
@@ -60,26 +57,5 @@ impl ValueConstraint {
             let detail = Detail::Unsuitable(Unsuitable { why: Why::ViolatesConstraint.into() });
             Failure::new(Code::FailedPrecondition, message, Some(detail))
         })
-    }
-
-    /// Rejects a Redis transaction as a whole if any value in it violates the constraint, in whichever
-    /// list of operations. Writes that a client makes together must not be applied in part.
-    pub fn check_txn(&self, txn: &TxnRequest) -> Result<(), Failure> {
-        if matches!(self, Self::Any) {
-            return Ok(());
-        }
-        txn.then.iter().chain(&txn.otherwise).try_for_each(|operation| self.check_operation(operation))
-    }
-
-    fn check_operation(&self, operation: &Operation) -> Result<(), Failure> {
-        match &operation.operation {
-            Some(OperationKind::Put(put)) => self.check(&put.value),
-            Some(OperationKind::Modify(modify)) => match &modify.change {
-                Some(Change::Replace(replace)) => self.check(&replace.value),
-                _ => Ok(()),
-            },
-            Some(OperationKind::Txn(inner)) => self.check_txn(inner),
-            _ => Ok(()),
-        }
     }
 }

@@ -1,5 +1,6 @@
 //! All commands in the reply to `COMMAND`.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use anyhow::ensure;
@@ -8,47 +9,52 @@ use e2e::redis::{Connection, Reply};
 
 use super::{Answer, Expectation, Level, covering};
 
-/// The commands with their arguments, one on each line.
+/// Commands with their arguments, one on each line.
 const RIGHTS: &[(Level, &str)] = &[
     (Level::Nothing, "auth unknown wrong\nquit\nreset"),
     (
         Level::Inspect,
         "acl whoami\nasking\nclient id\ncluster info\ncommand count\nconfig get maxmemory\ndebug sleep 0\n\
          discard\necho x\nexec\nflushall\nhello 2\ninfo\nmulti\nping\npunsubscribe\nreadonly\nreadwrite\nrole\n\
-         select 0\ntime\nunsubscribe\nunwatch\nwait 0 0",
+         pubsub numpat\nselect 0\nsunsubscribe\ntime\nunsubscribe\nunwatch\nwait 0 0",
     ),
     (
         Level::Read,
-        "dbsize\nexists k\nexpiretime k\nget k\ngetrange k 0 1\nkeys *\nmemory usage k\nmget k\n\
-         object encoding k\npexpiretime k\npsubscribe __keyspace@0__:*\npttl k\nrandomkey\nscan 0\nstrlen k\n\
-         subscribe __keyspace@0__:k\nsubstr k 0 1\ntouch k\nttl k\ntype k\nwatch k",
+        "dbsize\nkeys *\npsubscribe __keyspace@0__:*\nrandomkey\nscan 0\nssubscribe k\nsubscribe __keyspace@0__:k\n\
+         memory usage k\nobject encoding k\nxinfo stream k\nxread streams k 0\nsintercard 1 k\nzdiff 1 k\nzinter 1 k\n\
+         zintercard 1 k\nzunion 1 k\neval_ro return 1 k\nevalsha_ro 0 1 k\nevalsha 0 1 k",
     ),
     (
         Level::Write,
-        "append k 1\ncopy k {k}copy\ndecr k\ndecrby k 1\ndel k\nexpire k 1000\nexpireat k 9999999999\n\
-         flushdb\ngetdel k\ngetex k persist\ngetset k 1\nincr k\nincrby k 1\nincrbyfloat k 1\nmset k 1\n\
-         msetnx k 1\npersist k\npexpire k 1000000\npexpireat k 9999999999999\npsetex k 1000000 1\n\
-         rename k {k}copy\nrenamenx k {k}copy\nset k 1\nsetex k 1000 1\nsetnx k 1\nsetrange k 0 1\nunlink k\n\
-         update k 1",
+        "flushdb\npublish k 1\nspublish k 1\nscript flush\nmset k 1\nmsetnx k 1\nxgroup destroy k g\n\
+         xreadgroup group g c streams k 0\nblmpop k 1 k left\nbzmpop k 1 k min\nlmpop 1 k left\nzmpop 1 k min\n\
+         eval return(redis.call('set','k',1)) 0",
     ),
 ];
 
-/// The commands that a node serves.
+/// The commands that a node serves. Those that are not listed are commands on keys: they need the right that their
+/// flags name, and get `k` as each argument.
 pub(super) async fn expectations(
     address: SocketAddr,
     admin: &User,
-) -> anyhow::Result<Vec<Expectation<&'static str>>> {
+) -> anyhow::Result<Vec<Expectation<String>>> {
     let mut connection = open(address, Some(admin)).await?;
-    let mut served = Vec::new();
+    let mut served = BTreeMap::new();
     for command in connection.command(&["COMMAND"]).await?.array_items()? {
-        let Some(name) = command.array_items()?.into_iter().next() else { continue };
-        served.push(String::from_utf8_lossy(name.bytes()?).into_owned());
+        let [name, Reply::Integer(arity), flags, ..] = &command.array_items()?[..] else { continue };
+        let name = String::from_utf8_lossy(name.bytes()?).into_owned();
+        let flags = flags.clone().array_items()?;
+        let has = |flag: &str| flags.contains(&Reply::Simple(flag.to_owned()));
+        let level = if has("write") { Some(Level::Write) } else { has("readonly").then_some(Level::Read) };
+        let line = format!("{name}{}", " k".repeat(arity.unsigned_abs() as usize - 1));
+        served.insert(name, level.map(|level| (level, line)));
     }
-    covering(served, |name| {
-        RIGHTS.iter().find_map(|(needs, lines)| {
+    covering(served.keys().cloned(), |name| {
+        let listed = RIGHTS.iter().find_map(|(needs, lines)| {
             let line = lines.lines().find(|line| line.split(' ').next() == Some(name))?;
-            Some((*needs, line))
-        })
+            Some((*needs, line.to_owned()))
+        });
+        listed.or_else(|| served.get(name)?.clone())
     })
 }
 
@@ -66,9 +72,9 @@ pub async fn open(address: SocketAddr, caller: Option<&User>) -> anyhow::Result<
 pub(super) async fn send(
     address: SocketAddr,
     caller: Option<&User>,
-    line: &&'static str,
+    line: &impl AsRef<str>,
 ) -> anyhow::Result<Answer> {
-    let words: Vec<_> = line.split(' ').collect();
+    let words: Vec<_> = line.as_ref().split(' ').collect();
     Ok(match open(address, caller).await?.command(&words).await? {
         Reply::Error(error) if error.starts_with("NOAUTH ") => Answer::Unauthenticated,
         Reply::Error(error) if error.starts_with("NOPERM ") => Answer::PermissionDenied,

@@ -113,7 +113,8 @@ pub struct KeepTtl {
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct Atomic {
-    /// Apply either all operations or none. All keys must be in the same slot.
+    /// Apply either all operations or none. All keys must be in the same slot, unless the table
+    /// allows any keys.
     pub atomic: Option<bool>,
 }
 

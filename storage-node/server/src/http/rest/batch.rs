@@ -139,7 +139,8 @@ pub fn routes() -> OpenApiRouter<Api> {
 ///
 /// The body is either an object with keys and values, or a list of operations. Each operation has
 /// its own result, even if others fail. With `atomic=true` either all operations are applied or
-/// none; all keys must then be in the same slot (have the same `{tag}`).
+/// none; all keys must then be in the same slot (have the same `{tag}`), unless the table
+/// allows any keys.
 #[utoipa::path(
     post, path = "/kv/batch", tag = "keys", operation_id = "batch",
     params(Atomic, Ttl, IdempotencyKeyHeader),

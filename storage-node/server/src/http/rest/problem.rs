@@ -200,10 +200,13 @@ fn kind_of_why(why: Why) -> Kind {
         Why::TooLong => Kind::ValueTooLarge,
         Why::TooMuchWork => Kind::OverLimit,
         Why::ViolatesConstraint => Kind::ViolatesConstraint,
-        // The REST API has no arithmetic operations.
-        Why::Unspecified | Why::NotAnInteger | Why::NotANumber | Why::Overflow | Why::NotFinite => {
-            Kind::FailedPrecondition
-        }
+        // These have no kind of their own: the message of the failure explains them.
+        Why::Unspecified
+        | Why::WrongType
+        | Why::NotAnInteger
+        | Why::NotANumber
+        | Why::Overflow
+        | Why::NotFinite => Kind::FailedPrecondition,
     }
 }
 

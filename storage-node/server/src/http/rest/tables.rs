@@ -5,12 +5,13 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse as _;
 use proto::v1::{
     AlterTableRequest, CreateTableRequest, DropTableRequest, KeyCounting, ListTablesRequest, TableOptions,
+    Transactions,
 };
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
-use views::{StatsView, TableView, Tables};
+use views::{StatsView, TableView, Tables, TransactionKeys};
 
 use self::constraints::ConstraintInput;
 use self::history::HistoryInput;
@@ -75,6 +76,9 @@ pub struct TableInput {
     #[schema(maximum = 4_294_967_295_u32)]
     #[serde(rename = "maxRate")]
     max_rate: Option<u32>,
+    /// The keys that an atomic batch may use together. Default: `anyKeys` for `default` and for names that
+    /// are numbers, unless `partitions` or `maxPartitions` is above 1. Otherwise `oneSlot`.
+    transactions: Option<TransactionKeys>,
     /// The indexes.
     #[serde(default)]
     #[schema(max_items = 16)]
@@ -118,6 +122,8 @@ pub struct TableChangeInput {
     #[schema(maximum = 4_294_967_295_u32)]
     #[serde(rename = "maxRate")]
     max_rate: Option<u32>,
+    /// The keys that an atomic batch may use together. `anyKeys` needs a table with one partition.
+    transactions: Option<TransactionKeys>,
 }
 
 /// The table in the path.
@@ -184,6 +190,7 @@ async fn create(api: Api, request: Request) -> ApiResult {
             touch_on_read_ms: given.touch_on_read.map(values::ttl_ms).transpose()?,
             max_bytes: given.max_bytes,
             max_rate: given.max_rate,
+            transactions: given.transactions.map(|keys| Transactions::from(keys).into()),
         }),
     };
     let created = api.admin(request).await?;
@@ -238,6 +245,7 @@ async fn alter(api: Api, request: Request) -> ApiResult {
             touch_on_read_ms,
             max_bytes: given.max_bytes,
             max_rate: given.max_rate,
+            transactions: given.transactions.map(|keys| Transactions::from(keys).into()),
         }),
         ..AlterTableRequest::default()
     };

@@ -56,6 +56,9 @@ pub struct ItemView {
     /// How a string in `value` is encoded. Missing for plain text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encoding: Option<Encoding>,
+    /// Present in place of `value` if the key holds a collection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collection: Option<CollectionView>,
     /// The version of the key, which grows with each change and is also its entity tag. Missing if
     /// only an index was read.
     #[serde(skip_serializing_if = "is_zero")]
@@ -63,6 +66,17 @@ pub struct ItemView {
     pub version: u64,
     /// The remaining time to live in seconds; null if the item does not expire.
     pub ttl: Option<f64>,
+}
+
+/// A collection. Its elements are read through the Redis protocol.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Collection)]
+pub struct CollectionView {
+    /// `hash`, `list`, `set`, `sorted_set` or `stream`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The number of elements.
+    pub length: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
@@ -73,11 +87,15 @@ fn is_zero(version: &u64) -> bool {
 /// Converts an item, with or without its value.
 pub fn item_view(item: &Item, with_value: bool) -> ItemView {
     let (key, key64) = key_members(&item.key);
-    let (value, encoding) = match with_value {
+    let content = item.content();
+    let collection = content
+        .is_collection()
+        .then(|| CollectionView { kind: content.name().to_owned(), length: item.size });
+    let (value, encoding) = match with_value && collection.is_none() {
         true => value_members(item),
         false => (None, None),
     };
-    ItemView { key, key64, value, encoding, version: item.version, ttl: item.ttl_ms.map(seconds) }
+    ItemView { key, key64, value, encoding, collection, version: item.version, ttl: item.ttl_ms.map(seconds) }
 }
 
 /// Converts an item whose value may be the result of paths. It has no value if no path exists in
@@ -184,6 +202,14 @@ mod tests {
 
     fn stored(json: &str) -> StoredValue {
         store(read_json::<&RawValue>(json.as_bytes()).unwrap(), None).unwrap()
+    }
+
+    #[test]
+    fn a_collection_has_its_type_and_length_in_place_of_a_value() {
+        let item =
+            Item { key: "k".into(), content: ContentKind::SortedSet.into(), size: 3, ..Item::default() };
+        let json = serde_json::to_string(&item_view(&item, true)).unwrap();
+        assert_eq!(json, r#"{"key":"k","collection":{"type":"sorted_set","length":3},"ttl":null}"#);
     }
 
     fn shown(value: &[u8], content: ContentKind) -> String {

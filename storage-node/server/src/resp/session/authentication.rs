@@ -1,13 +1,14 @@
 //! Authentication: AUTH, HELLO with AUTH, and ACL WHOAMI.
 
 use bytes::Bytes;
+use commands::Error;
+use commands::arguments::is;
 use proto::{Code, failure};
 use storage_node::security::access::{Action, Caller};
 
 use super::Session;
-use crate::resp::commands::{self, ConnectionCommand, Handler, Spec, is};
 use crate::resp::errors;
-use crate::resp::reply::Reply;
+use commands::reply::Reply;
 
 /// The user for clients that send only a password.
 const DEFAULT_USER: &str = "default";
@@ -50,7 +51,7 @@ impl Session {
             }
             [_, secret] => self.log_in(DEFAULT_USER.as_bytes(), secret).await?,
             [_, name, secret] => self.log_in(name, secret).await?,
-            _ => return Err(commands::syntax_error()),
+            _ => return Err(Error::syntax().into()),
         }
         Ok(Reply::OK)
     }
@@ -95,17 +96,4 @@ impl Session {
         let policy = self.policy.borrow();
         policy.check(&Caller::Anonymous, Action::Inspect).is_ok() && !policy.users.contains_key(DEFAULT_USER)
     }
-}
-
-/// Whether a client can use the command before it has authenticated.
-pub(super) fn is_allowed_without_access(spec: &Spec) -> bool {
-    matches!(
-        spec.handler,
-        Handler::Connection(
-            ConnectionCommand::Auth
-                | ConnectionCommand::Hello
-                | ConnectionCommand::Quit
-                | ConnectionCommand::Reset
-        )
-    )
 }

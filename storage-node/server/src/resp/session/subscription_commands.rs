@@ -1,107 +1,174 @@
-//! Subscribing to keyspace notifications, and sending them.
+//! Publish and subscribe: the commands, and the sending of messages.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use commands::arguments::{is, rest, word};
+use commands::reply::{Reply, Version};
+use futures::future::{BoxFuture, OptionFuture};
+use futures::{FutureExt as _, StreamExt as _};
 use placement::TableName;
+use proto::v1::{Failure, ListSubscriptionsRequest, PubSubChannel, PublishedMessage};
+use proto::{Right, failure};
+use storage_node::node::Member;
+use storage_node::security::access::Action;
 
 use super::Session;
-use crate::resp::commands::{ConnectionCommand, Handler, Spec};
+use crate::Operations;
 use crate::resp::errors;
-use crate::resp::reply::{Reply, Version};
 use crate::resp::subscription_watch::SubscriptionWatch;
-use crate::resp::subscriptions::{self, Subscriptions};
+use crate::resp::subscriptions::notifications::{gets_notifications, literal_prefix};
+use crate::resp::subscriptions::queue::MessageQueue;
+use crate::resp::subscriptions::{
+    SUBSCRIPTION_BYTES, SubscriptionKind, Subscriptions, message_reply, needs_read_right,
+};
 
+/// The most subscriptions of a connection. Some libraries use one channel for each running job.
+const MAX_SUBSCRIPTIONS: usize = 100_000;
+/// The most patterns of a connection. Each message of the table is compared with all of them.
+const MAX_PATTERNS: usize = 1_000;
+/// The most subscriptions of a connection that get keyspace notifications.
+const MAX_NOTIFICATION_SUBSCRIPTIONS: usize = 1_000;
+/// The most channels in PUBSUB NUMSUB.
+const MAX_COUNTED_CHANNELS: usize = 1_000;
 /// The most bytes of a channel in addition to the key: `__keyspace@TABLE__:`.
 const CHANNEL_OVERHEAD_BYTES: usize = TableName::MAX_LENGTH + 16;
 /// The copies of a channel while its watch starts.
 const CHANNEL_COPIES: usize = 4;
-/// Notifications are sent when they take this many bytes. One event may match many patterns.
+/// Messages are sent when they take this many bytes.
 const MESSAGE_BATCH_BYTES: usize = 64 << 10;
+/// How long a command waits for a node that has just started to receive the users and the other nodes.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Session {
+    /// Whether the client has subscriptions.
+    pub fn has_subscriptions(&self) -> bool {
+        self.subscriptions.table().is_some()
+    }
+
     /// Whether most commands are rejected because the client has subscriptions. In RESP2, clients
     /// cannot distinguish messages from replies.
     pub(super) fn is_limited_to_subscriptions(&self) -> bool {
-        self.version == Version::Resp2 && self.subscriptions.count() > 0
+        self.version == Version::Resp2 && self.has_subscriptions()
     }
 
-    pub(super) async fn subscribe(&mut self, words: &[Bytes], pattern: bool) -> Result<Reply, Reply> {
-        let channels: Vec<Bytes> = words.iter().skip(1).map(|word| Bytes::copy_from_slice(word)).collect();
-        if self.subscriptions.count() + channels.len() > subscriptions::MAX_SUBSCRIPTIONS {
-            let max = subscriptions::MAX_SUBSCRIPTIONS;
-            return Err(Reply::err(format!("a connection can have at most {max} subscriptions")));
+    /// SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE. After an error, none of the subscriptions is added.
+    pub(super) async fn subscribe(
+        &mut self,
+        words: &[Bytes],
+        kind: SubscriptionKind,
+    ) -> Result<Reply, Reply> {
+        let (operations, names) = (self.server.operations.clone(), rest(words, 1));
+        let table = Arc::clone(self.subscriptions.table().unwrap_or(&self.table));
+        let [channels, patterns, shards] = self.subscriptions.counts();
+        check_count("subscriptions", channels + patterns + shards + names.len(), MAX_SUBSCRIPTIONS)?;
+        if kind == SubscriptionKind::Pattern {
+            check_count("patterns", patterns + names.len(), MAX_PATTERNS)?;
         }
-        let table = self.subscription_watch.as_ref().map_or(&self.table, SubscriptionWatch::table);
-        let unknown = channels
-            .iter()
-            .find(|channel| !pattern && !subscriptions::is_notification_channel(channel, table));
-        if let Some(unknown) = unknown {
-            let unknown = String::from_utf8_lossy(unknown);
-            return Err(Reply::err(format!(
-                "channel '{unknown}' does not exist: use __keyspace@0__:KEY or __keyevent@0__:EVENT, with \
-                 the table's name instead of 0 if another table is selected"
-            )));
+        admit(&operations, names).await.map_err(to_reply)?;
+        for name in names.iter().filter(|name| needs_read_right(kind, name, &table)) {
+            check_right(&operations, &table, name, Right::Read)?;
         }
-        let max_bytes = self.server.operations.node().config.max_key_bytes + CHANNEL_OVERHEAD_BYTES;
-        if channels.iter().any(|channel| channel.len() > max_bytes) {
-            return Err(Reply::err(format!("a channel or pattern can have at most {max_bytes} bytes")));
-        }
-        let bytes = CHANNEL_COPIES * channels.iter().map(Bytes::len).sum::<usize>();
+        let bytes = names.iter().map(|name| CHANNEL_COPIES * name.len() + SUBSCRIPTION_BYTES).sum();
         let _memory = self.memory.reserve(bytes).map_err(|error| Reply::err(error.to_string()))?;
-        let word = if pattern { "psubscribe" } else { "subscribe" };
-        let before = self.subscriptions.clone();
-        let mut replies = Vec::with_capacity(channels.len());
-        for channel in channels {
-            self.subscriptions.add(channel.clone(), pattern);
-            replies.push(subscription_reply(word, Some(channel), self.subscriptions.count()));
+        let names: Vec<Bytes> = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
+        self.watch_notifications(&table, kind, &names).await?;
+        if !self.has_subscriptions() {
+            let (client, memory) = (&self.registration.client, self.memory.empty_reservation());
+            let queue = MessageQueue::new(operations.caller().clone(), memory, client.kill.clone());
+            self.subscriptions.start(operations.node(), client.id, table, queue);
         }
-        let result = match &mut self.subscription_watch {
-            Some(watch) => watch.update(&self.subscriptions),
-            None => {
-                let (server, table) = (self.server.clone(), Arc::clone(&self.table));
-                SubscriptionWatch::begin(server, table, &self.subscriptions).await.map(|watch| {
-                    self.subscription_watch = Some(watch);
-                })
-            }
-        };
-        if let Err(failure) = result {
-            // Restore the previous subscriptions.
-            self.subscriptions = before;
-            let restored = self
-                .subscription_watch
-                .as_mut()
-                .is_some_and(|watch| watch.update(&self.subscriptions).is_ok());
-            if !restored {
-                self.forget_subscriptions();
-            }
-            return Err(errors::from_failure(&failure));
+        let command = ["subscribe", "psubscribe", "ssubscribe"][kind as usize];
+        let mut replies = Vec::with_capacity(names.len());
+        for name in names {
+            self.subscriptions.add(kind, &name);
+            replies.push(self.confirmation(command, kind, Some(name)));
         }
         self.record_subscriptions();
         Ok(Reply::Each(replies))
     }
 
-    pub(super) fn unsubscribe(&mut self, words: &[Bytes], pattern: bool) -> Result<Reply, Reply> {
-        let channels: Vec<Bytes> = match words.len() {
-            0 | 1 => self.subscriptions.all(pattern),
-            _ => words.iter().skip(1).cloned().collect(),
-        };
-        let word = if pattern { "punsubscribe" } else { "unsubscribe" };
-        if channels.is_empty() {
-            return Ok(subscription_reply(word, None, self.subscriptions.count()));
+    /// Extends the watch for those of the new subscriptions that get keyspace notifications.
+    async fn watch_notifications(
+        &mut self,
+        table: &Arc<str>,
+        kind: SubscriptionKind,
+        names: &[Bytes],
+    ) -> Result<(), Reply> {
+        let names: Vec<&Bytes> = names.iter().filter(|name| gets_notifications(kind, name, table)).collect();
+        if names.is_empty() {
+            return Ok(());
         }
-        let mut replies = Vec::with_capacity(channels.len());
-        for channel in channels {
-            self.subscriptions.remove(&channel, pattern);
-            replies.push(subscription_reply(word, Some(channel), self.subscriptions.count()));
+        let mut extended = self.subscriptions.notifications.clone();
+        names.into_iter().for_each(|name| extended.add(kind, name.clone()));
+        let what = "subscriptions to keyspace notifications";
+        check_count(what, extended.count(), MAX_NOTIFICATION_SUBSCRIPTIONS)?;
+        if let Some(watch) = &mut self.subscription_watch {
+            if let Err(failure) = watch.update(&extended) {
+                // The earlier subscriptions must not end silently.
+                self.closing |= watch.update(&self.subscriptions.notifications).is_err();
+                return Err(to_reply(failure));
+            }
+        } else {
+            let watch = SubscriptionWatch::begin(self.server.clone(), Arc::clone(table), &extended).await;
+            self.subscription_watch = Some(watch.map_err(to_reply)?);
+        }
+        self.subscriptions.notifications = extended;
+        Ok(())
+    }
+
+    /// UNSUBSCRIBE, PUNSUBSCRIBE and SUNSUBSCRIBE.
+    pub(super) fn unsubscribe(&mut self, words: &[Bytes], kind: SubscriptionKind) -> Result<Reply, Reply> {
+        let names = match rest(words, 1) {
+            [] => self.subscriptions.names(kind),
+            names => names.to_vec(),
+        };
+        let command = ["unsubscribe", "punsubscribe", "sunsubscribe"][kind as usize];
+        if names.is_empty() {
+            return Ok(self.confirmation(command, kind, None));
+        }
+        let (mut confirmations, mut changes_watch) = (Vec::with_capacity(names.len()), false);
+        for name in names {
+            self.subscriptions.remove(kind, &name);
+            changes_watch |= self.subscriptions.notifications.remove(kind, &name);
+            confirmations.push(self.confirmation(command, kind, Some(name)));
+        }
+        // Publishers have counted this client as a receiver of these, and it expects none after the
+        // confirmation.
+        let queued = self.subscriptions.queue().map(MessageQueue::take_all).unwrap_or_default();
+        if self.subscriptions.counts() == [0; 3] {
+            self.forget_subscriptions();
         }
         self.record_subscriptions();
-        if self.subscriptions.count() == 0 {
+        if self.subscriptions.notifications.count() == 0 {
             self.subscription_watch = None;
-        } else if let Some(watch) = &mut self.subscription_watch {
-            watch.update(&self.subscriptions).map_err(|failure| errors::from_failure(&failure))?;
+        } else if changes_watch
+            && let Some(watch) = &mut self.subscription_watch
+            && let Err(failure) = watch.update(&self.subscriptions.notifications)
+        {
+            self.closing = true;
+            return Err(to_reply(failure));
         }
-        Ok(Reply::Each(replies))
+        Ok(Reply::Each(queued.into_iter().map(message_reply).chain(confirmations).collect()))
+    }
+
+    /// PUBLISH and SPUBLISH. The future does not borrow the session, which is not `Sync`.
+    pub(super) fn publish(
+        &self,
+        channel: &Bytes,
+        message: &Bytes,
+        kind: SubscriptionKind,
+    ) -> BoxFuture<'static, Result<Reply, Reply>> {
+        let channel =
+            PubSubChannel { table: self.table.to_string(), kind: kind.into(), name: channel.clone() };
+        publish(self.server.operations.clone(), channel, message.clone()).boxed()
+    }
+
+    /// PUBSUB. The future does not borrow the session, which is not `Sync`.
+    pub(super) fn pubsub(&self, words: &[Bytes]) -> BoxFuture<'static, Result<Reply, Reply>> {
+        pubsub(self.server.operations.clone(), self.table.to_string(), words.to_vec()).boxed()
     }
 
     pub(super) fn forget_subscriptions(&mut self) {
@@ -110,52 +177,139 @@ impl Session {
         self.record_subscriptions();
     }
 
+    /// Waits for messages and keyspace notifications, and encodes them, up to a size limit. Cancel safe: none
+    /// is lost if the future is dropped. The connection ends if the caller has lost the right to a
+    /// subscription, as in Redis.
+    pub async fn next_messages(&mut self, out: &mut BytesMut) {
+        let event = OptionFuture::from(self.subscription_watch.as_mut().map(SubscriptionWatch::next));
+        let received = tokio::select! {
+            waited = self.subscriptions.wait(self.server.operations.caller()) => waited.ok().map(|()| None),
+            Some(event) = event => event.ok().map(Some),
+        };
+        let Some(mut next) = received else {
+            self.closing = true;
+            return;
+        };
+        while let (Some(event), Some(watch)) = (next.take(), &mut self.subscription_watch) {
+            for message in self.subscriptions.notifications.messages(watch.table(), &event) {
+                message_reply(message).write(self.version, out);
+            }
+            next = if out.len() < MESSAGE_BATCH_BYTES { watch.buffered() } else { None };
+        }
+        while out.len() < MESSAGE_BATCH_BYTES
+            && let Some(message) = self.subscriptions.queue().and_then(MessageQueue::pop)
+        {
+            message_reply(message).write(self.version, out);
+        }
+    }
+
+    /// Confirms a change of the subscriptions. Shard channels are counted separately, as in Redis.
+    fn confirmation(&self, command: &'static str, kind: SubscriptionKind, name: Option<Bytes>) -> Reply {
+        let [channels, patterns, shards] = self.subscriptions.counts();
+        let count = if kind == SubscriptionKind::Shard { shards } else { channels + patterns };
+        Reply::Push(vec![Reply::bulk(command), Reply::optional(name), Reply::count(count)])
+    }
+
     /// Stores the numbers of subscriptions for CLIENT LIST.
     fn record_subscriptions(&self) {
         self.registration.client.state.lock().subscriptions = self.subscriptions.counts();
     }
+}
 
-    /// Whether the client has subscriptions.
-    pub fn has_subscriptions(&self) -> bool {
-        self.subscription_watch.is_some()
+async fn publish(operations: Operations, channel: PubSubChannel, payload: Bytes) -> Result<Reply, Reply> {
+    let member = admit(&operations, std::slice::from_ref(&channel.name)).await.map_err(to_reply)?;
+    check_right(&operations, &channel.table, &channel.name, Right::Write)?;
+    let (limit, actual) = (operations.node().config.max_value_bytes as u64, payload.len() as u64);
+    if actual > limit {
+        return Err(to_reply(failure::over_limit("length of the message in bytes", limit, actual)));
     }
+    Ok(Reply::length(member.broadcast.publish(PublishedMessage { channel: Some(channel), payload }).await))
+}
 
-    /// Waits for events of the subscriptions and encodes their messages, up to a size limit. Cancel
-    /// safe: no event is lost if the future is dropped. The connection ends if the caller has lost the
-    /// right to the subscriptions, as in Redis.
-    pub async fn next_messages(&mut self, out: &mut BytesMut) {
-        let Some(watch) = &mut self.subscription_watch else { return std::future::pending().await };
-        let table = Arc::clone(watch.table());
-        let Ok(first) = watch.next().await else {
-            self.closing = true;
-            return;
-        };
-        let mut next = Some(first);
-        while let Some(event) = next {
-            for message in self.subscriptions.messages(&table, &event) {
-                message.reply().write(self.version, out);
+async fn pubsub(operations: Operations, table: String, words: Vec<Bytes>) -> Result<Reply, Reply> {
+    let (subcommand, arguments) = (word(&words, 1), rest(&words, 2));
+    let is_shard = is(subcommand, "SHARDCHANNELS") || is(subcommand, "SHARDNUMSUB");
+    let kind = if is_shard { SubscriptionKind::Shard } else { SubscriptionKind::Channel };
+    let mut request = ListSubscriptionsRequest { table, kind: kind.into(), names: Vec::new(), pattern: None };
+    if (is(subcommand, "CHANNELS") || is(subcommand, "SHARDCHANNELS")) && arguments.len() <= 1 {
+        request.pattern = arguments.first().cloned();
+        let counts = count_subscribers(&operations, arguments, request).await?;
+        Ok(Reply::Array(counts.into_keys().map(Reply::Bulk).collect()))
+    } else if is(subcommand, "NUMSUB") || is(subcommand, "SHARDNUMSUB") {
+        check_count("channels", arguments.len(), MAX_COUNTED_CHANNELS)?;
+        if arguments.is_empty() {
+            return Ok(Reply::Array(Vec::new()));
+        }
+        request.names = arguments.to_vec();
+        request.names.sort();
+        request.names.dedup();
+        let counts = count_subscribers(&operations, arguments, request).await?;
+        let pair = |name: &Bytes| [Reply::Bulk(name.clone()), Reply::length(*counts.get(name).unwrap_or(&0))];
+        Ok(Reply::Array(arguments.iter().flat_map(pair).collect()))
+    } else if is(subcommand, "NUMPAT") && arguments.is_empty() {
+        request.set_kind(SubscriptionKind::Pattern);
+        Ok(Reply::count(count_subscribers(&operations, arguments, request).await?.len()))
+    } else {
+        let name = String::from_utf8_lossy(subcommand);
+        let message = format!("unknown subcommand or wrong number of arguments for '{name:.128}'");
+        Err(Reply::err(format!("{message}. Try PUBSUB HELP.")))
+    }
+}
+
+/// The subscribers on all nodes that respond, for each channel that the caller may read. A pattern is
+/// listed if the caller may read all channels that it matches.
+async fn count_subscribers(
+    operations: &Operations,
+    arguments: &[Bytes],
+    request: ListSubscriptionsRequest,
+) -> Result<BTreeMap<Bytes, u64>, Reply> {
+    let member = admit(operations, arguments).await.map_err(to_reply)?;
+    let policy = operations.node().access.policy();
+    let (table, has_patterns) = (request.table.clone(), request.kind() == SubscriptionKind::Pattern);
+    let mut counts = BTreeMap::<Bytes, u64>::new();
+    let mut responses = member.ask_nodes(member.node_ids(), request).boxed();
+    while let Some((_, response)) = responses.next().await {
+        let response = response.unwrap_or_default();
+        if response.is_truncated {
+            return Err(Reply::err("there are too many subscriptions to list them"));
+        }
+        for listed in response.subscriptions {
+            let prefix = if has_patterns { literal_prefix(&listed.name) } else { &listed.name[..] };
+            if policy.may_read(operations.caller(), &table, prefix) {
+                *counts.entry(listed.name).or_default() += listed.subscribers;
             }
-            next = if out.len() < MESSAGE_BATCH_BYTES { watch.buffered() } else { None };
         }
     }
+    Ok(counts)
 }
 
-fn subscription_reply(word: &'static str, channel: Option<Bytes>, count: usize) -> Reply {
-    let channel = channel.map_or(Reply::Null, Reply::Bulk);
-    Reply::Push(vec![Reply::bulk(word), channel, Reply::count(count)])
+/// Checks the lengths of channels or patterns, waits until this node knows the rights of the caller, and
+/// counts one operation of the user.
+async fn admit(operations: &Operations, names: &[Bytes]) -> Result<Arc<Member>, Failure> {
+    let node = operations.node();
+    let limit = node.config.max_key_bytes + CHANNEL_OVERHEAD_BYTES;
+    let longest = names.iter().map(Bytes::len).max().unwrap_or(0);
+    if longest > limit {
+        let what = "length of the channel or pattern in bytes";
+        return Err(failure::over_limit(what, limit as u64, longest as u64));
+    }
+    let (member, deadline) = (operations.member()?, operations.context(STARTUP_TIMEOUT).deadline);
+    node.access.wait_for_rights_of(operations.caller(), deadline).await?;
+    node.access.check(operations.protocol(), operations.caller(), Action::Inspect)?;
+    node.access.limit_rate(operations.caller(), 1)?;
+    Ok(member)
 }
 
-pub(super) fn is_allowed_with_subscriptions(spec: &Spec) -> bool {
-    matches!(
-        spec.handler,
-        Handler::Connection(
-            ConnectionCommand::Subscribe
-                | ConnectionCommand::PSubscribe
-                | ConnectionCommand::Unsubscribe
-                | ConnectionCommand::PUnsubscribe
-                | ConnectionCommand::Ping
-                | ConnectionCommand::Quit
-                | ConnectionCommand::Reset
-        )
-    )
+/// Checks a channel like a key of its table.
+fn check_right(operations: &Operations, table: &str, channel: &[u8], right: Right) -> Result<(), Reply> {
+    let action = Action::Keys { table, prefix: channel, right };
+    operations.node().access.check(operations.protocol(), operations.caller(), action).map_err(to_reply)
+}
+
+fn check_count(what: &str, count: usize, max: usize) -> Result<(), Reply> {
+    if count > max { Err(Reply::err(format!("too many {what}: the limit is {max}"))) } else { Ok(()) }
+}
+
+fn to_reply(failure: Failure) -> Reply {
+    errors::from_failure(&failure)
 }

@@ -1,81 +1,104 @@
 //! Transactions: WATCH, and the commands that are queued between MULTI and EXEC.
 
 use bytes::Bytes;
-use placement::Slot;
+use commands::reply::Reply;
+use commands::spec::Merge;
+use proto::v1::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
+use state_machine::partition::execution::{WATCH, keys_of};
 
 use super::Session;
-use crate::resp::commands::{ConnectionCommand, Handler, Plan, Spec};
+use super::key_commands::{MAX_REQUEST_BYTES, check_slots, crosses_slots};
+use crate::resp::command_batch::CommandBatch;
+use crate::resp::command_table::{ConnectionCommand, Found};
+use crate::resp::errors;
 use crate::resp::parse::Request;
-use crate::resp::reply::Reply;
-use crate::resp::transaction::{self, Queue, QueuedCommand};
-use crate::resp::{cluster, errors};
 
 /// The most keys that a connection watches at once.
 const MAX_WATCHED_KEYS: usize = 1000;
+/// The most queued commands per transaction.
+const MAX_QUEUED_COMMANDS: usize = 100_000;
+
+/// The commands queued since MULTI.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    queued: Vec<QueuedCommand>,
+    /// Whether a command was rejected when it was queued. EXEC then executes nothing.
+    pub failed: bool,
+    /// The size of the commands and the watched keys.
+    pub bytes: usize,
+}
+
+/// A command that waits for EXEC.
+#[derive(Debug)]
+enum QueuedCommand {
+    Keys(Request),
+    Connection(ConnectionCommand, Request),
+    /// As in Redis, the error for invalid arguments is part of the reply to EXEC.
+    Invalid(Reply),
+}
 
 impl Session {
-    pub(super) fn enqueue(&mut self, spec: &Spec, words: Request) -> Reply {
-        let bytes = words.iter().map(|word| word.len() + size_of::<proto::OperationKind>()).sum();
+    pub(super) fn enqueue(&mut self, found: Found, words: &[Bytes]) -> Reply {
+        let bytes = words.iter().map(|word| word.len() + size_of::<Bytes>()).sum::<usize>()
+            + size_of::<QueuedCommand>();
         // Copied, so that queued commands do not keep the read buffer.
-        let words: Request = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
-        let queued = match spec.handler {
-            Handler::Keys(parse) => parse(&words).and_then(|plan| self.check(plan)).map(QueuedCommand::Keys),
-            Handler::Connection(verb) if may_be_queued(verb) => Ok(QueuedCommand::Connection(verb, words)),
-            Handler::Connection(_) => {
-                let name = spec.name.to_uppercase();
+        let copy = || words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
+        let queued = match found.on_connection() {
+            Some(command) if command.may_be_queued() => QueuedCommand::Connection(command, copy()),
+            Some(_) => {
+                let name = found.spec().name.to_uppercase();
                 return self.reject(Reply::err(format!("{name} is not allowed in a transaction")));
             }
+            None => match self.check(&found.spec(), words) {
+                Ok(()) => QueuedCommand::Keys(copy()),
+                Err(Reply::Error(text)) if text.starts_with("ERR ") => {
+                    QueuedCommand::Invalid(Reply::Error(text))
+                }
+                // Errors with another code, such as `MOVED`, fail the transaction at once.
+                Err(error) => return self.reject(error),
+            },
         };
-        let reply = match (queued, &mut self.queue) {
-            (Ok(queued), Some(queue)) => queue.push(queued, bytes),
-            (Ok(_), None) => Reply::err("there is no transaction"),
-            (Err(error), _) => return self.reject_queued(error),
-        };
-        let count = self.queue.as_ref().map(|queue| queue.queued.len());
-        self.registration.client.state.lock().queued = count;
-        reply
-    }
-
-    /// Handles a command with invalid arguments inside MULTI. As in Redis, the command is queued
-    /// and its error becomes part of the reply to EXEC. Errors with another code, such as `MOVED`,
-    /// fail the transaction at once.
-    fn reject_queued(&mut self, error: Reply) -> Reply {
-        let fails_transaction = matches!(&error, Reply::Error(text) if !text.starts_with("ERR "));
-        match &mut self.queue {
-            Some(queue) if !fails_transaction => {
-                let bytes = error.held_bytes();
-                queue.push(QueuedCommand::Keys(Plan::invalid(error)), bytes)
-            }
-            _ => self.reject(error),
+        let Some(queue) = &mut self.queue else { return Reply::err("there is no transaction") };
+        queue.bytes += bytes;
+        queue.queued.push(queued);
+        let is_too_large = queue.queued.len() > MAX_QUEUED_COMMANDS || queue.bytes > MAX_REQUEST_BYTES;
+        // A failed transaction keeps no commands, because EXEC will not execute them.
+        if is_too_large || queue.failed {
+            *queue = Queue { failed: true, ..Queue::default() };
         }
+        self.registration.client.state.lock().queued = Some(queue.queued.len());
+        if is_too_large {
+            return Reply::err(format!(
+                "a transaction holds at most {MAX_QUEUED_COMMANDS} commands and {MAX_REQUEST_BYTES} bytes"
+            ));
+        }
+        Reply::Status("QUEUED")
     }
 
     pub(super) async fn watch(&mut self, words: &[Bytes]) -> Result<Reply, Reply> {
         if self.queue.is_some() {
             return Err(Reply::err("WATCH inside MULTI is not allowed"));
         }
-        let new: Vec<Bytes> = words
-            .iter()
-            .skip(1)
-            .filter(|key| !self.watched.iter().any(|watched| watched.0 == **key))
-            .map(|key| Bytes::copy_from_slice(key))
-            .collect();
-        if self.watched.len() + new.len() > MAX_WATCHED_KEYS {
+        let is_new = |word: &&Bytes| !self.watched.iter().any(|watched| watched.key == **word);
+        let new = words.iter().take(1).chain(words.iter().skip(1).filter(is_new));
+        let new: Request = new.take(MAX_WATCHED_KEYS + 2).map(|word| Bytes::copy_from_slice(word)).collect();
+        if self.watched.len() + new.len() > MAX_WATCHED_KEYS + 1 {
             return Err(Reply::err(format!("a connection can watch at most {MAX_WATCHED_KEYS} keys")));
         }
-        if self.server.redirects() {
-            let slots: Vec<Slot> = words.iter().skip(1).map(|key| Slot::of_key(key)).collect();
-            if slots.windows(2).any(|pair| pair.first() != pair.last()) {
-                return Err(errors::cross_slot());
+        self.check(&WATCH.declaration(), words)?;
+        let mut batch = CommandBatch::default();
+        batch.push_split(&WATCH.declaration(), Merge::AllOk, &new);
+        let reply = loop {
+            match batch.next_reply() {
+                Some(reply) => break reply,
+                None => drop(batch.run_round(self.target()).await),
             }
-            if let Some(redirect) = slots.first().and_then(|slot| cluster::redirect(&self.server, *slot)) {
-                return Err(redirect);
-            }
-        }
-        let versions = transaction::versions(&self.server.operations, &self.table, new).await?;
-        self.watched.extend(versions);
+        };
+        // Copied, so that a key does not keep a message of another node.
+        let copy = |watched: WatchedKey| WatchedKey { key: Bytes::copy_from_slice(&watched.key), ..watched };
+        self.watched.extend(batch.watched.into_iter().map(copy));
         self.registration.client.state.lock().watched = self.watched.len();
-        Ok(Reply::OK)
+        Ok(reply)
     }
 
     pub(super) fn forget_watched(&mut self) {
@@ -87,7 +110,8 @@ impl Session {
         if self.queue.is_some() {
             return Err(Reply::err("MULTI calls can not be nested"));
         }
-        self.queue = Some(Queue::default());
+        let bytes = self.watched.iter().map(|watched| watched.key.len() + size_of::<WatchedKey>()).sum();
+        self.queue = Some(Queue { bytes, ..Queue::default() });
         self.registration.client.state.lock().queued = Some(0);
         Ok(Reply::OK)
     }
@@ -100,40 +124,35 @@ impl Session {
     }
 
     pub(super) async fn exec(&mut self) -> Result<Reply, Reply> {
-        let queue = self.queue.take().ok_or_else(|| Reply::err("EXEC without MULTI"))?;
+        let Queue { mut queued, failed, .. } =
+            self.queue.take().ok_or_else(|| Reply::err("EXEC without MULTI"))?;
         let watched = std::mem::take(&mut self.watched);
-        {
-            let mut state = self.registration.client.state.lock();
-            state.queued = None;
-            state.watched = 0;
+        self.forget_watched();
+        self.registration.client.state.lock().queued = None;
+        if failed {
+            return Err(Reply::Error(
+                "EXECABORT Transaction discarded because of previous errors.".to_owned(),
+            ));
         }
-        if queue.failed {
-            let message = "EXECABORT Transaction discarded because of previous errors.";
-            return Err(Reply::Error(message.to_owned()));
+        let commands = queued.iter_mut().filter_map(|queued| match queued {
+            QueuedCommand::Keys(words) => Some(CommandLine { words: std::mem::take(words) }),
+            _ => None,
+        });
+        let commands = commands.collect();
+        let response = self.run_transaction(commands, watched).await?;
+        if !response.aborted.is_empty() {
+            return Ok(Reply::Encoded(response.aborted));
         }
-        let mut plans = Vec::new();
-        let mut pending = Vec::with_capacity(queue.queued.len());
-        for queued in queue.queued {
-            match queued {
-                QueuedCommand::Keys(Plan { error: Some(error), .. }) => pending.push(ExecReply::Known(error)),
-                QueuedCommand::Keys(plan) => {
-                    plans.push(plan);
-                    pending.push(ExecReply::Next);
-                }
-                QueuedCommand::Connection(verb, words) => pending.push(ExecReply::Connection(verb, words)),
-            }
-        }
-        let key_replies = transaction::execute(&self.server.operations, &self.table, watched, plans).await?;
-        let Some(key_replies) = key_replies else { return Ok(Reply::NullArray) };
-        let mut key_replies = key_replies.into_iter();
-        let mut replies = Vec::with_capacity(pending.len());
+        self.publish_all(response.published).await;
+        let mut key_replies = response.replies.into_iter();
+        let mut replies = Vec::with_capacity(queued.len());
         let mut memory = self.memory.empty_reservation();
-        for next in pending {
+        for next in queued {
             replies.push(match next {
-                ExecReply::Known(reply) => reply,
-                ExecReply::Next => key_replies.next().unwrap_or(Reply::Null),
-                ExecReply::Connection(verb, words) => {
-                    let reply = match Box::pin(self.execute_connection_command(verb, &words)).await {
+                QueuedCommand::Invalid(error) => error,
+                QueuedCommand::Keys(_) => key_replies.next().map_or(Reply::Null, Reply::Encoded),
+                QueuedCommand::Connection(command, words) => {
+                    let reply = match Box::pin(self.execute_connection_command(command, &words)).await {
                         Ok(reply) => reply.unwrap_or(Reply::OK),
                         Err(reply) => reply,
                     };
@@ -146,52 +165,25 @@ impl Session {
         }
         Ok(Reply::Array(replies))
     }
-}
 
-/// A part of the reply to EXEC that is still to be produced.
-enum ExecReply {
-    /// The error of a command with invalid arguments.
-    Known(Reply),
-    /// The reply of the next command on keys.
-    Next,
-    /// The reply of a command that the connection executes itself.
-    Connection(ConnectionCommand, Request),
-}
-
-/// Whether a command is executed at once inside MULTI instead of being queued.
-pub(super) fn is_never_queued(spec: &Spec) -> bool {
-    matches!(
-        spec.handler,
-        Handler::Connection(
-            ConnectionCommand::Exec
-                | ConnectionCommand::Discard
-                | ConnectionCommand::Multi
-                | ConnectionCommand::Watch
-                | ConnectionCommand::Quit
-                | ConnectionCommand::Reset
-        )
-    )
-}
-
-fn may_be_queued(verb: ConnectionCommand) -> bool {
-    matches!(
-        verb,
-        ConnectionCommand::Ping
-            | ConnectionCommand::Echo
-            | ConnectionCommand::Time
-            | ConnectionCommand::Role
-            | ConnectionCommand::Client
-            | ConnectionCommand::Command
-            | ConnectionCommand::Config
-            | ConnectionCommand::Info
-            | ConnectionCommand::Cluster
-            | ConnectionCommand::Wait
-            | ConnectionCommand::Unwatch
-            | ConnectionCommand::ReadOnly
-            | ConnectionCommand::ReadWrite
-            | ConnectionCommand::Asking
-            | ConnectionCommand::Debug
-            | ConnectionCommand::FlushAll
-            | ConnectionCommand::Acl
-    )
+    async fn run_transaction(
+        &mut self,
+        commands: Vec<CommandLine>,
+        watched: Vec<WatchedKey>,
+    ) -> Result<ExecuteResponse, Reply> {
+        if commands.is_empty() && watched.is_empty() {
+            return Ok(ExecuteResponse::default());
+        }
+        let keys = commands.iter().flat_map(|line| keys_of(&line.words));
+        let crosses_slots = crosses_slots(watched.iter().map(|watched| &watched.key).chain(keys));
+        check_slots(&self.server, &self.table, crosses_slots).await?;
+        let request = ExecuteRequest {
+            commands,
+            watched,
+            atomic: true,
+            must_advance: true,
+            ..ExecuteRequest::default()
+        };
+        self.target().execute(request).await.map_err(|failure| errors::from_failure(&failure))
+    }
 }

@@ -87,21 +87,40 @@ fn expired_items_and_keys_outside_of_the_range_are_left_out() {
 }
 
 #[test]
+fn a_partition_has_pages_only_if_one_is_in_the_restored_range() {
+    for (restore, has_pages) in [(restore("", ""), true), (restore("l", ""), false)] {
+        let (engine, mut changes) = (MemoryState::new(), Changes::default());
+        let page = Item::backup_page("k".into(), 7, "page".into());
+        if let Some(page) = restored_item(page, &owned(), Bucket(2), SAVED_MS, &restore) {
+            assert_eq!(page.key, keys::page(owned().table, Bucket(2), b"k", 7));
+            changes.put(page.key, page.value);
+        }
+        engine.write(changes).unwrap();
+        let mut changes = Changes::default();
+        for (key, value) in restored_group(&*engine, GROUP, &owned(), &replicas(), 70, &restore).unwrap() {
+            changes.put(key, value);
+        }
+        engine.write(changes).unwrap();
+        assert_eq!(Progress::read(&*engine, GROUP).unwrap().has_pages, has_pages);
+    }
+}
+
+#[test]
 fn the_marker_is_pinned_and_read_back() {
     let mut marker = RestoreMarker::new(owned());
     let descriptor = owned().encode();
     let head = [&[1, descriptor.len() as u8][..], &descriptor].concat();
     assert_eq!(marker.encode(), [&head[..], &[0, 0, 0]].concat());
     marker.bucket = Bucket(3);
-    for after in [None, Some(Bytes::new()), Some(Bytes::from_static(b"key"))] {
+    for after in [None, Some((Bytes::new(), 0)), Some((Bytes::from_static(b"key"), 9))] {
         marker.after = after;
         assert_eq!(RestoreMarker::decode(marker.encode()), Ok(marker.clone()));
     }
-    assert_eq!(marker.encode(), [&head[..], &[0, 3, 1], b"key"].concat());
+    assert_eq!(marker.encode(), [&head[..], &[0, 3, 1], &9_u64.to_be_bytes(), b"key"].concat());
     assert!(!marker.is_complete());
     marker.bucket = Bucket(4);
     assert!(marker.is_complete());
-    for length in 0..head.len() + 3 {
+    for length in 0..head.len() + 11 {
         assert!(RestoreMarker::decode(marker.encode().slice(..length)).is_err(), "{length}");
     }
     assert!(RestoreMarker::decode(Bytes::from_static(&[2, 0])).unwrap_err().contains("format 2"));
@@ -117,7 +136,7 @@ fn a_restored_partition_serves_reads_and_removes_expired_items() {
         changes.put(restored.key, restored.value);
         restored.expiry.into_iter().for_each(|entry| changes.put(entry, Bytes::new()));
     }
-    for (key, value) in restored_group(GROUP, &owned, &replicas(), 70, &restore) {
+    for (key, value) in restored_group(&*engine, GROUP, &owned, &replicas(), 70, &restore).unwrap() {
         changes.put(key, value);
     }
     engine.write(changes).unwrap();

@@ -105,7 +105,6 @@ fn a_failure_in_a_nested_transaction_rolls_back_the_outer_one() {
     let inner = TxnRequest {
         compares: vec![Compare { key: "{b}a".into(), that: Some(That::Absent(true)) }],
         otherwise: vec![delete("{b}gone", EXISTS)],
-        continue_on_failure: true,
         ..TxnRequest::default()
     };
     assert_eq!(failure_of(it.run(1, transfer(inner))).failed_operation(), Some("then[2].otherwise[0]"));
@@ -133,14 +132,4 @@ fn a_retry_gets_the_same_failure_although_it_could_succeed_now() {
     it.reload();
     assert_eq!(failure_of(it.run(2, attempt(1))), first);
     assert_eq!(it.value(b"{b}a").unwrap(), "100");
-}
-
-#[test]
-fn a_redis_transaction_continues_after_a_failure() {
-    for last in [modify("{b}b", Change::Add(10)).into(), delete("{b}gone", EXISTS)] {
-        let mut it = bank();
-        let result = it.run(1, TxnRequest { continue_on_failure: true, ..transfer(last) });
-        assert!(matches!(result, ResultKind::Txn(txn) if txn.results.len() == 3));
-        assert_eq!(it.value(b"{b}a").unwrap(), "90");
-    }
 }

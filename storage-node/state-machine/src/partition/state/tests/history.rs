@@ -37,7 +37,7 @@ fn described(change: &StoredChange) -> String {
         before.as_ref().map(|item| format!(" was {}", text(&item.value))).unwrap_or_default()
     };
     let what = match &change.kind {
-        ChangeKind::Put { key, item, before } => {
+        ChangeKind::Put { key, item, before, .. } => {
             assert_eq!(item.version, change.revision);
             format!("{}={}{}", text(key), text(&item.value), was(before))
         }

@@ -107,7 +107,7 @@ public class Table {
         return await(blocking.batch(operations), Batch.isWrite(operations));
     }
 
-    /** Runs all operations or none. All keys must be in one slot, so give them a common {@code {tag}}. */
+    /** Runs all operations or none. All keys must be in one slot, unless the table allows any keys. */
     public BatchResult batchAtomic(List<Operation> operations) {
         return await(blocking.batchAtomic(operations), Batch.isWrite(operations));
     }

@@ -8,7 +8,8 @@ import trilith.v1.Kv;
 
 /**
  * A transaction, built step by step: if all conditions hold, one list of operations is run, otherwise
- * another one. All keys must be in one slot, so give them a common {@code {tag}}.
+ * another one. Unless the table allows any keys, all keys must be in one slot, so
+ * give them a common {@code {tag}}.
  *
  * <p>If an operation fails or its own condition does not hold, nothing is applied, and
  * {@link TrilithException#operation} names it.

@@ -1,0 +1,55 @@
+//! SCRIPT, which manages the cache of scripts. EVAL is a command of the interpreter.
+
+use bytes::Bytes;
+use commands::arguments::{is, rest, word};
+use commands::spec::unknown_subcommand;
+use commands::{Error, Reply};
+use futures::future::join_all;
+use proto::Right;
+use proto::v1::Failure;
+use storage_node::security::access::Action;
+
+use super::{RespServer, errors};
+
+/// The number of digests in SCRIPT EXISTS. Each unknown one is a request to all nodes.
+const MAX_DIGESTS: usize = 1000;
+/// The number of digests that are looked up at the same time.
+const MAX_PARALLEL_LOOKUPS: usize = 32;
+
+/// SCRIPT LOAD, EXISTS, FLUSH and KILL
+pub async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, Reply> {
+    let to_reply = |failure: Failure| errors::from_failure(&failure);
+    let operations = &server.operations;
+    let member = operations.member().map_err(to_reply)?;
+    let (scripts, subcommand, arguments) = (member.router.scripts(), word(words, 1), rest(words, 2));
+    if is(subcommand, "LOAD") {
+        scripts.load(word(words, 2).clone()).await.map(Reply::Bulk).map_err(Error::into_reply)
+    } else if is(subcommand, "EXISTS") {
+        if arguments.len() > MAX_DIGESTS {
+            return Err(Reply::err(format!("SCRIPT EXISTS accepts at most {MAX_DIGESTS} digests")));
+        }
+        let mut found = Vec::new();
+        for digests in arguments.chunks(MAX_PARALLEL_LOOKUPS) {
+            let lookups: Vec<_> = digests.iter().map(|digest| scripts.fetch(digest)).collect();
+            found.extend(join_all(lookups).await);
+        }
+        Ok(Reply::Array(found.into_iter().map(|exists| Reply::Integer(exists.into())).collect()))
+    } else if is(subcommand, "FLUSH") {
+        if arguments.len() > 1 || !arguments.iter().all(|mode| is(mode, "SYNC") || is(mode, "ASYNC")) {
+            return Err(Reply::err("SCRIPT FLUSH only support SYNC|ASYNC option"));
+        }
+        let action = Action::Keys { table, prefix: &[], right: Right::Write };
+        operations
+            .node()
+            .access
+            .check(operations.protocol(), operations.caller(), action)
+            .map_err(to_reply)?;
+        scripts.flush().await;
+        Ok(Reply::OK)
+    } else if is(subcommand, "KILL") {
+        // A script ends at its own time limit.
+        Err(Reply::Error("NOTBUSY No scripts in execution right now.".to_owned()))
+    } else {
+        Err(unknown_subcommand("script", subcommand).into_reply())
+    }
+}

@@ -1,0 +1,142 @@
+//! The messages that wait for a subscriber. Publishers never wait for it.
+
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
+use storage_node::pub_sub::{Inbox, Message};
+use storage_node::security::access::Caller;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use crate::connection_memory::MemoryReservation;
+
+/// A queue of this size accepts no further message, and its subscriber is disconnected. Redis has the same
+/// limit by default.
+const MAX_QUEUE_BYTES: usize = 32 << 20;
+
+/// The published messages for one connection.
+pub struct MessageQueue {
+    state: Mutex<QueueState>,
+    has_messages: Notify,
+    /// Closes the connection, also while it is blocked in a write.
+    kill: CancellationToken,
+}
+
+struct QueueState {
+    caller: Caller,
+    messages: VecDeque<Message>,
+    /// The queue reserves its own memory, because it grows while its connection is blocked.
+    memory: MemoryReservation,
+    /// Whether a message was rejected. No later one may be accepted.
+    has_overflowed: bool,
+}
+
+impl MessageQueue {
+    pub fn new(caller: Caller, memory: MemoryReservation, kill: CancellationToken) -> Self {
+        let state = QueueState { caller, messages: VecDeque::new(), memory, has_overflowed: false };
+        Self { state: Mutex::new(state), has_messages: Notify::new(), kill }
+    }
+
+    /// Changes the caller, and returns whether it is another one.
+    pub fn set_caller(&self, caller: &Caller) -> bool {
+        std::mem::replace(&mut self.state.lock().caller, caller.clone()) != *caller
+    }
+
+    /// Takes the oldest message.
+    pub fn pop(&self) -> Option<Message> {
+        let mut state = self.state.lock();
+        let Some(message) = state.messages.pop_front() else {
+            state.messages.shrink_to(16);
+            return None;
+        };
+        let bytes = state.memory.bytes().saturating_sub(held_bytes(&message));
+        // Releasing memory never fails.
+        let _ = state.memory.resize(bytes);
+        Some(message)
+    }
+
+    /// Takes all messages.
+    pub fn take_all(&self) -> VecDeque<Message> {
+        let mut state = self.state.lock();
+        // Releasing memory never fails.
+        let _ = state.memory.resize(0);
+        std::mem::take(&mut state.messages)
+    }
+
+    /// Waits until there is a message. Cancel safe.
+    pub async fn wait(&self) {
+        while self.is_empty() {
+            self.has_messages.notified().await;
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.state.lock().messages.is_empty()
+    }
+}
+
+impl Inbox for MessageQueue {
+    fn caller(&self) -> Caller {
+        self.state.lock().caller.clone()
+    }
+
+    fn push(&self, message: Message) -> bool {
+        let mut state = self.state.lock();
+        if state.has_overflowed || self.kill.is_cancelled() {
+            return false;
+        }
+        if state.memory.bytes() >= MAX_QUEUE_BYTES || state.memory.grow(held_bytes(&message)).is_err() {
+            state.has_overflowed = true;
+            return false;
+        }
+        state.messages.push_back(message);
+        self.has_messages.notify_one();
+        true
+    }
+
+    fn disconnect(&self) -> bool {
+        // With the lock, only one of several publishers finds the connection open.
+        let _state = self.state.lock();
+        let was_open = !self.kill.is_cancelled();
+        self.kill.cancel();
+        was_open
+    }
+}
+
+fn held_bytes(message: &Message) -> usize {
+    size_of::<Message>() + message.channel.len() + message.payload.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use proto::v1::SubscriptionKind;
+    use storage_node::observability::Protocol;
+
+    use super::*;
+    use crate::connection_memory::ConnectionMemory;
+    use crate::connections::{ClientConnection, Connections};
+
+    fn queue(max_bytes: usize) -> (MessageQueue, Arc<Connections>) {
+        let connections = Connections::new(1, max_bytes);
+        let permit = connections.admit(ClientConnection::local(Protocol::Redis)).unwrap();
+        let memory = ConnectionMemory::new(permit).empty_reservation();
+        (MessageQueue::new(Caller::Anonymous, memory, CancellationToken::new()), connections)
+    }
+
+    #[test]
+    fn a_queue_ends_at_its_own_limit_or_at_that_of_all_connections() {
+        let (subscription, channel, payload) = (Bytes::new(), Bytes::new(), Bytes::from(vec![0; 1 << 20]));
+        let message = Message { kind: SubscriptionKind::Channel, subscription, channel, payload };
+        for (max_bytes, expected) in [(1 << 30, 32), (4 << 20, 4)] {
+            let (queue, connections) = queue(max_bytes);
+            assert_eq!((0..100).filter(|_| queue.push(message.clone())).count(), expected);
+            assert!(connections.reserved_bytes() > (expected - 1) << 20);
+            assert_eq!(std::iter::from_fn(|| queue.pop()).count(), expected);
+            assert_eq!(connections.reserved_bytes(), 0);
+            assert!(!queue.push(message.clone()), "a message after a gap is rejected");
+        }
+    }
+}

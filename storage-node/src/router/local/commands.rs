@@ -1,0 +1,285 @@
+//! Redis commands on a replica of this node.
+//!
+//! ```text
+//!   reads ────▶ on this thread ─ needs the disk, or much work ─▶ on another thread
+//!   blocking ─▶ as a read ─┬─ finds nothing ─▶ waits for a change, and responds without a reply
+//!                          └─ would write ──┐
+//!   writes ─────────────────────────────────┴▶ the queue of the group
+//! ```
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use prost::Message;
+use proto::v1::{ExecuteRequest, Operation, Tick, command::Command};
+use proto::{ResultKind, failure};
+use state_machine::engine::{PinnedState, StateEngine, StateError, StateIterator, StateResult, StateView};
+use state_machine::keys::{self, KeyRange};
+use state_machine::partition::descriptor::Descriptor;
+use state_machine::partition::execution::{self, Host, Interruption, ReadView};
+use state_machine::partition::read::Clocks;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout_at};
+
+use super::reads::while_owned;
+use super::{LocalError, PendingResult, write_result};
+use crate::raft::{Group, ReadOutcome};
+use crate::router::Router;
+use crate::router::operations::deadline_exceeded;
+use crate::seams::{clock, runtime, threads};
+
+/// A read on another thread begins no further command after this time.
+const MAX_READ_TIME: Duration = Duration::from_millis(100);
+/// The same on a thread that serves other requests.
+const MAX_READ_TIME_WITHOUT_BLOCKING: Duration = Duration::from_millis(2);
+
+/// The result of a read on a thread that must not block.
+enum Read {
+    Done(ResultKind),
+    NeedsWrite,
+    /// It must run on another thread, on this state.
+    WouldBlock(Snapshot),
+}
+
+struct Snapshot {
+    state: Arc<dyn PinnedState>,
+    descriptor: Descriptor,
+    clocks: Clocks,
+    revision: u64,
+}
+
+/// The latest state with its read cache, for a command that needs only one record.
+struct SingleRead<'a> {
+    engine: &'a dyn StateEngine,
+    is_used: AtomicBool,
+}
+
+/// Begins a request. The connection of its client sends no further one until it has the response.
+pub(super) fn begin(
+    router: &Router,
+    group: &Arc<Group>,
+    request: ExecuteRequest,
+    deadline: Instant,
+) -> PendingResult {
+    let fail = |error| std::future::ready(Err(error)).boxed();
+    if !group.is_leader() {
+        return fail(LocalError::NotLeader(group.leader()));
+    }
+    let Some(owned) = group.applied().descriptor() else { return fail(LocalError::WrongEpoch) };
+    let writes = request.environment.as_ref().is_some_and(|environment| environment.writes);
+    let reserved = writes.then(|| router.admission.admit(owned.table, request.encoded_len()));
+    if let Some(None) = reserved {
+        return fail(LocalError::Failed(failure::write_queue_full()));
+    }
+    let (group, scripts, turn) =
+        (Arc::clone(group), Arc::clone(router.scripts()), router.read_memory.item_reader());
+    async move {
+        let (awaited_keys, request) = (awaited_keys(&request), Arc::new(request));
+        let waiters = group.applied().waiters();
+        let waiter =
+            (!awaited_keys.is_empty()).then(|| waiters.register(&awaited_keys, request.blocked_since_ms));
+        let wait_until = deadline.min(clock::now() + Duration::from_millis(request.block_ms));
+        // An earlier attempt may have popped an element. Only the log tells.
+        let is_first_attempt = request.retry.as_ref().is_none_or(|retry| retry.attempt == 0);
+        let mut outcome = None;
+        if !writes || waiter.is_some() && is_first_attempt {
+            let read = timeout_at(deadline, read(&group, &request, turn)).await;
+            outcome = read
+                .map_err(|_| LocalError::Failed(deadline_exceeded()))?
+                .map_err(|error| error.or_other_replica(&group))?;
+        }
+        let outcome = match outcome {
+            Some(outcome) => outcome,
+            None => {
+                for digest in
+                    request.commands.iter().filter_map(|line| ::commands::scripts::digest_of(&line.words))
+                {
+                    if timeout_at(deadline, scripts.fetch(digest)).await.is_err() {
+                        return Err(LocalError::NoLeader);
+                    }
+                }
+                group.operations.count_commands(&owned, &request.commands, request.encoded_len());
+                let command = Command::Operation(Operation::from(Arc::unwrap_or_clone(request)));
+                let response =
+                    group.propose_with_scripts(command, Some(Box::new(reserved)), scripts.engine());
+                match write_result(response, deadline).await {
+                    // It has only extended a TTL.
+                    Err(LocalError::Failed(failure)) if !writes && failure.is_unknown() => {
+                        Err(LocalError::NoLeader)
+                    }
+                    result => result,
+                }?
+            }
+        };
+        match (waiter, &outcome) {
+            (Some(waiter), ResultKind::Execute(response)) if response.blocked.is_some() => {
+                let _ = timeout_at(wait_until, waiter.woken()).await;
+            }
+            (Some(waiter), _) => {
+                drop(waiter);
+                wake_next(&group, &owned, &awaited_keys);
+            }
+            (None, _) => {}
+        }
+        Ok(outcome)
+    }
+    .boxed()
+}
+
+/// Serves reads that need not wait: see [`super::reads::read_at_once`].
+pub(super) fn read_at_once(group: &Group, request: &ExecuteRequest) -> Option<ResultKind> {
+    let read =
+        |engine: &dyn StateEngine, clock_ms, now_ms| try_read(group, request, engine, clock_ms, now_ms);
+    match (request.block_ms == 0).then(|| group.read_at_once(read))? {
+        Ok(Some(Some(Read::Done(outcome)))) => Some(counted(group, request, outcome)),
+        _ => None,
+    }
+}
+
+/// The keys of a single blocking command.
+fn awaited_keys(request: &ExecuteRequest) -> Vec<Bytes> {
+    match &request.commands[..] {
+        [line] if request.blocked_since_ms > 0 => execution::keys_of(&line.words).cloned().collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// A command that is served may have been woken for an element that it did not take.
+fn wake_next(group: &Group, owned: &Descriptor, keys: &[Bytes]) {
+    let waiters = group.applied().waiters();
+    let exists = |key: &Bytes| {
+        let item =
+            owned.bucket_of(key).map(|bucket| group.engine().get(&keys::item(owned.table, bucket, key)));
+        matches!(item, Some(Ok(Some(_))))
+    };
+    let left = keys.iter().filter(|key| waiters.is_awaited(key) && exists(key));
+    waiters.wake(&left.map(|key| (key.clone(), 1)).collect::<Vec<_>>());
+}
+
+/// A linearizable read. None: the first command must write.
+async fn read(
+    group: &Arc<Group>,
+    request: &Arc<ExecuteRequest>,
+    turn: impl Future<Output = Option<OwnedSemaphorePermit>>,
+) -> Result<Option<ResultKind>, LocalError> {
+    let read =
+        |engine: &dyn StateEngine, clock_ms, now_ms| try_read(group, request, engine, clock_ms, now_ms);
+    let snapshot = match group.read(read).await.map_err(LocalError::of_read)?.ok_or(LocalError::WrongEpoch)? {
+        Read::Done(outcome) => return Ok(Some(counted(group, request, outcome))),
+        Read::NeedsWrite => return Ok(None),
+        Read::WouldBlock(snapshot) => snapshot,
+    };
+    let (turn, shared, removals) = (turn.await, Arc::clone(request), group.applied().removals());
+    let response = threads::blocking(move || {
+        // The turn lasts until the thread is done, also if the request is cancelled.
+        let (_turn, began) = (turn, clock::now());
+        let elapsed = &|| began.elapsed();
+        let host = Host {
+            scripts: None,
+            removals: &removals,
+            random: &runtime::random_u64,
+            elapsed,
+            max_time: MAX_READ_TIME,
+        };
+        let Snapshot { state, descriptor, clocks, revision } = &snapshot;
+        let view = ReadView {
+            state: &**state,
+            descriptor,
+            clocks: *clocks,
+            revision: *revision,
+            must_not_block: false,
+        };
+        execution::read(&shared, host, |run| run(view))
+    });
+    match response.await {
+        Ok(response) => Ok(Some(counted(group, request, response.into()))),
+        Err(Interruption::NeedsWrite) => Ok(None),
+        Err(Interruption::NotOwned | Interruption::NoRoom) => Err(LocalError::WrongEpoch),
+        Err(Interruption::State(error)) => Err(error.into()),
+        // The router sends it again.
+        Err(Interruption::Expiring) => {
+            group.propose(Command::Tick(Tick {}), None).await.map_err(LocalError::of_read)?;
+            Err(LocalError::NoLeader)
+        }
+    }
+}
+
+/// Each command reads one record of the latest state, or else a snapshot without the disk.
+fn try_read(
+    group: &Group,
+    request: &ExecuteRequest,
+    engine: &dyn StateEngine,
+    partition_ms: u64,
+    leader_ms: u64,
+) -> StateResult<ReadOutcome<Option<Read>>> {
+    let (revision, before) = (group.applied().progress().counter, group.applied().descriptor());
+    let (clocks, removals) = (Clocks { partition_ms, leader_ms }, group.applied().removals());
+    let began = clock::now();
+    let (elapsed, max_time) = (&|| began.elapsed(), MAX_READ_TIME_WITHOUT_BLOCKING);
+    let host = Host { scripts: None, removals: &removals, random: &runtime::random_u64, elapsed, max_time };
+    while_owned(
+        group,
+        |owned| before == Some(*owned),
+        |descriptor| {
+            let mut pinned = None;
+            let response = execution::read(request, host, |run| {
+                let mut run_on = |state: &dyn StateView| {
+                    run(ReadView { state, descriptor, clocks, revision, must_not_block: true })
+                };
+                // Later commands must not see an earlier state than this one.
+                if pinned.is_none() {
+                    match run_on(&SingleRead { engine, is_used: AtomicBool::new(false) }) {
+                        Err(Interruption::State(StateError::WouldBlock)) => {}
+                        result => return result,
+                    }
+                }
+                run_on(&**pinned.get_or_insert_with(|| engine.pin_cached()))
+            });
+            Ok(ReadOutcome::Read(match response {
+                Ok(response) => Some(Read::Done(response.into())),
+                Err(Interruption::NeedsWrite) => Some(Read::NeedsWrite),
+                Err(Interruption::NotOwned | Interruption::NoRoom) => None,
+                Err(Interruption::Expiring) => return Ok(ReadOutcome::Due),
+                Err(Interruption::State(StateError::WouldBlock)) => Some(Read::WouldBlock(Snapshot {
+                    state: engine.pin(),
+                    descriptor: *descriptor,
+                    clocks,
+                    revision,
+                })),
+                Err(Interruption::State(error)) => return Err(error),
+            }))
+        },
+    )
+    .map(|outcome| match outcome {
+        ReadOutcome::Read(read) => ReadOutcome::Read(read.flatten()),
+        ReadOutcome::Due => ReadOutcome::Due,
+    })
+}
+
+/// Counts the commands that have a reply as load of the partition.
+fn counted(group: &Group, request: &ExecuteRequest, outcome: ResultKind) -> ResultKind {
+    if let (ResultKind::Execute(response), Some(owned)) = (&outcome, group.applied().descriptor()) {
+        let lines = request.commands.get(..response.replies.len()).unwrap_or_default();
+        group.operations.count_commands(&owned, lines, response.replies.iter().map(Bytes::len).sum());
+        group.count_reads(lines.len().max(1));
+    }
+    outcome
+}
+
+impl StateView for SingleRead<'_> {
+    fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        if self.is_used.swap(true, Ordering::Relaxed)
+            || self.engine.has_slow_reads() && !self.engine.is_cached(key)
+        {
+            return Err(StateError::WouldBlock);
+        }
+        self.engine.get(key)
+    }
+
+    fn iterate<'a>(&'a self, _range: &KeyRange, _reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
+        Err(StateError::WouldBlock)
+    }
+}

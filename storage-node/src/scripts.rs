@@ -1,0 +1,106 @@
+//! The Lua scripts that this node has cached.
+//!
+//! Scripts are only in memory. A pool of connections spans nodes, and a script runs on the leader of its
+//! partition. So a node asks the others for a script before it replies `NOSCRIPT`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use commands::scripts::ScriptEngine;
+use futures::future::BoxFuture;
+use tokio::sync::Semaphore;
+
+use crate::config::LiveConfig;
+use crate::seams::{clock, runtime, threads};
+
+/// The number of scripts that are compiled at the same time for `load`. Further ones wait.
+const MAX_COMPILATIONS: usize = 2;
+
+/// The script caches of the other nodes. Those that do not respond in time are skipped.
+pub trait OtherCaches: Send + Sync {
+    /// The source of a script.
+    fn find(&self, digest: Bytes) -> BoxFuture<'_, Option<Bytes>>;
+
+    fn flush(&self) -> BoxFuture<'_, ()>;
+}
+
+/// Caches and runs scripts.
+pub struct Scripts {
+    engine: Arc<lua::Engine>,
+    config: LiveConfig,
+    /// None: the node is alone.
+    others: Option<Box<dyn OtherCaches>>,
+    compilations: Arc<Semaphore>,
+}
+
+impl Scripts {
+    pub fn new(config: LiveConfig, others: Option<Box<dyn OtherCaches>>) -> Arc<Self> {
+        let start = clock::now();
+        let engine = Arc::new(lua::Engine::new(move || clock::now() - start, runtime::random_u64() as u32));
+        Arc::new(Self { engine, config, others, compilations: Arc::new(Semaphore::new(MAX_COMPILATIONS)) })
+    }
+
+    /// None: the setting `scripts` is off.
+    pub fn engine(&self) -> Option<Arc<dyn ScriptEngine>> {
+        self.config.get().scripts.then(|| Arc::clone(&self.engine) as _)
+    }
+
+    /// Whether this node has a script.
+    pub fn contains(&self, digest: &[u8]) -> bool {
+        self.source(digest).is_some()
+    }
+
+    /// The source of a script that this node has.
+    pub fn source(&self, digest: &[u8]) -> Option<Bytes> {
+        self.engine.source(digest)
+    }
+
+    /// Copies a script from another node, unless this one has it. Returns whether it has it now.
+    pub async fn fetch(&self, digest: &Bytes) -> bool {
+        if self.contains(digest) {
+            return true;
+        }
+        let Some(others) = self.others.as_ref().filter(|_| digest.len() == lua::DIGEST_BYTES) else {
+            return false;
+        };
+        let Some(source) = others.find(digest.clone()).await else { return false };
+        self.load(source).await.is_ok_and(|loaded| loaded.eq_ignore_ascii_case(digest))
+    }
+
+    /// Compiles a script on another thread, and caches it. Returns its digest.
+    pub async fn load(&self, source: Bytes) -> commands::Result<Bytes> {
+        if self.engine().is_none() {
+            return Err(commands::scripts::disabled());
+        }
+        // The thread keeps the permit, because it continues if the caller is dropped.
+        let (engine, permit) =
+            (Arc::clone(&self.engine), Arc::clone(&self.compilations).acquire_owned().await);
+        threads::blocking(move || {
+            let _permit = permit;
+            engine.load(&source)
+        })
+        .await
+    }
+
+    /// Caches a script that a client of this node runs. The client may send only its digest from now on, also after
+    /// the loss of the leader.
+    pub async fn remember(&self, source: &Bytes) {
+        if !self.engine.has_source(source) {
+            // The leader reports an invalid script.
+            let _ = self.load(source.clone()).await;
+        }
+    }
+
+    /// Forgets the scripts of this node.
+    pub fn flush_local(&self) {
+        self.engine.flush();
+    }
+
+    /// Forgets the scripts of all nodes that respond.
+    pub async fn flush(&self) {
+        if let Some(others) = &self.others {
+            others.flush().await;
+        }
+        self.flush_local();
+    }
+}

@@ -1,0 +1,168 @@
+//! The pages of a collection are restored from its changes, however these are divided into steps.
+
+use std::sync::Arc;
+
+use placement::{BucketCount, Epoch};
+use proptest::prelude::*;
+use proto::v1::ContentKind;
+
+use super::*;
+use crate::change::StoredChange;
+use crate::engine::StateEngine;
+use crate::memory::MemoryState;
+use crate::pages::PageChange;
+
+const TABLE: TableId = TableId(2);
+const BUCKET: Bucket = Bucket(0);
+const KEY: Bytes = Bytes::from_static(b"list");
+const UNTIL_MS: u64 = 1_000;
+const STARTED_MS: u64 = 50_000;
+
+type Pages = BTreeMap<u64, Bytes>;
+
+fn put(page_count: u64, expires_at_ms: u64, pages: Vec<PageChange>) -> ChangeKind {
+    let value = [page_count.to_be_bytes(), 1_u64.to_be_bytes()].concat().into();
+    let item = StoredItem { version: 1, expires_at_ms, content: ContentKind::List, value };
+    ChangeKind::Put { key: KEY, item, before: None, pages }
+}
+
+fn page(number: u64, content: &'static str) -> PageChange {
+    (number, Some(content.into()))
+}
+
+/// Saves changes, and restores them in one step. Only keys from `start` on are restored.
+fn restore(engine: &MemoryState, changes: &[ChangeKind], start: &'static str) {
+    let owned = Descriptor {
+        table: TABLE,
+        bucket_count: BucketCount::new(4).unwrap(),
+        buckets: BucketRange { first: BUCKET, last: BUCKET },
+        epoch: Epoch(1),
+        reshaped_at: 0,
+        frozen_for: None,
+        version_floor: 0,
+    };
+    let restore = TableRestore {
+        start: start.into(),
+        started_ms: STARTED_MS,
+        until_ms: UNTIL_MS,
+        ..TableRestore::default()
+    };
+    let mut restored = RestoredChanges::default();
+    for kind in changes {
+        let set = ChangeSet { clock_ms: 1, changes: vec![StoredChange { revision: 1, kind: kind.clone() }] };
+        let saved = saved_change(&ChangeRef::new(BUCKET, Arc::new(set), 0).unwrap()).unwrap();
+        restored.add(BackupChange::decode(&saved.encode_to_vec()[..]).unwrap(), &owned, &restore);
+    }
+    engine.write(restored.into_changes(engine, TABLE).unwrap()).unwrap();
+}
+
+fn stored_pages(engine: &MemoryState) -> Pages {
+    let (mut records, mut pages) =
+        (engine.iterate(&keys::pages_of(TABLE, BUCKET), false).unwrap(), Pages::new());
+    while let Some((key, content)) = records.current() {
+        pages.insert(keys::parse_page(key).unwrap().1, Bytes::copy_from_slice(content));
+        records.advance().unwrap();
+    }
+    pages
+}
+
+fn stored_deadline(engine: &MemoryState) -> Option<u64> {
+    let item = engine.get(&keys::item(TABLE, BUCKET, &KEY)).unwrap()?;
+    Some(StoredItem::decode(item).unwrap().expires_at_ms)
+}
+
+#[test]
+fn an_expired_collection_keeps_its_pages_for_a_later_renewal() {
+    let engine = MemoryState::new();
+    restore(&engine, &[put(1, UNTIL_MS - 5, vec![page(1, "one")])], "");
+    assert_eq!(stored_deadline(&engine), Some(STARTED_MS), "it is due from the start");
+    assert!(engine.get(&keys::expiry(TABLE, BUCKET, STARTED_MS, &KEY)).unwrap().is_some());
+
+    restore(&engine, &[put(1, UNTIL_MS + 7, Vec::new())], "");
+    assert_eq!(stored_deadline(&engine), Some(STARTED_MS + 7));
+    assert_eq!(stored_pages(&engine), Pages::from([(1, "one".into())]));
+    assert!(engine.get(&keys::expiry(TABLE, BUCKET, STARTED_MS, &KEY)).unwrap().is_none());
+}
+
+#[test]
+fn pages_stay_dropped_when_the_page_count_rises_again() {
+    let engine = MemoryState::new();
+    restore(&engine, &[put(3, 0, vec![page(1, "old"), page(2, "old"), page(3, "old")])], "");
+    restore(&engine, &[put(1, 0, Vec::new()), put(3, 0, vec![page(3, "new")])], "");
+    assert_eq!(stored_pages(&engine), Pages::from([(1, "old".into()), (3, "new".into())]));
+}
+
+#[test]
+fn a_collection_outside_of_the_range_leaves_no_pages() {
+    let engine = MemoryState::new();
+    restore(&engine, &[put(1, 0, vec![page(1, "one")])], "m");
+    assert_eq!((stored_deadline(&engine), stored_pages(&engine)), (None, Pages::new()));
+}
+
+#[test]
+fn an_increment_knows_that_it_has_only_a_part_of_an_entry() {
+    let (engine, group) = (MemoryState::new(), PartitionId(4));
+    let mut changes = Changes::default();
+    for revisions in [1..=2, 3..=3] {
+        let key = keys::changes(TABLE, BUCKET, *revisions.end());
+        let entry = revisions.map(|revision| StoredChange { revision, kind: put(0, 0, Vec::new()) });
+        changes.put(key, ChangeSet { clock_ms: 1, changes: entry.collect() }.encode());
+    }
+    let progress = Progress { counter: 3, ..Progress::default() };
+    changes.put(keys::group_record(group, GroupRecord::Progress), progress.encode());
+    engine.write(changes).unwrap();
+
+    let runs = vec![(BucketRange { first: BUCKET, last: BUCKET }, SavedHistory::default())];
+    let mut unsaved =
+        UnsavedChanges { group, table: TABLE, counter: 3, clock_ms: 1, runs, is_within_entry: false };
+    let mut found = Vec::new();
+    while unsaved.next_page(&*engine, 1).unwrap().is_some() {
+        found.push(unsaved.is_within_entry());
+    }
+    assert_eq!(found, [true, false, false]);
+}
+
+fn any_change() -> impl Strategy<Value = ChangeKind> {
+    // The largest count makes a range deletion.
+    let count = prop_oneof![9 => 0..8_u64, 1 => Just(1_000_u64)];
+    let pages = prop::collection::btree_map(1..8_u64, any::<Option<u8>>(), 0..5);
+    let collection = (count, pages, 0..2 * UNTIL_MS).prop_map(|(count, pages, expires_at_ms)| {
+        let pages = pages.into_iter().filter(|(number, _)| *number <= count);
+        let pages = pages.map(|(number, byte)| (number, byte.map(|byte| Bytes::from(vec![byte]))));
+        put(count, expires_at_ms, pages.collect())
+    });
+    let item =
+        StoredItem { version: 1, expires_at_ms: 0, content: ContentKind::Text, value: vec![1; 16].into() };
+    prop_oneof![
+        9 => collection,
+        1 => Just(ChangeKind::Put { key: KEY, item, before: None, pages: Vec::new() }),
+        1 => Just(ChangeKind::Removed { key: KEY, expired: false, before: None }),
+        1 => Just(ChangeKind::Cleared),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn the_pages_do_not_depend_on_steps_or_crashes(
+        changes in prop::collection::vec(any_change(), 1..20),
+        step in 1..8_usize,
+        before_crash in 0..20_usize,
+    ) {
+        let mut expected = Pages::new();
+        for change in &changes {
+            let ChangeKind::Put { item, pages, .. } = change else {
+                expected.clear();
+                continue;
+            };
+            expected.retain(|number, _| *number <= item.page_count());
+            for (number, content) in pages.clone() {
+                expected.remove(&number);
+                expected.extend(content.map(|content| (number, content)));
+            }
+        }
+        let engine = MemoryState::new();
+        restore(&engine, &changes[..before_crash.min(changes.len())], "");
+        changes.chunks(step).for_each(|changes| restore(&engine, changes, ""));
+        prop_assert_eq!(stored_pages(&engine), expected);
+    }
+}

@@ -1,0 +1,43 @@
+//! The pages of collections, as replicas store them. Only the leader interprets them.
+
+use bytes::Bytes;
+use placement::{Bucket, TableId};
+
+use crate::engine::Changes;
+use crate::keys;
+
+/// More pages are dropped by a range deletion. Those slow down all reads until they are compacted.
+pub(crate) const MAX_SINGLE_DELETES: u64 = 256;
+
+/// The number of a page, and its new content. None: the page is removed.
+pub type PageChange = (u64, Option<Bytes>);
+
+/// The pages of the collection under a key.
+#[derive(Debug, Clone, Copy)]
+pub struct PagesOf<'a> {
+    pub table: TableId,
+    pub bucket: Bucket,
+    pub key: &'a [u8],
+}
+
+impl PagesOf<'_> {
+    /// Drops the pages that are left over when an item with `old_count` pages is replaced by one with `new_count`.
+    pub fn truncate(self, old_count: u64, new_count: u64, changes: &mut Changes) {
+        let Self { table, bucket, key } = self;
+        if old_count.saturating_sub(new_count) > MAX_SINGLE_DELETES {
+            changes.delete_range(keys::pages_between(table, bucket, key, new_count, old_count));
+        } else {
+            (new_count..old_count)
+                .for_each(|before| changes.delete(keys::page(table, bucket, key, before + 1)));
+        }
+    }
+
+    /// Writes or removes a page.
+    pub fn change(self, (number, content): PageChange, changes: &mut Changes) {
+        let key = keys::page(self.table, self.bucket, self.key, number);
+        match content {
+            Some(content) => changes.put(key, content),
+            None => changes.delete(key),
+        }
+    }
+}
