@@ -92,6 +92,7 @@ check() {
         promtool) has promtool || missing+=(prometheus) ;;
         qemu) has qemu-x86_64 || missing+=(qemu-user) ;;
         script) has script || missing+=(bsdutils) ;;
+        sidekiq) has sidekiq || missing+=(ruby-sidekiq) ;;
         # All other programs have the name of their package.
         *) has "$1" || missing+=("$1") ;;
     esac

@@ -26,7 +26,7 @@ faults      root ip
 load
 backups     root go node versitygw azurite
 s3          root go versitygw
-redis       go java node python redis netcat socat clients libraries
+redis       go java node python redis sidekiq netcat socat clients libraries
 programs    go java node python redis netcat nginx chromium openssl grpcurl clients libraries
 api         python
 console     node chromium

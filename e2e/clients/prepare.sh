@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
-# Downloads the Redis clients of other languages and the Kafka broker that the tests use into the user's
-# cache folder, and prints the name and the folder of each.
+# Downloads the Redis clients and applications of other languages and the Kafka broker that the tests use
+# into the user's cache folder, and prints the name and the folder of each.
+#
+#     prepare.sh [NAME...]
 #
 # The versions are pinned, and a second run with the same versions does nothing. An interrupted
 # download is repeated.
 #
-# With the argument `azurite`, it downloads only this emulator of Azure's storage, which is large.
+# Without names, it downloads all but `azurite`. This emulator of Azure's storage is large.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -25,6 +27,12 @@ prepare() {
     echo "$name $folder"
 }
 
+prepare_python() {
+    local folder
+    folder=$("$here/../../scripts/python.sh" "clients/$1" "$here/python/$2")
+    echo "$1 $folder"
+}
+
 install_jars() {
     # Only Maven's errors are of interest.
     mvn --quiet --batch-mode --file "$here/$1/pom.xml" dependency:copy-dependencies \
@@ -32,9 +40,11 @@ install_jars() {
 }
 install_jedis() { install_jars jedis "$1"; }
 install_spring() { install_jars spring "$1"; }
+install_spring-session() { install_jars spring-session "$1"; }
 install_kafka() { install_jars kafka "$1"; }
 
-install_go() { (cd "$here/go" && go build -o "$1" .); }
+# An older version of Go must not download another one.
+install_go() { (cd "$here/go" && GOTOOLCHAIN=local go build -o "$1" ./...); }
 
 install_packages() {
     cp "$here/$1"/package*.json "$2"
@@ -43,15 +53,13 @@ install_packages() {
 install_node() { install_packages node "$1"; }
 install_azurite() { install_packages azurite "$1"; }
 
-if [ "${1:-}" = azurite ]; then
-    prepare azurite package-lock.json
-    exit
-fi
-echo "python $("$here/../../scripts/python.sh" clients/python "$here/python/requirements.txt")"
-prepare jedis pom.xml
-prepare spring pom.xml
-prepare kafka pom.xml
-# An older version of Go must not download another one.
-export GOTOOLCHAIN=local
-prepare go go.mod go.sum rounds.go
-prepare node package-lock.json
+[ $# -gt 0 ] || set -- python python-applications jedis spring spring-session kafka go node
+for name in "$@"; do
+    case $name in
+        python) prepare_python python requirements.txt ;;
+        python-applications) prepare_python python-applications applications.txt ;;
+        go) prepare go go.mod go.sum rounds.go asynq/main.go ;;
+        node | azurite) prepare "$name" package-lock.json ;;
+        *) prepare "$name" pom.xml ;;
+    esac
+done

@@ -6,10 +6,12 @@
 //!   crates         the crates redis and fred
 //!   scripts        clients and frameworks of other languages, with the programs in e2e/clients
 //!   loss           each client while a node is killed
+//!   applications   job queues, sessions, caches, rate limits and locks with their default settings
 //! ```
 //!
 //! Every test also runs against a real Redis, to verify the test itself.
 
+mod applications;
 mod command_lines;
 mod crates;
 mod listeners;

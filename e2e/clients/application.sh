@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Tests an application of Redis with its default settings, and fails with a message if a result is wrong.
+#
+#     application.sh NAME URL URL
+#
+# The URLs name the same empty database, on different nodes if there are several. Producers use the first
+# one. Workers, or a second server of the application, use the second one.
+set -euo pipefail
+
+here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+name=$1 urls=("$2" "$3")
+
+# Sets `folder` to the installed packages with this name.
+prepare() { folder=$("$here/prepare.sh" "$1" | cut -d ' ' -f 2-); }
+
+# The timeout only ends hangs. It starts a process group, so the workers of a failed program are killed too.
+run() {
+    timeout --verbose --kill-after=10 200 "$@" "${urls[@]}" &
+    trap 'kill -KILL -- -$! 2>/dev/null || true' EXIT
+    wait $!
+}
+
+run_python() { prepare "$1" && run "$folder/bin/python" -B "$here/python/$2"; }
+run_node() { prepare node && NODE_PATH=$folder/node_modules run node "$here/node/$1"; }
+
+case $name in
+    asynq) prepare go && run "$folder/asynq" ;;
+    bullmq) run_node bullmq_jobs.js ;;
+    celery) run_python python-applications celery_jobs.py ;;
+    django-cache) run_python python django_cache.py ;;
+    django-channels) run_python python-applications django_channels.py ;;
+    flask-limiter) run_python python-applications flask_limits.py ;;
+    redis-py) run_python python locks_and_pipelines.py ;;
+    rq) run_python python-applications rq_jobs.py ;;
+    sidekiq) run ruby "$here/ruby/sidekiq_jobs.rb" ;;
+    socket.io) run_node socket_io.js ;;
+    spring-session)
+        prepare spring-session
+        run java -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -cp "$folder/*" "$here/spring-session/Sessions.java"
+        ;;
+    *) echo "There is no application $name." >&2 && exit 2 ;;
+esac
