@@ -166,7 +166,9 @@ impl Session {
 /// Whether a command must be split by key. Fails if that would be necessary, but is not possible.
 async fn must_split(server: &RespServer, table: &str, spec: &Spec, words: &[Bytes]) -> Result<bool, Reply> {
     if let Err(error) = check_slots(server, table, crosses_slots(spec.keys.of(words))).await {
-        return if spec.merge.is_some() { Ok(true) } else { Err(error) };
+        // After a failed lookup, the table may allow any keys. The command must then stay atomic.
+        let is_cross_slot = error == errors::from_failure(&failure::cross_slot());
+        return if is_cross_slot && spec.merge.is_some() { Ok(true) } else { Err(error) };
     }
     if size_of_words(words) > MAX_REQUEST_BYTES {
         return Err(Reply::err(format!("a command has at most {MAX_REQUEST_BYTES} bytes")));
