@@ -50,6 +50,11 @@ impl Error {
         Self::new(format!("wrong number of arguments for '{command}' command"))
     }
 
+    /// An element in IMPORTPART with the wrong words for a type.
+    pub fn invalid_element(kind: &str) -> Self {
+        Self::new(format!("an element does not have the form that the type {kind} requires"))
+    }
+
     /// The reply of a command that ends with this error.
     pub fn into_reply(self) -> Reply {
         match self {

@@ -50,16 +50,21 @@ fn open(context: &mut Context<'_>, words: &[Bytes]) -> Result<Collection> {
 }
 
 /// The value of a field, without its insertion number.
-fn value_of(stored: &Bytes) -> Bytes {
+pub(crate) fn value_of(stored: &Bytes) -> Bytes {
     stored.slice(NUMBER_BYTES.min(stored.len())..)
 }
 
-fn get(context: &mut Context<'_>, hash: &mut Collection, field: &[u8]) -> Result<Option<Bytes>> {
+pub(crate) fn get(context: &mut Context<'_>, hash: &mut Collection, field: &[u8]) -> Result<Option<Bytes>> {
     Ok(hash.tree(context, 0).get(&key_of(field))?.as_ref().map(value_of))
 }
 
 /// Sets a field. Returns whether that has changed the hash.
-fn put(context: &mut Context<'_>, hash: &mut Collection, field: &[u8], value: &[u8]) -> Result<bool> {
+pub(crate) fn put(
+    context: &mut Context<'_>,
+    hash: &mut Collection,
+    field: &[u8],
+    value: &[u8],
+) -> Result<bool> {
     let key = key_of(field);
     let number = match hash.tree(context, 0).get(&key)? {
         Some(stored) if value_of(&stored) == value => return Ok(false),

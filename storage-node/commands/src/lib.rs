@@ -23,12 +23,14 @@ mod expiry;
 pub mod glob;
 mod hashes;
 mod keys;
+mod lcs;
 mod lists;
 mod members;
 pub mod memory;
 pub mod reply;
 pub mod scripts;
 mod sets;
+mod sort;
 mod sorted_sets;
 pub mod spec;
 mod store;
@@ -36,6 +38,7 @@ mod streams;
 mod strings;
 #[cfg(test)]
 mod transcript;
+mod transfer;
 
 pub use context::{Context, Environment};
 pub use error::{Error, Result};
@@ -44,16 +47,19 @@ pub use spec::{Command, Spec};
 pub use store::{Item, Kind, Store};
 
 /// The commands of all types.
-const COMMANDS: [&[Command]; 9] = [
+const COMMANDS: [&[Command]; 12] = [
     keys::COMMANDS,
     strings::COMMANDS,
+    lcs::COMMANDS,
     bits::COMMANDS,
     hashes::COMMANDS,
     lists::COMMANDS,
     sets::COMMANDS,
     sorted_sets::COMMANDS,
+    sort::COMMANDS,
     streams::COMMANDS,
     scripts::COMMANDS,
+    transfer::COMMANDS,
 ];
 
 static BY_NAME: std::sync::LazyLock<spec::Index<spec::Handler>> =

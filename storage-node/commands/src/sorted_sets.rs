@@ -12,6 +12,7 @@ use self::sorted_set::{Element, SortedSet, decode_score};
 use crate::arguments::{
     at_least, first_as_timeout, float, is, last_as_timeout, negatable, non_negative, rest, word,
 };
+use crate::collection::Collection;
 use crate::members::{self, member_of};
 use crate::reply::format_double;
 use crate::spec::Access::{Read, Remove, Write};
@@ -81,6 +82,13 @@ impl End {
             Self::Max => ranks.end - far..ranks.end - near,
         }
     }
+}
+
+/// All members in ascending order.
+pub(crate) fn all_members(context: &mut Context<'_>, key: &Bytes) -> Result<Vec<Bytes>> {
+    let mut set = SortedSet::open(context, key)?;
+    let elements = set.range(context, 0..set.len(), End::Min)?;
+    Ok(elements.into_iter().map(|(member, _)| member).collect())
 }
 
 fn add(context: &mut Context<'_>, words: &[Bytes], increments: bool) -> Result<Reply> {
@@ -275,6 +283,21 @@ fn elements_reply(elements: Vec<Element>, with_scores: bool) -> Reply {
     } else {
         Reply::Array(elements.into_iter().map(|(member, _)| Reply::Bulk(member)).collect())
     }
+}
+
+/// The score in an entry of the first tree, as a word of EXPORTPART.
+pub(crate) fn export_score(value: &[u8]) -> Reply {
+    Reply::bulk(format_double(decode_score(value)))
+}
+
+/// Adds the elements of IMPORTPART to a sorted set, and saves it.
+pub(crate) fn import(context: &mut Context<'_>, collection: Collection, elements: &[&[Bytes]]) -> Result<()> {
+    let mut set = SortedSet::changed(collection);
+    for element in elements {
+        let [member, score] = *element else { return Err(Error::invalid_element("zset")) };
+        set.insert(context, member, float(score)?)?;
+    }
+    set.save(context)
 }
 
 #[cfg(test)]

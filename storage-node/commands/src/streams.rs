@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use self::id::{Id, RequestedId};
 use self::stream::{Stream, entry_reply};
+pub(crate) use self::transfer::{EXPORTED_TREES, export_element, export_ids, import};
 use crate::arguments::{integer, is, rest, word};
 use crate::spec::Access::{Read, Remove, Write};
 use crate::spec::Keys;
@@ -18,6 +19,7 @@ mod info;
 mod pending;
 mod read;
 mod stream;
+mod transfer;
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[Command] = &[

@@ -53,6 +53,12 @@ fn keys_and_channels_are_limited_to_the_prefixes_of_the_user() {
     let transcript = "
         MSET own:1 a own:2 a other:1 a -> OK
         KEYS o*1 -> [own:1]
+        SADD own:3 a -> 1
+        SCAN 0 MATCH o*1 COUNT 1 -> [0 [own:1]]
+        SCAN 0 TYPE set -> [0 [own:3]]
+        SCAN x -> -ERR invalid cursor
+        SCAN 0 COUNT 0 -> -ERR syntax error
+        SCAN 0 MATCH -> -ERR syntax error
         PUBLISH own:news a -> 0
         PUBLISH other:news a -> -NOPERM";
     check_in(&mut MemoryStore::default(), environment, transcript);

@@ -142,6 +142,7 @@ impl Combination {
         for Input { collection, weight } in &mut self.inputs {
             let length = collection.len();
             collection.tree(context, 0).scan(0..length, false, |context, (key, value)| {
+                context.store.charge(key.len() + ELEMENT_OVERHEAD_BYTES)?;
                 let score = zero_if_nan(*weight * score_of(value));
                 if let Some(total) = scores.get_mut(&member_of(key)) {
                     *total = (self.aggregate)(*total, score);

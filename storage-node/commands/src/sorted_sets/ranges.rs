@@ -188,12 +188,26 @@ impl Position {
         match self {
             Self::Start => Ok(0),
             Self::Score(score) => set.rank(context, *score, &[]),
-            // As in Redis, the result is only defined if all scores are equal.
-            Self::Member(member) => match set.range(context, 0..1, End::Min)?.first() {
-                Some((_, score)) => set.rank(context, *score, member),
-                None => Ok(0),
-            },
+            Self::Member(member) => rank_of_member(context, set, member),
             Self::End => Ok(set.len()),
         }
     }
+}
+
+/// The number of smaller members. As in Redis, it is only defined if the scores keep the members in order.
+fn rank_of_member(context: &mut Context<'_>, set: &mut SortedSet, member: &[u8]) -> Result<u64> {
+    let Some((_, score)) = set.range(context, 0..1, End::Min)?.pop() else { return Ok(0) };
+    let (mut low, mut high) = (set.rank(context, score, member)?, set.len());
+    // That is the result if all scores are equal, so the binary search tries it first.
+    let mut middle = low;
+    while low < high {
+        let found = set.range(context, middle..middle + 1, End::Min)?.pop();
+        if found.is_some_and(|(other, _)| &other[..] < member) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+        middle = low.midpoint(high);
+    }
+    Ok(low)
 }

@@ -35,6 +35,11 @@ impl SortedSet {
         Ok(Self { collection: Collection::open(context, key, Kind::SortedSet)?, is_changed: false })
     }
 
+    /// A sorted set that is saved even if no element changes.
+    pub fn changed(collection: Collection) -> Self {
+        Self { collection, is_changed: true }
+    }
+
     /// Replaces any value of a key with these elements. Returns their number.
     pub fn store(context: &mut Context<'_>, key: &Bytes, elements: &[Element]) -> Result<usize> {
         let is_changed = context.store.get(key)?.is_some();

@@ -9,6 +9,15 @@ fn with_four_members() -> MemoryStore {
 }
 
 #[test]
+fn ranges_by_member_accept_scores_in_the_same_order() {
+    let transcript = "
+        ZRANGEBYLEX z [b (d -> [b c]
+        ZRANGEBYLEX z (c + -> [d]
+        ZLEXCOUNT z - [z -> 4";
+    check(&mut with_four_members(), transcript);
+}
+
+#[test]
 fn zadd_obeys_its_options() {
     let transcript = "
         ZADD z NX 9 a 9 e -> 1

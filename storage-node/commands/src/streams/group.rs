@@ -17,12 +17,12 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::id::Id;
 use super::stream::{Stream, ranks_of};
-use crate::collection::put_block;
+use crate::collection::{put_block, take_block};
 use crate::{Context, Result};
 
-const GROUPS: usize = 1;
-const CONSUMERS: usize = 2;
-const PENDING: usize = 3;
+pub(super) const GROUPS: usize = 1;
+pub(super) const CONSUMERS: usize = 2;
+pub(super) const PENDING: usize = 3;
 const PENDING_BY_CONSUMER: usize = 4;
 
 /// A consumer group.
@@ -50,7 +50,7 @@ impl Group {
         Self { name: name.clone(), last_delivered_id, entries_read, prefix: extend_prefix(&[], name) }
     }
 
-    fn decode(name: &Bytes, mut value: Bytes) -> Option<Self> {
+    pub fn decode(name: &Bytes, mut value: Bytes) -> Option<Self> {
         Some(Self::new(name, Id(value.try_get_u128().ok()?), value.try_get_u64().ok()))
     }
 
@@ -77,7 +77,7 @@ impl PendingEntry {
         context.store.now_ms().saturating_sub(self.delivered_at_ms)
     }
 
-    fn decode(id: Id, mut value: Bytes) -> Option<Self> {
+    pub fn decode(id: Id, mut value: Bytes) -> Option<Self> {
         let (delivered_at_ms, delivery_count) = (value.try_get_u64().ok()?, value.try_get_u64().ok()?);
         Some(Self { id, consumer: value, delivered_at_ms, delivery_count })
     }
@@ -177,8 +177,23 @@ impl Stream {
 
     /// Records that a consumer is seen now. This creates it if it is new.
     pub fn touch_consumer(&mut self, context: &mut Context<'_>, group: &Group, name: &[u8]) -> Result<()> {
-        let now = Bytes::copy_from_slice(&context.store.now_ms().to_be_bytes());
-        self.put(context, CONSUMERS, group.consumer_key(name), now)
+        let now_ms = context.store.now_ms();
+        self.set_consumer(context, group, name, now_ms)
+    }
+
+    pub fn set_consumer(
+        &mut self,
+        context: &mut Context<'_>,
+        group: &Group,
+        name: &[u8],
+        seen_at_ms: u64,
+    ) -> Result<()> {
+        self.put(
+            context,
+            CONSUMERS,
+            group.consumer_key(name),
+            Bytes::copy_from_slice(&seen_at_ms.to_be_bytes()),
+        )
     }
 
     /// Removes a consumer with its pending entries. Returns their number.
@@ -307,6 +322,12 @@ impl Stream {
         let start = tree.rank(prefix)?;
         Ok(start..tree.rank(&end)?.max(start))
     }
+}
+
+/// Removes the first name from a key with several parts.
+pub(super) fn take_name(key: &mut Bytes) -> Option<Bytes> {
+    let name = take_block(key)?;
+    key.try_get_u8().ok().map(|_| name)
 }
 
 fn extend_prefix(prefix: &[u8], name: &[u8]) -> Bytes {

@@ -27,19 +27,23 @@ pub(super) struct Stream {
     pub entries_added: u64,
     key: Bytes,
     collection: Collection,
-    /// Whether a tree has changed.
-    is_changed: bool,
+    /// Whether a tree or the expiry time has changed.
+    pub is_changed: bool,
 }
 
 impl Stream {
     /// Opens a stream. It is empty if the key does not exist.
     pub fn open(context: &mut Context<'_>, key: &Bytes) -> Result<Self> {
         let collection = Collection::open(context, key, Kind::Stream)?;
-        let decode = |mut bytes: &[u8]| {
-            Some((Id(bytes.try_get_u128().ok()?), Id(bytes.try_get_u128().ok()?), bytes.try_get_u64().ok()?))
+        Self::of_collection(context, key, collection)
+    }
+
+    pub fn of_collection(context: &mut Context<'_>, key: &Bytes, collection: Collection) -> Result<Self> {
+        let metadata = if collection.exists() {
+            decode_metadata(&collection.metadata)
+        } else {
+            Some(Default::default())
         };
-        let metadata =
-            if collection.exists() { decode(&collection.metadata) } else { Some(Default::default()) };
         let (last_id, max_deleted_id, entries_added) = metadata.ok_or_else(|| context.store.damaged(key))?;
         Ok(Self { last_id, max_deleted_id, entries_added, key: key.clone(), collection, is_changed: false })
     }
@@ -132,6 +136,11 @@ impl Stream {
         self.collection.metadata = metadata.into();
         self.collection.save(context)
     }
+}
+
+/// The last id, the highest deleted id, and the number of added entries.
+pub(super) fn decode_metadata(mut bytes: &[u8]) -> Option<(Id, Id, u64)> {
+    Some((Id(bytes.try_get_u128().ok()?), Id(bytes.try_get_u128().ok()?), bytes.try_get_u64().ok()?))
 }
 
 /// The ranks of the keys that consist of this prefix and one of these ids.
