@@ -1,8 +1,8 @@
 //! The limits of one run of a script.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use commands::Error;
@@ -13,9 +13,10 @@ pub const MAX_MEMORY_BYTES: usize = 64 << 20;
 /// The depth of nested tables in replies, JSON and `MessagePack`. Each level takes a part of the native stack.
 pub const MAX_DEPTH: usize = 128;
 const MAX_TIME: Duration = Duration::from_secs(1);
-/// A step is a call, a return, an iteration, an attempt to match a pattern, or a converted value. Luau cannot
-/// interrupt the operators between two steps.
+/// A step is a call, a return, an iteration, an attempt to match a pattern, or a converted value.
 const MAX_STEPS: u64 = 20_000_000;
+/// The clock is read when the operations since its last reading may have processed this many bytes.
+const MAX_UNTIMED_BYTES: usize = 16 << 20;
 
 pub type Clock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
@@ -25,12 +26,14 @@ pub struct Budget {
     deadline_us: AtomicU64,
     /// 0 after an abort. So each further step fails, and a script cannot continue after it has caught the error.
     steps_left: AtomicU64,
+    untimed_bytes: AtomicUsize,
     abort: Mutex<Option<Error>>,
 }
 
 impl Budget {
     pub fn new(clock: Clock) -> Self {
-        Self { clock, deadline_us: 0.into(), steps_left: 0.into(), abort: Mutex::default() }
+        let (deadline_us, steps_left) = (u64::MAX.into(), MAX_STEPS.into());
+        Self { clock, deadline_us, steps_left, untimed_bytes: 0.into(), abort: Mutex::default() }
     }
 
     /// Begins a run.
@@ -39,14 +42,32 @@ impl Budget {
         self.steps_left.store(MAX_STEPS, Relaxed);
     }
 
+    /// The time since the run began.
+    pub fn elapsed(&self) -> Duration {
+        ((self.clock)() + MAX_TIME).saturating_sub(Duration::from_micros(self.deadline_us.load(Relaxed)))
+    }
+
     /// Counts a step. One step on long strings takes as long as a million others, so each reads the clock.
     pub fn step(&self) -> mlua::Result<()> {
         let steps_left = self.steps_left.load(Relaxed);
-        if steps_left == 0 || (self.clock)().as_micros() as u64 > self.deadline_us.load(Relaxed) {
+        if steps_left == 0 || self.is_late() {
             return Err(self.out_of_time());
         }
         self.steps_left.store(steps_left - 1, Relaxed);
         Ok(())
+    }
+
+    /// Whether an instruction or a built-in function may run. Its work is at most proportional to the memory in use,
+    /// so a script with little memory rarely reads the clock.
+    pub fn allows_operation(&self, memory_bytes: usize) -> bool {
+        let untimed_bytes = self.untimed_bytes.load(Relaxed) + memory_bytes;
+        let is_timed = untimed_bytes > MAX_UNTIMED_BYTES;
+        self.untimed_bytes.store(if is_timed { 0 } else { untimed_bytes }, Relaxed);
+        if self.steps_left.load(Relaxed) == 0 || is_timed && self.is_late() {
+            drop(self.out_of_time());
+            return false;
+        }
+        true
     }
 
     /// Checks the size of something that is built outside of the interpreter.
@@ -75,5 +96,9 @@ impl Budget {
     /// Ends a run. Returns why it was aborted.
     pub fn take_abort(&self) -> Option<Error> {
         self.abort.lock().take()
+    }
+
+    fn is_late(&self) -> bool {
+        (self.clock)().as_micros() as u64 > self.deadline_us.load(Relaxed)
     }
 }

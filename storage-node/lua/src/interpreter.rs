@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use commands::scripts::{Invocation, check_read_only};
@@ -13,11 +14,14 @@ use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value, Variadic, VmState};
 
 use crate::budget::{Budget, Clock, MAX_MEMORY_BYTES};
 use crate::conversion::{Conversion, error_reply};
-use crate::library;
 use crate::program::{Program, SCRIPT_NAME};
+use crate::{hooks, library};
 
 /// An interpreter that keeps more memory between runs is dropped. This also limits its loaded scripts.
 const MAX_IDLE_BYTES: usize = 4 << 20;
+/// An interpreter is dropped when its runs have taken this long in total. Otherwise many runs could collect strings
+/// with equal hashes, and loading a script or collecting garbage would then take quadratic time.
+const MAX_TOTAL_TIME: Duration = Duration::from_millis(250);
 /// All garbage is collected when the memory has grown by this much.
 const MAX_GROWTH_BYTES: usize = 16 << 20;
 /// The error of Luau at the memory limit.
@@ -32,6 +36,7 @@ pub struct Interpreter {
     run: Function,
     globals: Table,
     budget: Arc<Budget>,
+    total_time: Duration,
     lua: Lua,
 }
 
@@ -50,14 +55,18 @@ impl Interpreter {
     ) -> commands::Result<Reply> {
         self.budget.reset();
         let result = self.try_run(program, invocation, seed, call);
+        self.total_time += self.budget.elapsed();
         if let Err(mlua::Error::MemoryError(_) | mlua::Error::StackError) = result {
             self.budget.out_of_memory();
         }
         self.budget.take_abort().map_or_else(|| result.map_err(internal_error), Err)
     }
 
-    /// Frees the memory of a large run. Returns whether the interpreter is small enough to be kept.
+    /// Frees the memory of a large run. Returns whether the interpreter may be kept.
     pub fn shrink(&self) -> bool {
+        if self.total_time > MAX_TOTAL_TIME {
+            return false;
+        }
         // The garbage collector lets the memory grow to twice the live data.
         self.lua.used_memory() <= 2 * MAX_IDLE_BYTES
             || (self.set_arguments(&[], &[]).and_then(|()| self.lua.gc_collect()).is_ok()
@@ -67,6 +76,7 @@ impl Interpreter {
     fn create(budget: Arc<Budget>) -> mlua::Result<Self> {
         let libraries = StdLib::COROUTINE | StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::DEBUG;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
+        hooks::install(&lua, &budget)?;
         library::install(&lua, &budget)?;
         let (for_errors, for_patterns, for_steps) = (budget.clone(), budget.clone(), budget.clone());
         let caught = lua.create_function(move |lua, error| caught(lua, &for_errors, error))?;
@@ -80,7 +90,14 @@ impl Interpreter {
             collect_after_growth(lua, &least_bytes).map(|()| VmState::Continue)
         });
         lua.set_memory_limit(MAX_MEMORY_BYTES)?;
-        Ok(Self { functions: HashMap::new(), run, globals: lua.globals(), budget, lua })
+        Ok(Self {
+            functions: HashMap::new(),
+            run,
+            globals: lua.globals(),
+            budget,
+            total_time: Duration::ZERO,
+            lua,
+        })
     }
 
     fn try_run(
@@ -137,10 +154,11 @@ impl Interpreter {
     fn set_arguments(&self, keys: &[Bytes], arguments: &[Bytes]) -> mlua::Result<()> {
         for (name, words) in [("KEYS", keys), ("ARGV", arguments)] {
             let table = self.lua.create_table_with_capacity(words.len(), 0)?;
-            words
-                .iter()
-                .zip(1..)
-                .try_for_each(|(word, at)| table.raw_seti(at, self.lua.create_string(word)?))?;
+            for (word, at) in words.iter().zip(1..) {
+                // Strings with equal hashes take quadratic time.
+                self.budget.step()?;
+                table.raw_seti(at, self.lua.create_string(word)?)?;
+            }
             self.globals.set_readonly(false);
             let result = self.globals.raw_set(name, table);
             self.globals.set_readonly(true);

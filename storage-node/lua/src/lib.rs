@@ -3,7 +3,7 @@
 //! ```text
 //!   source ─▶ Program ─▶ Cache ─▶ Interpreter of the user ─┬─ sandbox.luau ─▶ redis.call ─▶ commands
 //!                                        │                 └─ library: cjson, cmsgpack, struct, bit
-//!                                      Budget
+//!                                      Budget ◀─ hooks
 //! ```
 //!
 //! Scripts are not trusted. Start reading in `interpreter.rs`, then in `sandbox.luau`.
@@ -25,6 +25,7 @@ use crate::program::Program;
 mod budget;
 mod cache;
 mod conversion;
+mod hooks;
 mod interpreter;
 mod library;
 mod number;

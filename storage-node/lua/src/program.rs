@@ -1,5 +1,6 @@
 //! Compiles the source of a script.
 
+use std::collections::HashSet;
 use std::fmt::Write as _;
 
 use bytes::Bytes;
@@ -13,6 +14,8 @@ pub const DIGEST_BYTES: usize = 40;
 pub const SCRIPT_NAME: &str = "user_script";
 /// The compiler cannot be interrupted, so this limits its time and memory.
 const MAX_SOURCE_BYTES: usize = 256 << 10;
+/// The hash tables of the compiler and the loader take quadratic time for names and constants with equal hashes.
+const MAX_CONSTANTS: usize = 6000;
 
 /// A compiled script.
 pub struct Program {
@@ -30,6 +33,11 @@ impl Program {
             return Err(Error::over_limit(format!(
                 "the script is larger than {} KiB",
                 MAX_SOURCE_BYTES >> 10
+            )));
+        }
+        if estimate_constants(source) > MAX_CONSTANTS {
+            return Err(Error::over_limit(format!(
+                "the script has more than {MAX_CONSTANTS} names and constants: pass data as arguments"
             )));
         }
         let (is_read_only, body) = parse_shebang(source)?;
@@ -55,6 +63,24 @@ pub fn digest(bytes: &[u8]) -> String {
         let _ = write!(text, "{byte:02x}");
     }
     text
+}
+
+/// An upper bound for the number of distinct names, numbers and strings. It also counts the text in comments and
+/// strings, so that it need not agree with the lexer on where they end.
+fn estimate_constants(source: &[u8]) -> usize {
+    let words: HashSet<&[u8]> = source.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_').collect();
+    let quotes = source.iter().filter(|byte| b"\"'`".contains(byte)).count();
+    // Long strings, and numbers that consist of several words.
+    let others = source.windows(2).filter(|pair| {
+        matches!(
+            pair,
+            [b'[', b'[' | b'=']
+                | [b'0'..=b'9' | b'_', b'.']
+                | [b'.', b'0'..=b'9']
+                | [b'e' | b'E', b'+' | b'-']
+        )
+    });
+    words.len() + quotes / 2 + others.count()
 }
 
 /// Whether the script has the flag `no-writes`, and its code. The other flags change nothing here.

@@ -5,8 +5,10 @@ local caught, out_of_time, SCRIPT_NAME = ...
 
 -- Luau cannot interrupt one attempt to match, whose work is at most the product of the lengths of the
 -- subject and the pattern. A larger product aborts the script. A plain search compares many bytes at once.
-local MAX_MATCH_WORK = 2 ^ 27
+local MAX_MATCH_WORK = 2 ^ 26
 local MAX_SEARCH_WORK = 2 ^ 32
+-- Nor can it interrupt one replacement, whose captures may all be empty.
+local MAX_TEMPLATE_BYTES = 2 ^ 20
 
 local pcall, xpcall, tostring, type = pcall, xpcall, tostring, type
 local resume, sort, frame = coroutine.resume, table.sort, debug.info
@@ -101,6 +103,9 @@ for _, name in { "find", "match", "gmatch", "gsub" } do
             local is_plain = name == "find" and select(2, ...)
             local work = (if type(subject) == "string" then #subject else 1) * #pattern
             if work > (if is_plain then MAX_SEARCH_WORK else MAX_MATCH_WORK) then out_of_time() end
+        end
+        if name == "gsub" and type((...)) == "string" and #(...) > MAX_TEMPLATE_BYTES then
+            if string.find((...), "%", 1, true) then out_of_time() end
         end
         return search(subject, pattern, ...)
     end

@@ -1,5 +1,7 @@
 //! Runs scripts through EVAL. The expected replies are those of Redis 7.0, except in `sandbox`.
 
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -29,6 +31,12 @@ impl Server {
     fn with_speed(factor: u32) -> Self {
         let start = Instant::now();
         Self::with_clock(move || start.elapsed() * factor)
+    }
+
+    /// Its clock advances only when it is read, and a script is late at this reading.
+    fn with_readings(readings: u32) -> Self {
+        let count = AtomicU32::new(0);
+        Self::with_clock(move || Duration::from_secs(1) / readings * count.fetch_add(1, Relaxed))
     }
 
     fn with_clock(clock: impl Fn() -> Duration + Send + Sync + 'static) -> Self {

@@ -102,6 +102,89 @@ fn slow_scripts_are_aborted_at_the_time_limit() {
 }
 
 #[test]
+fn the_clock_is_read_between_operators_on_long_strings() {
+    let mut server = Server::with_readings(30);
+    let script =
+        |length: &str, operators: &str| format!("local s, x = ('1'):rep({length}) {}", operators.repeat(40));
+    for operator in ["x = s + 0 ", "x = -s ", "x = s < '2' ", "x = s .. '' ", "x = KEYS[s] "] {
+        assert_eq!(server.eval(&script("9", operator)), "_");
+        assert_begins(&mut server, &script("17e6", operator), TOO_LONG);
+    }
+    for script in with_catches(&script("17e6", "x = s < '2' ")) {
+        assert_begins(&mut server, &script, TOO_LONG);
+    }
+}
+
+#[test]
+fn the_clock_is_read_between_the_metamethods_of_one_instruction() {
+    let mut server = Server::with_readings(80);
+    for function in ["rawget", "table.maxn", "pairs({})"] {
+        let script = |count: usize| {
+            let chain = "t .. ".repeat(count);
+            format!(
+                "local s, t = ('1'):rep(17e6), setmetatable({{}}, {{__concat = {function}}}) s = {chain} nil"
+            )
+        };
+        assert_eq!(server.eval(&script(1)), "_");
+        assert_begins(&mut server, &script(100), TOO_LONG);
+    }
+}
+
+#[test]
+fn calls_that_cannot_be_interrupted_are_limited() {
+    let mut server = Server::new();
+    let with = |count: usize, value: &str, call: &str| {
+        format!("local s, t = {value}, {{}} for i = 1, {count} do t[i] = s end {call} return 1")
+    };
+    for call in ["math.max(unpack(t))", "string.char(unpack(t))", "string.format(('%d'):rep(#t), unpack(t))"]
+    {
+        assert_eq!(server.eval(&with(8000, "1", call)), ":1");
+        assert_begins(&mut server, &with(20_000, "1", call), TOO_LONG);
+        assert_begins(
+            &mut server,
+            &with(100, "('0'):rep(1e6)", &format!("pcall(function() {call} end)")),
+            TOO_LONG,
+        );
+    }
+    assert_begins(&mut server, "string.gsub('a', '()', ('%1'):rep(1e6))", TOO_LONG);
+    assert_eq!(server.eval("return #string.gsub('a', 'a', ('b'):rep(2e6))"), ":2000000");
+}
+
+#[test]
+fn each_argument_of_a_script_is_a_step() {
+    let mut server = Server::with_readings(30);
+    let words: Vec<&str> = ["EVAL", "return 1", "0"].into_iter().chain(["a"; 100]).collect();
+    assert!(text(server.run(&words)).starts_with(TOO_LONG));
+}
+
+#[test]
+fn names_and_constants_are_limited() {
+    let mut server = Server::new();
+    // Each pair of a high and a low part gives another constant, from few distinct words.
+    for form in ["KEYS.aHxL", "H00L", "H.L", "He-L", "'H L'", "\"H L\"", "`H L`", "[[H L]]", "[=[H L]=]"] {
+        let script = |highs: usize| {
+            let constant = |n: usize| {
+                form.replace('H', &(n / 100).to_string()).replace('L', &(n % 100).to_string()) + ","
+            };
+            format!("return #{{{} 1}} > 0", (0..highs * 100).map(constant).collect::<String>())
+        };
+        assert_eq!(server.eval(&script(20)), ":1", "{form}");
+        assert_begins(&mut server, &script(70), "aborted -ERR the script has more than 6000 names");
+    }
+}
+
+#[test]
+fn an_interpreter_is_dropped_after_many_runs() {
+    let mut server = Server::with_readings(1000);
+    let is_kept = |_| {
+        assert_eq!(server.eval("return 1"), ":1");
+        server.engine.idle.lock().len() == 1
+    };
+    let kept: Vec<bool> = (0..250).map(is_kept).collect();
+    assert!(kept[0] && kept.contains(&false));
+}
+
+#[test]
 fn steps_limit_a_script_if_the_clock_stands_still() {
     let mut server = Server::new();
     assert_begins(&mut server, "while true do end", TOO_LONG);
