@@ -18,6 +18,7 @@ pub mod backup;
 pub mod batch;
 pub mod cert;
 pub mod cluster;
+pub mod command;
 pub mod completions;
 pub mod config;
 pub mod delete;
@@ -86,6 +87,8 @@ pub enum Command {
     Query(query::Query),
     Watch(watch::Watch),
     Batch(batch::Batch),
+    #[command(name = "command")]
+    Redis(command::RedisCommand),
     Export(export::Export),
     Import(import::Import),
     /// Create, list, describe, alter and drop tables.
@@ -179,7 +182,7 @@ fn with_tip(mut error: clap::Error) -> clap::Error {
 fn tip(name: &str) -> Option<&'static str> {
     Some(match name {
         "keys" => "`trilith scan --keys-only` lists the keys",
-        "incr" | "decr" => "`redis-cli incr KEY` increments a number: every node speaks the Redis protocol",
+        "incr" | "decr" => "`trilith command INCR KEY` increments a number",
         "ttl" => "`trilith get KEY -o json` shows the time to live",
         "expire" => "`trilith put KEY VALUE --ttl TIME` sets the time to live",
         "tables" => "`trilith table list` lists the tables",
@@ -207,6 +210,7 @@ pub async fn run(arguments: Arguments) -> anyhow::Result<Exit> {
         Command::Query(query) => query.run(&global, &mut out).await,
         Command::Watch(watch) => watch.run(&global, &mut out).await,
         Command::Batch(batch) => batch.run(&global, &mut out).await,
+        Command::Redis(command) => command.run(&global, &mut out).await,
         Command::Export(export) => export.run(&global, &mut out).await,
         Command::Import(import) => import.run(&global, &mut out).await,
         Command::Table(table) => Box::pin(table.run(&global, &mut out)).await,

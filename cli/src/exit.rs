@@ -114,6 +114,9 @@ fn hint_for(error: &anyhow::Error) -> Option<&'static str> {
         Error::Unavailable(_) | Error::DeadlineExceeded(_) => {
             Some("`trilith cluster status` shows the state of the cluster; --timeout allows more time")
         }
+        Error::Unsuitable(why) if why.contains("holds a collection") => {
+            Some("`trilith command TYPE KEY` shows its type; `trilith command --help` has examples")
+        }
         Error::BadCursor(_) => Some("restart without --cursor, or use the same bounds as before"),
         Error::SnapshotExpired(_) => Some("restart without --cursor, or with a longer --snapshot"),
         Error::BadToken(_) => Some("restart the watch without --from"),

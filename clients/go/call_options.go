@@ -71,11 +71,17 @@ const (
 // Content is the content type of a value.
 type Content int32
 
-// The content types.
+// The content types. Those after JSON are collections: their value is empty, and only
+// [Table.Command] reads and changes their elements.
 const (
 	Bytes Content = iota
 	Text
 	JSON
+	Hash
+	List
+	Set
+	SortedSet
+	Stream
 )
 
 // Condition is the condition of a write. If it does not hold, nothing is written, and the result

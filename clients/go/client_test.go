@@ -162,6 +162,11 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 	if _, err := client.Delete(t.Context(), "k", IfVersion(1), IfExists()); !errors.Is(err, ErrInvalidArgument) {
 		t.Error(err)
 	}
+	for _, argument := range []any{nil, true, time.Second, []string{"a"}} {
+		if _, err := client.Command(t.Context(), "SET", "k", argument); !errors.Is(err, ErrInvalidArgument) {
+			t.Errorf("%v: %v", argument, err)
+		}
+	}
 }
 
 func TestAPrintedClientHasNoSecret(t *testing.T) {

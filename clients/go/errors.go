@@ -13,7 +13,8 @@ import (
 //	if errors.Is(err, trilith.ErrOutcomeUnknown) { ... }
 type ErrorKind string
 
-// The kinds of errors. Nothing was done, except after [ErrOutcomeUnknown].
+// The kinds of errors. Nothing was done, except after [ErrOutcomeUnknown], and by a script
+// before its [ErrCommand].
 const (
 	// The request is invalid, independent of the cluster's state.
 	ErrInvalidArgument ErrorKind = "InvalidArgument"
@@ -36,6 +37,8 @@ const (
 	ErrUniqueViolation ErrorKind = "UniqueViolation"
 	// The condition of an operation in a transaction does not hold. See the field Operation of [Error].
 	ErrConditionNotMet ErrorKind = "ConditionNotMet"
+	// A Redis command has replied with an error. See the field Code of [Error].
+	ErrCommand ErrorKind = "Command"
 	// The cluster's state does not allow the operation.
 	ErrFailedPrecondition ErrorKind = "FailedPrecondition"
 	// The cluster is overloaded or out of space.
@@ -77,6 +80,8 @@ type Error struct {
 
 	// The operation at which a transaction was rolled back, such as "then[1]" or "otherwise[0]".
 	Operation string
+	// The first word of the message of [ErrCommand], such as "WRONGTYPE".
+	Code string
 	// The table of [ErrUnknownTable].
 	Table string
 	// The index of [ErrUniqueViolation], and the key that already has the value.

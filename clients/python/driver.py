@@ -23,7 +23,7 @@ from trilith import _retry
 
 # The calls that can block at the same time.
 THREADS = 64
-WRITES = {"put", "delete", "add", "patch"}
+WRITES = {"put", "delete", "add", "patch", "command"}
 # The kinds of changes that the contract knows.
 KINDS = {"put", "delete", "expire", "clear", "item"}
 
@@ -91,6 +91,9 @@ def start(table: Any, call: dict[str, Any]) -> Any:
             when = [(to_bytes(each["key"]), condition(each)) for each in call["if"]]
             lists = ([operation(each) for each in call.get(name, [])] for name in ("then", "else"))
             return table.txn(when, *lists)
+        case "command":
+            arguments = (to_bytes(each) if isinstance(each, dict) else each for each in call["arguments"])
+            return table.command(*arguments)
         case "scan":
             keys = {name: to_bytes(call[name]) for name in ("start", "end", "prefix") if name in call}
             return table.scan(**keys, **fields)
@@ -107,6 +110,8 @@ def start(table: Any, call: dict[str, Any]) -> Any:
 def result_json(result: Any) -> Any:
     """The result of a call as in the contract."""
     match result:
+        case trilith.CommandError():
+            return {"error": "Command", "code": result.code, "message": str(result)}
         case trilith.Error():
             return {"error": type(result).__name__, "message": str(result)}
         case trilith.Item():
@@ -132,12 +137,31 @@ def results_json(results: list[Any]) -> list[Any]:
     ]
 
 
+def reply_json(reply: Any) -> Any:
+    """The reply of a command as in the contract."""
+    match reply:
+        case None | bool():
+            return reply
+        case bytes():
+            return from_bytes(reply)
+        case dict():
+            return [reply_json(list(pair)) for pair in reply.items()]
+        case list():
+            return [reply_json(element) for element in reply]
+    names = {str: "status", int: "integer", float: "number", trilith.CommandError: "error"}
+    return {names[type(reply)]: str(reply)}
+
+
+def value_json(item: trilith.Item) -> Any:
+    return {"value": from_bytes(item.value), "content": item.content}
+
+
 def item_json(item: trilith.Item) -> Any:
-    return {"key": from_bytes(item.key), "value": from_bytes(item.value), "version": item.version}
+    return {"key": from_bytes(item.key), "version": item.version, **value_json(item)}
 
 
 def change_json(change: trilith.Change) -> Any:
-    value = {} if change.item is None else {"value": from_bytes(change.item.value)}
+    value = {} if change.item is None else value_json(change.item)
     return {"kind": change.kind, "key": from_bytes(change.key), **value}
 
 
@@ -258,6 +282,8 @@ class Driver:
                 while len(found) < call["events"]:
                     found += [change_json(each) for each in [next(changes)] if each.kind in KINDS]
                 return found
+        if call["op"] == "command":
+            return reply_json(result)
         return [item_json(item) for item in result] if isinstance(result, Iterator) else result_json(result)
 
     async def run_asyncio(self, call: dict[str, Any]) -> Any:
@@ -271,7 +297,7 @@ class Driver:
                 return found
         if isinstance(result, AsyncIterator):
             return [item_json(item) async for item in result]
-        return result_json(await result)
+        return (reply_json if call["op"] == "command" else result_json)(await result)
 
 
 if __name__ == "__main__":

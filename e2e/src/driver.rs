@@ -42,6 +42,8 @@ pub struct Call {
 pub struct CallError {
     /// Its name in the contract.
     pub name: String,
+    /// The code of the error of a command. Otherwise it is empty.
+    pub code: String,
     /// The message, which may be empty.
     pub message: String,
 }
@@ -116,7 +118,8 @@ impl Call {
         let mut line = line.context("the driver does not respond")?.context("the driver has exited")?;
         let text = |name: &str| line.get(name).and_then(Value::as_str).map(str::to_owned);
         if let Some(name) = text("error") {
-            return Ok(Err(CallError { name, message: text("message").unwrap_or_default() }));
+            let [code, message] = ["code", "message"].map(|field| text(field).unwrap_or_default());
+            return Ok(Err(CallError { name, code, message }));
         }
         let result = ["ok", "watching"].into_iter().find_map(|name| Some(line.get_mut(name)?.take()));
         Ok(Ok(result.context("a line of the driver has no result")?))

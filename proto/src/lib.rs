@@ -23,12 +23,14 @@ pub mod json;
 pub mod latencies;
 pub mod operation;
 pub mod redact;
+pub mod reply;
 pub mod restore;
 pub mod settings;
 mod table_options;
 
 pub use code::Code;
 pub use operation::{OperationKind, ResultKind, Right, TypedOperation};
+pub use reply::Reply;
 
 /// The DNS name in the certificates with which nodes and the operator connect to nodes.
 pub const PEER_NAME: &str = "peer.trilith";

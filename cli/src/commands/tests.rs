@@ -52,6 +52,7 @@ fn every_documented_command_line_is_parsed() {
         "scan --prefix p --cursor abc",
         "batch",
         "batch -",
+        "command LRANGE l 0 -1 -t orders",
         "export orders.jsonl -t orders --prefix p --progress never",
         "export - --format csv",
         "export all.trilith --resume",
@@ -166,7 +167,7 @@ fn commands_of_other_databases_get_a_tip() {
     };
     for (line, part) in [
         ("trilith keys", "trilith scan --keys-only"),
-        ("trilith incr n", "redis-cli incr"),
+        ("trilith incr n", "trilith command INCR"),
         ("trilith ttl k", "-o json"),
         ("trilith expire k", "--ttl"),
         ("trilith gett k", "'get'"),

@@ -124,6 +124,8 @@ func (d *driver) call(ctx context.Context, r *request) (any, error) {
 			branch = r.Else
 		}
 		return object{"succeeded": done.Succeeded, "results": resultsOf(branch, done.Results)}, err
+	case "command":
+		return r.command(ctx, table)
 	case "scan":
 		return collect(table.Scan(ctx, r.scanOptions()...))
 	case "query":
@@ -165,7 +167,7 @@ func (d *driver) watch(ctx context.Context, table *trilith.Table, r *request) (a
 		}
 		shown := object{"kind": name, "key": text(event.Key)}
 		if event.Item != nil {
-			shown["value"] = text(event.Item.Value)
+			shown["value"], shown["content"] = text(event.Item.Value), contents[event.Item.Content]
 		}
 		if events = append(events, shown); len(events) >= r.Events {
 			break

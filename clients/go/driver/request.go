@@ -5,13 +5,22 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"iter"
+	"maps"
+	"slices"
+	"strconv"
 	"time"
 	"unicode/utf8"
 
 	trilith "trilith.dev/client"
 	"trilith.dev/client/internal/conformance"
 )
+
+var contents = map[trilith.Content]string{
+	trilith.Bytes: "bytes", trilith.Text: "text", trilith.JSON: "json", trilith.Hash: "hash",
+	trilith.List: "list", trilith.Set: "set", trilith.SortedSet: "sorted_set", trilith.Stream: "stream",
+}
 
 // request has the fields of all operations.
 type request struct {
@@ -27,6 +36,8 @@ type request struct {
 	Operations []operation
 	Atomic     bool
 	Then, Else []operation
+
+	Arguments []json.RawMessage
 
 	Start, End, Prefix text
 	Limit              *uint64
@@ -155,6 +166,21 @@ func (r *request) txn() trilith.Txn {
 	return txn
 }
 
+func (r *request) command(ctx context.Context, table *trilith.Table) (any, error) {
+	var arguments []any
+	for _, encoded := range r.Arguments[1:] {
+		if integer, err := strconv.ParseInt(string(encoded), 10, 64); err == nil {
+			arguments = append(arguments, integer)
+		} else if number, err := strconv.ParseFloat(string(encoded), 64); err == nil {
+			arguments = append(arguments, number)
+		} else {
+			arguments = append(arguments, []byte(parse[text](encoded)))
+		}
+	}
+	reply, err := table.Command(ctx, parse[string](r.Arguments[0]), arguments...)
+	return replyOf(reply), err
+}
+
 func (r *request) patch() trilith.Patch {
 	if r.JSONPatch != "" {
 		return trilith.JSONPatch(r.JSONPatch)
@@ -270,7 +296,7 @@ func outcome(result any, err error) object {
 	var failed *trilith.Error
 	switch {
 	case errors.As(err, &failed):
-		answer["error"] = failed.Kind
+		answer["error"], answer["code"] = failed.Kind, failed.Code
 	case errors.Is(err, context.Canceled):
 		answer["error"] = "Cancelled"
 	case errors.Is(err, errUnsupported):
@@ -298,6 +324,33 @@ func resultsOf(operations []operation, results []trilith.Result) []object {
 	return answers
 }
 
+func replyOf(reply any) any {
+	elements := []any{}
+	switch reply := reply.(type) {
+	case []byte:
+		return text(reply)
+	case string:
+		return object{"status": reply}
+	case int64:
+		return object{"integer": fmt.Sprint(reply)}
+	case float64:
+		return object{"number": fmt.Sprint(reply)}
+	case *trilith.Error:
+		return object{"error": reply.Message}
+	case []any:
+		for _, element := range reply {
+			elements = append(elements, replyOf(element))
+		}
+	case map[string]any:
+		for _, key := range slices.Sorted(maps.Keys(reply)) {
+			elements = append(elements, []any{text(key), replyOf(reply[key])})
+		}
+	default:
+		return reply
+	}
+	return elements
+}
+
 func itemOf(item *trilith.Item) any {
 	if item == nil {
 		return nil
@@ -316,6 +369,7 @@ func collect(items iter.Seq2[*trilith.Item, error]) (any, error) {
 			return nil, err
 		}
 		shown := object{"key": text(item.Key), "value": text(item.Value), "version": item.Version}
+		shown["content"] = contents[item.Content]
 		collected = append(collected, shown)
 	}
 	return collected, nil

@@ -11,6 +11,8 @@ final class ArgumentsTest {
                 () -> Operation.put("k", "\ud83d"),
                 () -> Operation.put("k", "v", Condition.version(1), Condition.exists()),
                 () -> Operation.delete("k", Condition.version(1), Condition.exists()),
+                () -> Arguments.commandArgument(null),
+                () -> Arguments.commandArgument(List.of("a")),
                 () -> Operation.get("k", GetOption.touch(Duration.ofSeconds(-1))));
         for (Runnable call : calls) {
             try {

@@ -90,6 +90,9 @@ final class Driver {
             addError(answer, "Cancelled", e);
         } catch (UnsupportedOperationException e) {
             addError(answer, "Unsupported", e);
+        } catch (TrilithException.Command e) {
+            addError(answer, "Command", e);
+            answer.addProperty("code", e.code());
         } catch (TrilithException e) {
             addError(answer, e.getClass().getSimpleName(), e);
         } catch (RuntimeException e) {
@@ -127,6 +130,11 @@ final class Driver {
                 TxnResult txn = table.txn(txn(call));
                 JsonElement operations = call.get(txn.succeeded() ? "then" : "else");
                 yield object("succeeded", txn.succeeded(), "results", results(operations, txn.results()));
+            }
+            case "command" -> {
+                List<JsonElement> words = call.getAsJsonArray("arguments").asList();
+                Object[] arguments = words.stream().skip(1).map(Driver::argument).toArray();
+                yield reply(table.command(words.get(0).getAsString(), arguments));
             }
             case "scan" -> items(table.scan(scanOptions(call)));
             case "query" -> items(table.query(call.get("index").getAsString(), queryOptions(call)));
@@ -256,6 +264,26 @@ final class Driver {
         return options;
     }
 
+    private static Object argument(JsonElement argument) {
+        boolean isNumber = argument.isJsonPrimitive() && argument.getAsJsonPrimitive().isNumber();
+        return isNumber ? argument.getAsBigDecimal() : bytes(argument);
+    }
+
+    private static JsonElement reply(Reply reply) {
+        return switch (reply.kind()) {
+            case NULL -> JsonNull.INSTANCE;
+            case DATA -> json(reply.bytes());
+            case STATUS -> object("status", reply.text());
+            case INTEGER -> object("integer", Long.toString(reply.integer()));
+            case NUMBER -> object("number", Double.toString(reply.number()));
+            case BOOLEAN -> new JsonPrimitive(reply.bool());
+            case ARRAY -> array(reply.list().stream().map(Driver::reply));
+            case MAP -> array(reply.entries().stream()
+                    .map(entry -> array(Stream.of(reply(entry.getKey()), reply(entry.getValue())))));
+            case ERROR -> object("error", reply.error().orElseThrow().getMessage());
+        };
+    }
+
     private static JsonElement item(Optional<Item> found) {
         if (found.isEmpty()) {
             return JsonNull.INSTANCE;
@@ -267,10 +295,12 @@ final class Driver {
     }
 
     private static JsonElement items(Stream<Item> items) {
-        var list = new JsonArray();
-        items.forEach(item -> list.add(
-                object("key", json(item.key()), "value", json(item.value()), "version", item.version())));
-        return list;
+        return array(items.map(item -> object("key", json(item.key()), "value", json(item.value()),
+                "version", item.version(), "content", content(item))));
+    }
+
+    private static String content(Item item) {
+        return item.content().name().toLowerCase(Locale.ROOT);
     }
 
     private static JsonElement write(WriteResult result) {
@@ -285,6 +315,7 @@ final class Driver {
         String kind = event.kind().name().toLowerCase(Locale.ROOT);
         JsonObject json = object("kind", kind, "key", json(event.key()));
         event.item().ifPresent(item -> json.add("value", json(item.value())));
+        event.item().ifPresent(item -> json.addProperty("content", content(item)));
         return json;
     }
 
@@ -380,6 +411,12 @@ final class Driver {
         return json;
     }
 
+    private static JsonElement array(Stream<JsonElement> elements) {
+        var list = new JsonArray();
+        elements.forEach(list::add);
+        return list;
+    }
+
     private static Stream<JsonObject> objects(JsonElement list) {
         List<JsonElement> elements = list == null ? List.of() : list.getAsJsonArray().asList();
         return elements.stream().map(JsonElement::getAsJsonObject);
@@ -393,12 +430,12 @@ final class Driver {
         return call.has(name) ? call.get(name).getAsString() : null;
     }
 
-    /** Bytes are text, or an object with hexadecimal digits if they are not valid UTF-8. */
     private static byte[] bytes(JsonObject call, String name) {
-        JsonElement value = call.get(name);
-        if (value == null) {
-            return new byte[0];
-        }
+        return call.has(name) ? bytes(call.get(name)) : new byte[0];
+    }
+
+    /** Bytes are text, or an object with hexadecimal digits if they are not valid UTF-8. */
+    private static byte[] bytes(JsonElement value) {
         return value.isJsonObject()
                 ? HexFormat.of().parseHex(value.getAsJsonObject().get("hex").getAsString())
                 : value.getAsString().getBytes(StandardCharsets.UTF_8);

@@ -4,6 +4,7 @@ import dev.trilith.Condition;
 import dev.trilith.Item;
 import dev.trilith.Operation;
 import dev.trilith.PutOption;
+import dev.trilith.Reply;
 import dev.trilith.ScanOptions;
 import dev.trilith.Trilith;
 import dev.trilith.TrilithException;
@@ -56,6 +57,11 @@ public class Tour {
             }
             assert changes.events().get(0).keyText().equals("tour/greeting");
         }
+
+        // [command]
+        db.command("RPUSH", "tour/jobs", "resize");
+        Reply job = db.command("LPOP", "tour/jobs");
+        assert job.text().equals("resize");
 
         // [unknown]
         try {

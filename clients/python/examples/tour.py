@@ -41,6 +41,11 @@ with client.watch(prefix="tour/") as changes:
     change = next(changes)
     assert change.key == b"tour/greeting"
 
+# [command]
+client.command("RPUSH", "tour/jobs", "resize")
+job = client.command("LPOP", "tour/jobs")
+assert job == b"resize"
+
 # [unknown]
 try:
     client.put("tour/order", "paid")

@@ -69,6 +69,11 @@ async fn main() -> trilith_client::Result<()> {
     };
     assert_eq!(event.key, "tour/greeting");
 
+    // [command]
+    table.command(["RPUSH", "tour/jobs", "resize"]).await?;
+    let job = table.command(["LPOP", "tour/jobs"]).await?;
+    assert_eq!(job.as_bytes(), Some(b"resize".as_slice()));
+
     // [unknown]
     match table.put("tour/order", "paid", PutOptions::default()).await {
         // No node responded in time. The write may have been applied, or may still be.

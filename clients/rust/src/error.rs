@@ -93,6 +93,15 @@ pub enum Error {
     /// of the table.
     #[error("{0}")]
     Unsuitable(String),
+    /// A Redis command has replied with an error. It has changed nothing, but a script keeps the
+    /// writes before its error.
+    #[error("{message}")]
+    Command {
+        /// The first word of the message, such as `WRONGTYPE`.
+        code: String,
+        /// The whole error.
+        message: String,
+    },
     /// An operation of a transaction failed, so the transaction changed nothing.
     #[error("{message}")]
     RolledBack {
@@ -135,7 +144,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether it is certain that nothing was done.
+    /// Whether the outcome is certain: nothing was done, except by a script before its error.
     pub fn is_definite(&self) -> bool {
         !matches!(self, Self::OutcomeUnknown(_))
     }

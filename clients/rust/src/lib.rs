@@ -36,6 +36,7 @@ mod attempts;
 mod batch;
 mod channels;
 mod client;
+mod command;
 #[cfg(test)]
 mod contract_tests;
 mod core;
@@ -66,6 +67,7 @@ pub use operation::{Condition, GetOptions, Operation, OperationResult, Patch, Pu
 pub use options::{Connect, Credentials, Options, Tls};
 pub use pages::Page;
 pub use pipeline::{Pending, Pipeline};
+pub use proto::Reply;
 /// The protocol messages that [`Admin`] takes and returns.
 pub use proto::v1 as wire;
 pub use proto::v1::{

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use proto::Reply;
 use proto::v1::modify_request::Change;
 use proto::v1::{
     DeleteRequest, DeleteResponse, ExistsRequest, Item, ModifyRequest, ModifyResponse, PutResponse, QueryPlan,
@@ -12,6 +13,7 @@ use proto::v1::{
 use crate::attempts::{Attempts, Target, unary};
 use crate::batch::{self, BatchOutcome};
 use crate::client::Client;
+use crate::command;
 use crate::core::kv_client;
 use crate::error::Error;
 use crate::operation::{Condition, GetOptions, Operation, Patch, PutOptions, get_request, put_request};
@@ -116,6 +118,18 @@ impl Table {
     /// slot.
     pub async fn txn(&self, txn: Txn) -> Result<TxnOutcome, Error> {
         txn::run(&self.client, &self.name, &txn, self.deadline).await
+    }
+
+    /// Runs a Redis command on keys, or a script, atomically: `command(["HSET", "user:7", "name", "Ada"])`.
+    /// It must not block. Its own errors are [`Error::Command`]. It is retried like a write, so a read
+    /// can end with [`Error::OutcomeUnknown`] too.
+    pub async fn command<A: AsRef<[u8]>>(
+        &self,
+        arguments: impl IntoIterator<Item = A>,
+    ) -> Result<Reply, Error> {
+        let arguments =
+            arguments.into_iter().map(|argument| Bytes::copy_from_slice(argument.as_ref())).collect();
+        command::run(&self.client, &self.name, arguments, self.deadline).await
     }
 
     /// Reads items of the whole table in key order.

@@ -159,6 +159,19 @@ impl Service {
         self.0.timeouts.lock().push(timeout);
         O::response(self.0.act(operation.into()).await).map(Response::new).map_err(Failure::into_status)
     }
+
+    /// Runs a command as the operation `Execute`, as a real node does. Every reply is null.
+    async fn run_command(
+        &self,
+        timeout: Option<Duration>,
+        request: v1::CommandRequest,
+    ) -> Result<Response<v1::CommandResponse>, Status> {
+        let v1::CommandRequest { table, arguments, retry } = request;
+        let commands = vec![v1::CommandLine { words: arguments }];
+        self.unary(timeout, v1::ExecuteRequest { table, commands, retry, ..v1::ExecuteRequest::default() })
+            .await?;
+        Ok(Response::new(v1::CommandResponse::default()))
+    }
 }
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -233,6 +246,13 @@ macro_rules! kv {
             $(async fn $name(&self, request: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
                 self.unary(timeout_of(request.metadata()), request.into_inner()).await
             })*
+
+            async fn command(
+                &self,
+                request: Request<v1::CommandRequest>,
+            ) -> Result<Response<v1::CommandResponse>, Status> {
+                self.run_command(timeout_of(request.metadata()), request.into_inner()).await
+            }
 
             async fn scan(
                 &self,

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::OperationKind;
 use proto::v1::{
-    BatchRequest, BatchResponse, DeleteResponse, ExistsResponse, GetResponse, Item, MapResponse,
-    ModifyResponse, PutResponse, Result as Answer, Retry, TxnResponse,
+    BatchRequest, BatchResponse, DeleteResponse, ExecuteResponse, ExistsResponse, GetResponse, Item,
+    MapResponse, ModifyResponse, PutResponse, Result as Answer, Retry, TxnResponse,
 };
 use tokio::sync::watch;
 
@@ -86,7 +86,11 @@ impl Inner {
                 let version = self.version;
                 ModifyResponse { applied: true, version, ..ModifyResponse::default() }.into()
             }
-            OperationKind::Copy(_) | OperationKind::Clear(_) | OperationKind::Execute(_) => {
+            OperationKind::Execute(_) => {
+                self.applied += 1;
+                ExecuteResponse::default().into()
+            }
+            OperationKind::Copy(_) | OperationKind::Clear(_) => {
                 panic!("clients never send {operation:?}")
             }
         }

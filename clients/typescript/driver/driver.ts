@@ -4,7 +4,7 @@
 import { createInterface } from 'node:readline';
 
 import * as trilith from 'trilith';
-import type { CallOptions, Compare, Condition, Content, Item, Operation, Table } from 'trilith';
+import type { CallOptions, Compare, Condition, Content, Item, Operation, Reply, Table } from 'trilith';
 
 import { failureOfStatus } from './node_modules/trilith/dist/messages.js';
 import { errorOf } from './node_modules/trilith/dist/failure.js';
@@ -49,6 +49,7 @@ interface Request extends Omit<JsonOperation, 'if'> {
   atomic?: boolean;
   then: JsonOperation[];
   else?: JsonOperation[];
+  arguments: (JsonBytes | number)[];
   start?: JsonBytes;
   end?: JsonBytes;
   prefix?: JsonBytes;
@@ -136,6 +137,10 @@ async function run(table: Table, request: Request, options: CallOptions): Promis
       const { succeeded, results } = await table.txn(txn, options);
       return { succeeded, results: results.map(resultOf) };
     }
+    case 'command': {
+      const command = request.arguments.map((each) => (typeof each === 'object' ? bytes(each) : each));
+      return replyOf(await table.command(command, options));
+    }
     case 'scan': {
       const { keys_only: keysOnly, filter } = request;
       const [start, end, prefix] = [request.start, request.end, request.prefix].map((edge) =>
@@ -157,7 +162,7 @@ async function run(table: Table, request: Request, options: CallOptions): Promis
       const events: object[] = [];
       for await (const event of watch) {
         if (event.kind === 'synced' || event.kind === 'restart') continue;
-        const value = 'item' in event ? { value: event.item.value } : {};
+        const value = 'item' in event ? { value: event.item.value, content: event.item.content } : {};
         events.push({ kind: event.kind, key: 'key' in event ? event.key : '', ...value });
         if (events.length >= request.events) break;
       }
@@ -190,7 +195,7 @@ async function run(table: Table, request: Request, options: CallOptions): Promis
 
 async function all(items: AsyncIterable<Item>): Promise<object[]> {
   const result = [];
-  for await (const { key, value, version } of items) result.push({ key, value, version });
+  for await (const { key, value, version, content } of items) result.push({ key, value, version, content });
   return result;
 }
 
@@ -227,7 +232,18 @@ function resultOf(result: unknown): object {
   return { ok: isItem ? itemOf(result as Item) : result };
 }
 
+function replyOf(reply: Reply): unknown {
+  if (Array.isArray(reply)) return reply.map(replyOf);
+  if (reply instanceof trilith.CommandError) return { error: reply.message };
+  if (typeof reply === 'string') return { status: reply };
+  if (typeof reply === 'bigint') return { integer: String(reply) };
+  return typeof reply === 'number' ? { number: String(reply) } : reply;
+}
+
 function failed(error: unknown): object {
+  if (error instanceof trilith.CommandError) {
+    return { error: error.code, code: error.prefix, message: error.message };
+  }
   if (error instanceof trilith.TrilithError) return { error: error.code, message: error.message };
   const { name, message } = error as Error;
   // The reason of `AbortSignal.timeout`.

@@ -48,6 +48,11 @@ for await (const event of watch) {
   break;
 }
 
+// [command]
+await db.command(['RPUSH', 'tour/jobs', 'resize']);
+const job = await db.command(['LPOP', 'tour/jobs']);
+assert.equal(String(job), 'resize');
+
 // [unknown]
 try {
   await db.put('tour/order', 'paid');

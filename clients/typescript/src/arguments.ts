@@ -138,6 +138,11 @@ export const operations = list(
   ),
 );
 export const txn = options({ if: list(compare), then: operations, else: operations });
+export const command = list(
+  is('a well-formed string, a Uint8Array, a number or a bigint', (value) => {
+    return isText(value) || isUint8Array(value) || typeof value === 'number' || typeof value === 'bigint';
+  }),
+);
 export const callOptions = options(call);
 export const getOptions = options<GetOptions>({ ...call, stale: flag, paths: list(text) });
 export const putOptions = options({ ...call, ...put });

@@ -86,6 +86,13 @@ export class ConditionNotMetError extends TrilithError {
   readonly code = 'ConditionNotMet';
 }
 
+/** A Redis command has replied with an error. A script keeps the writes before its error. */
+export class CommandError extends TrilithError {
+  readonly code = 'Command';
+  /** The first word of the message, such as `WRONGTYPE`. */
+  readonly prefix = this.message.split(' ', 1)[0]!;
+}
+
 /** The cluster's state does not allow the operation. */
 export class FailedPreconditionError extends TrilithError {
   readonly code = 'FailedPrecondition';

@@ -13,8 +13,9 @@
 
 export type { Bytes } from './bytes.js';
 export { Client, connect } from './client.js';
+export type { Argument, Reply } from './command.js';
 export * from './errors.js';
-export type { Content, Item } from './item.js';
+export type { Collection, Content, Item } from './item.js';
 export type {
   Condition,
   DeleteResult,

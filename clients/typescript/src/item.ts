@@ -3,13 +3,16 @@ import type { ItemMessage } from './messages.js';
 /** What a value is. It is stored with the item, and does not change how it is stored. */
 export type Content = 'bytes' | 'text' | 'json';
 
+/** The type of a collection. Its value is empty, and only `command` reads and changes its elements. */
+export type Collection = 'hash' | 'list' | 'set' | 'sorted_set' | 'stream';
+
 /** A key with its value. */
 export class Item {
   readonly key: Buffer;
   readonly value: Buffer;
   /** Increases with each write of the key. Never reused, not even after a delete. */
   readonly version: bigint;
-  readonly content: Content;
+  readonly content: Content | Collection;
   /** The remaining time to live. Undefined: the item does not expire. */
   readonly ttlMs: number | undefined;
 
@@ -18,7 +21,7 @@ export class Item {
     this.key = key;
     this.value = value;
     this.version = BigInt(version);
-    this.content = content.toLowerCase() as Content;
+    this.content = content.toLowerCase() as Content | Collection;
     this.ttlMs = ttl_ms === undefined ? undefined : Number(ttl_ms);
   }
 

@@ -36,6 +36,7 @@ export const methods = {
   modify: method<ModifyRequest, ModifyResponse>('KV', 'Modify'),
   batch: method<BatchRequest, BatchResponse>('KV', 'Batch'),
   txn: method<TxnRequest, TxnResponse>('KV', 'Txn'),
+  command: method<CommandRequest, CommandResponse>('KV', 'Command'),
   scan: method<ScanRequest, PageResponse>('KV', 'Scan'),
   query: method<QueryRequest, PageResponse>('KV', 'Query'),
   watch: method<WatchRequest, WatchResponse>('KV', 'Watch'),
@@ -76,7 +77,7 @@ export interface ItemMessage {
   key: Buffer;
   value: Buffer;
   version: Long;
-  content: ContentMessage;
+  content: ContentMessage | 'HASH' | 'LIST' | 'SET' | 'SORTED_SET' | 'STREAM';
   ttl_ms?: Long;
 }
 
@@ -182,6 +183,27 @@ export interface TxnResponse {
   succeeded: boolean;
   results: ResultMessage[];
 }
+
+export interface CommandRequest {
+  table: string;
+  arguments: Buffer[];
+  retry?: RetryMessage | undefined;
+}
+
+export interface CommandResponse {
+  reply: ReplyMessage | null;
+}
+
+export type ReplyMessage =
+  | { kind?: undefined }
+  | { kind: 'data'; data: Buffer }
+  | { kind: 'status'; status: string }
+  | { kind: 'integer'; integer: Long }
+  | { kind: 'number'; number: number }
+  | { kind: 'boolean'; boolean: boolean }
+  | { kind: 'array'; array: { elements: ReplyMessage[] } }
+  | { kind: 'map'; map: { pairs: { key: ReplyMessage | null; value: ReplyMessage | null }[] } }
+  | { kind: 'error'; error: string };
 
 /** The fields that a scan and a query have in common. */
 export interface PageRequest {

@@ -2,7 +2,9 @@ import * as check from './arguments.js';
 import { Attempts } from './attempts.js';
 import { runBatch } from './batch.js';
 import { type Bytes, toBuffer } from './bytes.js';
+import { type Argument, type Reply, encodeArgument, guessKey, replyOf } from './command.js';
 import type { Core } from './core.js';
+import { CommandError } from './errors.js';
 import { Item } from './item.js';
 import {
   type CompareMessage,
@@ -236,6 +238,22 @@ export class Table {
       }),
     );
     return { succeeded, results: results.map(resultOf) } as TxnResult<Then, Else>;
+  }
+
+  /**
+   * Runs a Redis command on keys, or a script, atomically. Like every write it is applied once. An error of
+   * the command is a `CommandError`.
+   */
+  async command(command: readonly Argument[], options: CallOptions = {}): Promise<Reply> {
+    check.command(command, 'command');
+    check.callOptions(options, 'options');
+    const words = command.map(encodeArgument);
+    // The client does not know which commands write.
+    const attempts = this.attempts(guessKey(words), 'sequenced', options);
+    const message = (retry?: RetryMessage) => ({ table: this.name, arguments: words, retry });
+    const reply = replyOf((await attempts.unary(methods.command, message)).reply);
+    if (reply instanceof CommandError) throw reply;
+    return reply;
   }
 
   /** Reads items of the whole table in key order. */

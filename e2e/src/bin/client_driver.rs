@@ -15,8 +15,8 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::task::JoinSet;
 use trilith_client::{
     Client, Compare, Condition, ContentKind, Error, Event, GetOptions, Interest, Item, Keys, Operation,
-    OperationResult, Options, Patch, PutOptions, QueryFilter, QueryOptions, Result, ScanOptions, Table, Txn,
-    WatchOptions,
+    OperationResult, Options, Patch, PutOptions, QueryFilter, QueryOptions, Reply, Result, ScanOptions,
+    Table, Txn, WatchOptions,
 };
 
 /// A line of standard input.
@@ -75,6 +75,9 @@ enum Call {
         #[serde(default)]
         r#else: Vec<Call>,
     },
+    Command {
+        arguments: Vec<Argument>,
+    },
     Scan {
         #[serde(default)]
         start: JsonBytes,
@@ -120,6 +123,14 @@ enum Call {
 enum Content {
     Text,
     Json,
+}
+
+/// An argument of a command.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+enum Argument {
+    Number(serde_json::Number),
+    Bytes(JsonBytes),
 }
 
 /// The condition of a write.
@@ -187,6 +198,9 @@ async fn answer(table: Table, request: Request) {
     };
     let line = match result {
         Some(Ok(value)) => json!({ "id": id, "ok": value }),
+        Some(Err(Error::Command { code, message })) => {
+            json!({ "id": id, "error": "Command", "code": code, "message": message })
+        }
         Some(Err(error)) => json!({ "id": id, "error": name(&error), "message": error.to_string() }),
         None => json!({ "id": id, "error": cancelled, "message": "the call was cancelled" }),
     };
@@ -196,7 +210,11 @@ async fn answer(table: Table, request: Request) {
 impl Call {
     fn is_write(&self) -> bool {
         match self {
-            Self::Put { .. } | Self::Delete { .. } | Self::Add { .. } | Self::Patch { .. } => true,
+            Self::Put { .. }
+            | Self::Delete { .. }
+            | Self::Add { .. }
+            | Self::Patch { .. }
+            | Self::Command { .. } => true,
             Self::Batch { operations, .. } => operations.iter().any(Self::is_write),
             Self::Txn { then, r#else, .. } => then.iter().chain(r#else).any(Self::is_write),
             _ => false,
@@ -243,6 +261,14 @@ impl Call {
                 let txn = table.txn(txn).await?;
                 let results = results(txn.results.into_iter().map(Ok).collect());
                 json!({ "succeeded": txn.succeeded, "results": results })
+            }
+            Self::Command { arguments } => {
+                let encode = |argument: Argument| match argument {
+                    Argument::Number(number) => number.to_string().into_bytes(),
+                    Argument::Bytes(bytes) => bytes.0.to_vec(),
+                };
+                let arguments: Vec<_> = arguments.into_iter().map(encode).collect();
+                reply_json(table.command(arguments).await?)
             }
             Self::Scan { start, end, prefix, limit, reverse, keys_only, filter } => {
                 let (start, end, prefix) = (start.0, end.0, prefix.0);
@@ -338,14 +364,35 @@ fn item(item: Option<Item>) -> Value {
     json
 }
 
+fn reply_json(reply: Reply) -> Value {
+    match reply {
+        Reply::Null => Value::Null,
+        Reply::Data(data) => json!(JsonBytes(data)),
+        Reply::Status(status) => json!({ "status": status }),
+        Reply::Integer(integer) => json!({ "integer": integer.to_string() }),
+        Reply::Number(number) => json!({ "number": number.to_string() }),
+        Reply::Boolean(boolean) => boolean.into(),
+        Reply::Array(elements) => elements.into_iter().map(reply_json).collect(),
+        Reply::Map(pairs) => {
+            pairs.into_iter().map(|(key, value)| json!([reply_json(key), reply_json(value)])).collect()
+        }
+        Reply::Error(error) => json!({ "error": error }),
+    }
+}
+
 fn item_with_key(item: Item) -> Value {
-    json!({ "key": JsonBytes(item.key), "value": JsonBytes(item.value), "version": item.version })
+    let content = item.content().as_str_name().to_lowercase();
+    json!({
+        "key": JsonBytes(item.key), "value": JsonBytes(item.value), "version": item.version,
+        "content": content,
+    })
 }
 
 fn event(event: Event) -> Value {
     let kind = event.kind().as_str_name().to_lowercase();
     let mut json = json!({ "kind": kind, "key": JsonBytes(event.key) });
     if let Some(item) = event.item {
+        json["content"] = item.content().as_str_name().to_lowercase().into();
         json["value"] = json!(JsonBytes(item.value));
     }
     json
@@ -381,6 +428,7 @@ fn name(error: &Error) -> &'static str {
         Error::UnknownTable(_) => "UnknownTable",
         Error::RolledBack { cause, .. } => name(cause),
         Error::ConditionNotMet => "ConditionNotMet",
+        Error::Command { .. } => "Command",
         Error::CrossSlot => "CrossSlot",
         Error::BadCursor(_) => "BadCursor",
         Error::SnapshotExpired(_) => "SnapshotExpired",

@@ -22,6 +22,16 @@ impl Slot {
         Self(crc16(partition_key(key)) % Self::COUNT)
     }
 
+    /// Whether keys are in several slots. A single key is not hashed.
+    pub fn are_several(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> bool {
+        let mut keys = keys.into_iter();
+        let Some(first) = keys.next() else { return false };
+        let mut slot = None;
+        keys.any(|key| {
+            Self::of_key(key.as_ref()) != *slot.get_or_insert_with(|| Self::of_key(first.as_ref()))
+        })
+    }
+
     pub fn number(self) -> u16 {
         self.0
     }

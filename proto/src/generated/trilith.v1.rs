@@ -579,6 +579,78 @@ pub struct ClearRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClearResponse {}
+/// All keys must be in one slot, unless the table allows any keys. Commands that block, and commands
+/// on a connection or on a whole table, are invalid.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommandRequest {
+    #[prost(string, tag = "1")]
+    pub table: ::prost::alloc::string::String,
+    /// The name of the command, and its arguments.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub arguments: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Clients set it for every command. The node ignores it for one that only reads.
+    #[prost(message, optional, tag = "3")]
+    pub retry: ::core::option::Option<Retry>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommandResponse {
+    /// An error of the command is a reply too. It is final: a retry of a write gets the same reply.
+    #[prost(message, optional, tag = "1")]
+    pub reply: ::core::option::Option<Reply>,
+}
+/// The reply of a command, with the types of RESP3. It has at most 30 levels.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Reply {
+    /// Absent: null.
+    #[prost(oneof = "reply::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    pub kind: ::core::option::Option<reply::Kind>,
+}
+/// Nested message and enum types in `Reply`.
+pub mod reply {
+    /// Absent: null.
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        /// A bulk string.
+        #[prost(bytes, tag = "1")]
+        Data(::prost::bytes::Bytes),
+        /// A simple string, such as `OK`.
+        #[prost(string, tag = "2")]
+        Status(::prost::alloc::string::String),
+        #[prost(sint64, tag = "3")]
+        Integer(i64),
+        /// A score. It may be infinite.
+        #[prost(double, tag = "4")]
+        Number(f64),
+        #[prost(bool, tag = "5")]
+        Boolean(bool),
+        /// An array or a set.
+        #[prost(message, tag = "6")]
+        Array(super::ReplyArray),
+        #[prost(message, tag = "7")]
+        Map(super::ReplyMap),
+        /// Its first word is a code, such as `WRONGTYPE`. The command has changed nothing, but a script
+        /// keeps the writes before its error.
+        #[prost(string, tag = "8")]
+        Error(::prost::alloc::string::String),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplyArray {
+    #[prost(message, repeated, tag = "1")]
+    pub elements: ::prost::alloc::vec::Vec<Reply>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplyMap {
+    #[prost(message, repeated, tag = "1")]
+    pub pairs: ::prost::alloc::vec::Vec<ReplyPair>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplyPair {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<Reply>,
+    #[prost(message, optional, tag = "2")]
+    pub value: ::core::option::Option<Reply>,
+}
 /// Runs Redis commands on the leader of a partition, in their order. Only nodes send it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecuteRequest {
@@ -1920,6 +1992,29 @@ pub mod kv_client {
             req.extensions_mut().insert(GrpcMethod::new("trilith.v1.KV", "Query"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Runs a Redis command on keys, or a script, atomically. Only commands read and change the
+        /// elements of collections.
+        pub async fn command(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CommandRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CommandResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/trilith.v1.KV/Command");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("trilith.v1.KV", "Command"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2021,6 +2116,12 @@ pub mod kv_server {
             &self,
             request: tonic::Request<super::QueryRequest>,
         ) -> std::result::Result<tonic::Response<Self::QueryStream>, tonic::Status>;
+        /// Runs a Redis command on keys, or a script, atomically. Only commands read and change the
+        /// elements of collections.
+        async fn command(
+            &self,
+            request: tonic::Request<super::CommandRequest>,
+        ) -> std::result::Result<tonic::Response<super::CommandResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct KvServer<T> {
@@ -2620,6 +2721,49 @@ pub mod kv_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/trilith.v1.KV/Command" => {
+                    #[allow(non_camel_case_types)]
+                    struct CommandSvc<T: Kv>(pub Arc<T>);
+                    impl<T: Kv> tonic::server::UnaryService<super::CommandRequest>
+                    for CommandSvc<T> {
+                        type Response = super::CommandResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CommandRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Kv>::command(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CommandSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

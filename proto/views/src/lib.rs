@@ -1,4 +1,4 @@
-//! The responses of admin calls as JSON. REST returns them, and `trilith -o json` prints them.
+//! The responses of admin calls and Redis commands as JSON. REST returns them, and `trilith -o json` prints them.
 //!
 //! Names are in camel case, durations in seconds, and times in milliseconds since 1970. What is absent is null.
 //! The comments are the descriptions in the `OpenAPI` document.
@@ -12,6 +12,7 @@ mod cluster;
 mod moves;
 mod nodes;
 mod partitions;
+mod replies;
 mod settings;
 mod tables;
 
@@ -20,6 +21,7 @@ pub use cluster::*;
 pub use moves::*;
 pub use nodes::*;
 pub use partitions::*;
+pub use replies::*;
 pub use settings::*;
 pub use tables::*;
 

@@ -7,12 +7,14 @@
 //! ```
 
 pub mod basic_authentication;
+pub mod channels;
 pub mod connection_memory;
 pub mod connections;
 pub mod grpc;
 pub mod http;
 pub mod large_requests;
 pub mod operations;
+pub mod redis_commands;
 pub mod resp;
 pub mod text;
 

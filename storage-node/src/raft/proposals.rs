@@ -72,6 +72,8 @@ struct QueuedCommand {
     reply: PendingReply,
     /// Runs the scripts among Redis commands.
     scripts: Option<Arc<dyn ScriptEngine>>,
+    /// What was added to the age of a retried write. A request can return to the queue.
+    added_age: Duration,
 }
 
 impl QueuedCommand {
@@ -187,7 +189,7 @@ impl Proposals {
             return answer;
         }
         let reply = PendingReply { reply, queued_at: clock::now(), _reservation: reservation };
-        let queued = QueuedCommand { command, bytes, reply, scripts };
+        let queued = QueuedCommand { command, bytes, reply, scripts, added_age: Duration::ZERO };
         queue.requests += usize::from(queued.request().is_some());
         queue.bytes += bytes;
         queue.commands.push_back(queued);
@@ -326,7 +328,8 @@ fn add_waiting_time(queued: &mut QueuedCommand) {
         && let Some(kind) = &mut operation.operation
     {
         let age = queued.reply.queued_at.elapsed() + RETRY_AGE_MARGIN;
-        kind.add_retry_age(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        let added = age.saturating_sub(std::mem::replace(&mut queued.added_age, age));
+        kind.add_retry_age(u64::try_from(added.as_micros().div_ceil(1000)).unwrap_or(u64::MAX));
     }
 }
 

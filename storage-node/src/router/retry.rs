@@ -158,8 +158,11 @@ impl Fingerprint {
                 self.operations(&txn.otherwise);
             }
             OperationKind::Batch(batch) => self.operations(&batch.operations),
-            // A clear has no sequence number, and nodes never reuse theirs.
-            OperationKind::Clear(_) | OperationKind::Execute(_) => {}
+            OperationKind::Execute(execute) => {
+                execute.commands.iter().flat_map(|line| &line.words).for_each(|word| self.add(28, 0, word));
+            }
+            // A clear has no sequence number.
+            OperationKind::Clear(_) => {}
         }
     }
 

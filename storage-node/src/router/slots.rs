@@ -43,12 +43,7 @@ impl Router {
 
 /// Whether an operation is atomic, and has keys in several slots.
 fn crosses_slots(kind: &OperationKind) -> bool {
-    if kind.key().is_some() || kind.may_span_partitions() {
-        return false;
-    }
-    let mut slots = kind.keys().into_iter().map(|key| Slot::of_key(key));
-    let first = slots.next();
-    slots.any(|slot| Some(slot) != first)
+    kind.key().is_none() && !kind.may_span_partitions() && Slot::are_several(kind.keys())
 }
 
 #[cfg(test)]

@@ -70,6 +70,13 @@ impl kv_server::Kv for Kv {
         Err(Status::unimplemented("query"))
     }
 
+    async fn command(
+        &self,
+        _: Request<proto::v1::CommandRequest>,
+    ) -> Result<Response<proto::v1::CommandResponse>, Status> {
+        Err(Status::unimplemented("command"))
+    }
+
     async fn watch(
         &self,
         _: Request<Streaming<WatchRequest>>,

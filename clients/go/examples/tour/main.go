@@ -81,6 +81,13 @@ func tour(ctx context.Context) error {
 		break
 	}
 
+	// [command]
+	if _, err = db.Command(ctx, "RPUSH", "tour/jobs", "resize"); err != nil {
+		return err
+	}
+	job, err := db.Command(ctx, "LPOP", "tour/jobs")
+	check(err == nil && string(job.([]byte)) == "resize")
+
 	// [unknown]
 	_, err = db.Put(ctx, "tour/order", []byte("paid"))
 	if errors.Is(err, trilith.ErrOutcomeUnknown) {

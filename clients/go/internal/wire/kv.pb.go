@@ -434,7 +434,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50, 0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56, 0}
 }
 
 type Unsuitable_Why int32
@@ -516,7 +516,7 @@ func (x Unsuitable_Why) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Unsuitable_Why.Descriptor instead.
 func (Unsuitable_Why) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63, 0}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69, 0}
 }
 
 type TableSettings struct {
@@ -2593,6 +2593,428 @@ func (*ClearResponse) Descriptor() ([]byte, []int) {
 	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{25}
 }
 
+type CommandRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	Arguments     [][]byte               `protobuf:"bytes,2,rep,name=arguments,proto3" json:"arguments,omitempty"`
+	Retry         *Retry                 `protobuf:"bytes,3,opt,name=retry,proto3" json:"retry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommandRequest) Reset() {
+	*x = CommandRequest{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommandRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommandRequest) ProtoMessage() {}
+
+func (x *CommandRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommandRequest.ProtoReflect.Descriptor instead.
+func (*CommandRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *CommandRequest) GetTable() string {
+	if x != nil {
+		return x.Table
+	}
+	return ""
+}
+
+func (x *CommandRequest) GetArguments() [][]byte {
+	if x != nil {
+		return x.Arguments
+	}
+	return nil
+}
+
+func (x *CommandRequest) GetRetry() *Retry {
+	if x != nil {
+		return x.Retry
+	}
+	return nil
+}
+
+type CommandResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reply         *Reply                 `protobuf:"bytes,1,opt,name=reply,proto3" json:"reply,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommandResponse) Reset() {
+	*x = CommandResponse{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommandResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommandResponse) ProtoMessage() {}
+
+func (x *CommandResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommandResponse.ProtoReflect.Descriptor instead.
+func (*CommandResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *CommandResponse) GetReply() *Reply {
+	if x != nil {
+		return x.Reply
+	}
+	return nil
+}
+
+type Reply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Kind:
+	//
+	//	*Reply_Data
+	//	*Reply_Status
+	//	*Reply_Integer
+	//	*Reply_Number
+	//	*Reply_Boolean
+	//	*Reply_Array
+	//	*Reply_Map
+	//	*Reply_Error
+	Kind          isReply_Kind `protobuf_oneof:"kind"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reply) Reset() {
+	*x = Reply{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reply) ProtoMessage() {}
+
+func (x *Reply) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reply.ProtoReflect.Descriptor instead.
+func (*Reply) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *Reply) GetKind() isReply_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return nil
+}
+
+func (x *Reply) GetData() []byte {
+	if x != nil {
+		if x, ok := x.Kind.(*Reply_Data); ok {
+			return x.Data
+		}
+	}
+	return nil
+}
+
+func (x *Reply) GetStatus() string {
+	if x != nil {
+		if x, ok := x.Kind.(*Reply_Status); ok {
+			return x.Status
+		}
+	}
+	return ""
+}
+
+func (x *Reply) GetInteger() int64 {
+	if x != nil {
+		if x, ok := x.Kind.(*Reply_Integer); ok {
+			return x.Integer
+		}
+	}
+	return 0
+}
+
+func (x *Reply) GetNumber() float64 {
+	if x != nil {
+		if x, ok := x.Kind.(*Reply_Number); ok {
+			return x.Number
+		}
+	}
+	return 0
+}
+
+func (x *Reply) GetBoolean() bool {
+	if x != nil {
+		if x, ok := x.Kind.(*Reply_Boolean); ok {
+			return x.Boolean
+		}
+	}
+	return false
+}
+
+func (x *Reply) GetArray() *ReplyArray {
+	if x != nil {
+		if x, ok := x.Kind.(*Reply_Array); ok {
+			return x.Array
+		}
+	}
+	return nil
+}
+
+func (x *Reply) GetMap() *ReplyMap {
+	if x != nil {
+		if x, ok := x.Kind.(*Reply_Map); ok {
+			return x.Map
+		}
+	}
+	return nil
+}
+
+func (x *Reply) GetError() string {
+	if x != nil {
+		if x, ok := x.Kind.(*Reply_Error); ok {
+			return x.Error
+		}
+	}
+	return ""
+}
+
+type isReply_Kind interface {
+	isReply_Kind()
+}
+
+type Reply_Data struct {
+	Data []byte `protobuf:"bytes,1,opt,name=data,proto3,oneof"`
+}
+
+type Reply_Status struct {
+	Status string `protobuf:"bytes,2,opt,name=status,proto3,oneof"`
+}
+
+type Reply_Integer struct {
+	Integer int64 `protobuf:"zigzag64,3,opt,name=integer,proto3,oneof"`
+}
+
+type Reply_Number struct {
+	Number float64 `protobuf:"fixed64,4,opt,name=number,proto3,oneof"`
+}
+
+type Reply_Boolean struct {
+	Boolean bool `protobuf:"varint,5,opt,name=boolean,proto3,oneof"`
+}
+
+type Reply_Array struct {
+	Array *ReplyArray `protobuf:"bytes,6,opt,name=array,proto3,oneof"`
+}
+
+type Reply_Map struct {
+	Map *ReplyMap `protobuf:"bytes,7,opt,name=map,proto3,oneof"`
+}
+
+type Reply_Error struct {
+	Error string `protobuf:"bytes,8,opt,name=error,proto3,oneof"`
+}
+
+func (*Reply_Data) isReply_Kind() {}
+
+func (*Reply_Status) isReply_Kind() {}
+
+func (*Reply_Integer) isReply_Kind() {}
+
+func (*Reply_Number) isReply_Kind() {}
+
+func (*Reply_Boolean) isReply_Kind() {}
+
+func (*Reply_Array) isReply_Kind() {}
+
+func (*Reply_Map) isReply_Kind() {}
+
+func (*Reply_Error) isReply_Kind() {}
+
+type ReplyArray struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Elements      []*Reply               `protobuf:"bytes,1,rep,name=elements,proto3" json:"elements,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplyArray) Reset() {
+	*x = ReplyArray{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplyArray) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplyArray) ProtoMessage() {}
+
+func (x *ReplyArray) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplyArray.ProtoReflect.Descriptor instead.
+func (*ReplyArray) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *ReplyArray) GetElements() []*Reply {
+	if x != nil {
+		return x.Elements
+	}
+	return nil
+}
+
+type ReplyMap struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pairs         []*ReplyPair           `protobuf:"bytes,1,rep,name=pairs,proto3" json:"pairs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplyMap) Reset() {
+	*x = ReplyMap{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplyMap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplyMap) ProtoMessage() {}
+
+func (x *ReplyMap) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplyMap.ProtoReflect.Descriptor instead.
+func (*ReplyMap) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *ReplyMap) GetPairs() []*ReplyPair {
+	if x != nil {
+		return x.Pairs
+	}
+	return nil
+}
+
+type ReplyPair struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           *Reply                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         *Reply                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplyPair) Reset() {
+	*x = ReplyPair{}
+	mi := &file_trilith_v1_kv_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplyPair) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplyPair) ProtoMessage() {}
+
+func (x *ReplyPair) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_kv_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplyPair.ProtoReflect.Descriptor instead.
+func (*ReplyPair) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *ReplyPair) GetKey() *Reply {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ReplyPair) GetValue() *Reply {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
 type ExecuteRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Table          string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
@@ -2612,7 +3034,7 @@ type ExecuteRequest struct {
 
 func (x *ExecuteRequest) Reset() {
 	*x = ExecuteRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	mi := &file_trilith_v1_kv_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2624,7 +3046,7 @@ func (x *ExecuteRequest) String() string {
 func (*ExecuteRequest) ProtoMessage() {}
 
 func (x *ExecuteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[26]
+	mi := &file_trilith_v1_kv_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2637,7 +3059,7 @@ func (x *ExecuteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecuteRequest.ProtoReflect.Descriptor instead.
 func (*ExecuteRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{26}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ExecuteRequest) GetTable() string {
@@ -2726,7 +3148,7 @@ type CommandLine struct {
 
 func (x *CommandLine) Reset() {
 	*x = CommandLine{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	mi := &file_trilith_v1_kv_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2738,7 +3160,7 @@ func (x *CommandLine) String() string {
 func (*CommandLine) ProtoMessage() {}
 
 func (x *CommandLine) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[27]
+	mi := &file_trilith_v1_kv_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2751,7 +3173,7 @@ func (x *CommandLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandLine.ProtoReflect.Descriptor instead.
 func (*CommandLine) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{27}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CommandLine) GetWords() [][]byte {
@@ -2772,7 +3194,7 @@ type WatchedKey struct {
 
 func (x *WatchedKey) Reset() {
 	*x = WatchedKey{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	mi := &file_trilith_v1_kv_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2784,7 +3206,7 @@ func (x *WatchedKey) String() string {
 func (*WatchedKey) ProtoMessage() {}
 
 func (x *WatchedKey) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[28]
+	mi := &file_trilith_v1_kv_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2797,7 +3219,7 @@ func (x *WatchedKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedKey.ProtoReflect.Descriptor instead.
 func (*WatchedKey) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{28}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WatchedKey) GetKey() []byte {
@@ -2841,7 +3263,7 @@ type ExecuteEnvironment struct {
 
 func (x *ExecuteEnvironment) Reset() {
 	*x = ExecuteEnvironment{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	mi := &file_trilith_v1_kv_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2853,7 +3275,7 @@ func (x *ExecuteEnvironment) String() string {
 func (*ExecuteEnvironment) ProtoMessage() {}
 
 func (x *ExecuteEnvironment) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[29]
+	mi := &file_trilith_v1_kv_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2866,7 +3288,7 @@ func (x *ExecuteEnvironment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecuteEnvironment.ProtoReflect.Descriptor instead.
 func (*ExecuteEnvironment) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{29}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ExecuteEnvironment) GetKey() []byte {
@@ -2966,7 +3388,7 @@ type ExecuteResponse struct {
 
 func (x *ExecuteResponse) Reset() {
 	*x = ExecuteResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	mi := &file_trilith_v1_kv_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2978,7 +3400,7 @@ func (x *ExecuteResponse) String() string {
 func (*ExecuteResponse) ProtoMessage() {}
 
 func (x *ExecuteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[30]
+	mi := &file_trilith_v1_kv_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2991,7 +3413,7 @@ func (x *ExecuteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecuteResponse.ProtoReflect.Descriptor instead.
 func (*ExecuteResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{30}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExecuteResponse) GetReplies() [][]byte {
@@ -3050,7 +3472,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[31]
+	mi := &file_trilith_v1_kv_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3062,7 +3484,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[31]
+	mi := &file_trilith_v1_kv_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3075,7 +3497,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{31}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Operation) GetOperation() isOperation_Operation {
@@ -3261,7 +3683,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[32]
+	mi := &file_trilith_v1_kv_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3273,7 +3695,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[32]
+	mi := &file_trilith_v1_kv_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3286,7 +3708,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{32}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Result) GetResult() isResult_Result {
@@ -3477,7 +3899,7 @@ type BatchRequest struct {
 
 func (x *BatchRequest) Reset() {
 	*x = BatchRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[33]
+	mi := &file_trilith_v1_kv_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3489,7 +3911,7 @@ func (x *BatchRequest) String() string {
 func (*BatchRequest) ProtoMessage() {}
 
 func (x *BatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[33]
+	mi := &file_trilith_v1_kv_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3502,7 +3924,7 @@ func (x *BatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
 func (*BatchRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{33}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *BatchRequest) GetTable() string {
@@ -3543,7 +3965,7 @@ type BatchResponse struct {
 
 func (x *BatchResponse) Reset() {
 	*x = BatchResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[34]
+	mi := &file_trilith_v1_kv_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3555,7 +3977,7 @@ func (x *BatchResponse) String() string {
 func (*BatchResponse) ProtoMessage() {}
 
 func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[34]
+	mi := &file_trilith_v1_kv_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3568,7 +3990,7 @@ func (x *BatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
 func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{34}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *BatchResponse) GetResults() []*Result {
@@ -3602,7 +4024,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[35]
+	mi := &file_trilith_v1_kv_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3614,7 +4036,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[35]
+	mi := &file_trilith_v1_kv_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3627,7 +4049,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{35}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Compare) GetKey() []byte {
@@ -3736,7 +4158,7 @@ type TxnRequest struct {
 
 func (x *TxnRequest) Reset() {
 	*x = TxnRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[36]
+	mi := &file_trilith_v1_kv_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3748,7 +4170,7 @@ func (x *TxnRequest) String() string {
 func (*TxnRequest) ProtoMessage() {}
 
 func (x *TxnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[36]
+	mi := &file_trilith_v1_kv_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3761,7 +4183,7 @@ func (x *TxnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnRequest.ProtoReflect.Descriptor instead.
 func (*TxnRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{36}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TxnRequest) GetTable() string {
@@ -3809,7 +4231,7 @@ type TxnResponse struct {
 
 func (x *TxnResponse) Reset() {
 	*x = TxnResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[37]
+	mi := &file_trilith_v1_kv_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3821,7 +4243,7 @@ func (x *TxnResponse) String() string {
 func (*TxnResponse) ProtoMessage() {}
 
 func (x *TxnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[37]
+	mi := &file_trilith_v1_kv_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3834,7 +4256,7 @@ func (x *TxnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResponse.ProtoReflect.Descriptor instead.
 func (*TxnResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{37}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TxnResponse) GetSucceeded() bool {
@@ -3871,7 +4293,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[38]
+	mi := &file_trilith_v1_kv_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3883,7 +4305,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[38]
+	mi := &file_trilith_v1_kv_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3896,7 +4318,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{38}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ScanRequest) GetTable() string {
@@ -3993,7 +4415,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[39]
+	mi := &file_trilith_v1_kv_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4005,7 +4427,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[39]
+	mi := &file_trilith_v1_kv_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4018,7 +4440,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{39}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ScanResponse) GetItems() []*Item {
@@ -4061,7 +4483,7 @@ type QueryRequest struct {
 
 func (x *QueryRequest) Reset() {
 	*x = QueryRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[40]
+	mi := &file_trilith_v1_kv_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4073,7 +4495,7 @@ func (x *QueryRequest) String() string {
 func (*QueryRequest) ProtoMessage() {}
 
 func (x *QueryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[40]
+	mi := &file_trilith_v1_kv_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4086,7 +4508,7 @@ func (x *QueryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryRequest.ProtoReflect.Descriptor instead.
 func (*QueryRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{40}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *QueryRequest) GetTable() string {
@@ -4254,7 +4676,7 @@ type IndexValues struct {
 
 func (x *IndexValues) Reset() {
 	*x = IndexValues{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[41]
+	mi := &file_trilith_v1_kv_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4266,7 +4688,7 @@ func (x *IndexValues) String() string {
 func (*IndexValues) ProtoMessage() {}
 
 func (x *IndexValues) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[41]
+	mi := &file_trilith_v1_kv_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4279,7 +4701,7 @@ func (x *IndexValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexValues.ProtoReflect.Descriptor instead.
 func (*IndexValues) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{41}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *IndexValues) GetValues() []string {
@@ -4299,7 +4721,7 @@ type IndexRange struct {
 
 func (x *IndexRange) Reset() {
 	*x = IndexRange{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[42]
+	mi := &file_trilith_v1_kv_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4311,7 +4733,7 @@ func (x *IndexRange) String() string {
 func (*IndexRange) ProtoMessage() {}
 
 func (x *IndexRange) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[42]
+	mi := &file_trilith_v1_kv_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4324,7 +4746,7 @@ func (x *IndexRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexRange.ProtoReflect.Descriptor instead.
 func (*IndexRange) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{42}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *IndexRange) GetFrom() string {
@@ -4353,7 +4775,7 @@ type QueryResponse struct {
 
 func (x *QueryResponse) Reset() {
 	*x = QueryResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[43]
+	mi := &file_trilith_v1_kv_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4365,7 +4787,7 @@ func (x *QueryResponse) String() string {
 func (*QueryResponse) ProtoMessage() {}
 
 func (x *QueryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[43]
+	mi := &file_trilith_v1_kv_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4378,7 +4800,7 @@ func (x *QueryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryResponse.ProtoReflect.Descriptor instead.
 func (*QueryResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{43}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *QueryResponse) GetItems() []*Item {
@@ -4424,7 +4846,7 @@ type QueryPlan struct {
 
 func (x *QueryPlan) Reset() {
 	*x = QueryPlan{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[44]
+	mi := &file_trilith_v1_kv_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4436,7 +4858,7 @@ func (x *QueryPlan) String() string {
 func (*QueryPlan) ProtoMessage() {}
 
 func (x *QueryPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[44]
+	mi := &file_trilith_v1_kv_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4449,7 +4871,7 @@ func (x *QueryPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryPlan.ProtoReflect.Descriptor instead.
 func (*QueryPlan) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{44}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *QueryPlan) GetIndex() *IndexSettings {
@@ -4515,7 +4937,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[45]
+	mi := &file_trilith_v1_kv_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4527,7 +4949,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[45]
+	mi := &file_trilith_v1_kv_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4540,7 +4962,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{45}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *WatchRequest) GetRequest() isWatchRequest_Request {
@@ -4613,7 +5035,7 @@ type BeginWatch struct {
 
 func (x *BeginWatch) Reset() {
 	*x = BeginWatch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[46]
+	mi := &file_trilith_v1_kv_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4625,7 +5047,7 @@ func (x *BeginWatch) String() string {
 func (*BeginWatch) ProtoMessage() {}
 
 func (x *BeginWatch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[46]
+	mi := &file_trilith_v1_kv_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4638,7 +5060,7 @@ func (x *BeginWatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginWatch.ProtoReflect.Descriptor instead.
 func (*BeginWatch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{46}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *BeginWatch) GetTable() string {
@@ -4700,7 +5122,7 @@ type Interest struct {
 
 func (x *Interest) Reset() {
 	*x = Interest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[47]
+	mi := &file_trilith_v1_kv_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4712,7 +5134,7 @@ func (x *Interest) String() string {
 func (*Interest) ProtoMessage() {}
 
 func (x *Interest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[47]
+	mi := &file_trilith_v1_kv_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4725,7 +5147,7 @@ func (x *Interest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Interest.ProtoReflect.Descriptor instead.
 func (*Interest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{47}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Interest) GetId() uint64 {
@@ -4815,7 +5237,7 @@ type KeyRange struct {
 
 func (x *KeyRange) Reset() {
 	*x = KeyRange{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[48]
+	mi := &file_trilith_v1_kv_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4827,7 +5249,7 @@ func (x *KeyRange) String() string {
 func (*KeyRange) ProtoMessage() {}
 
 func (x *KeyRange) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[48]
+	mi := &file_trilith_v1_kv_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4840,7 +5262,7 @@ func (x *KeyRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRange.ProtoReflect.Descriptor instead.
 func (*KeyRange) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{48}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *KeyRange) GetStart() []byte {
@@ -4869,7 +5291,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	mi := &file_trilith_v1_kv_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4881,7 +5303,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[49]
+	mi := &file_trilith_v1_kv_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4894,7 +5316,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{49}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *WatchResponse) GetEvents() []*Event {
@@ -4943,7 +5365,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
+	mi := &file_trilith_v1_kv_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4955,7 +5377,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[50]
+	mi := &file_trilith_v1_kv_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4968,7 +5390,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{50}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Event) GetKind() Event_Kind {
@@ -5050,7 +5472,7 @@ type StreamRequest struct {
 
 func (x *StreamRequest) Reset() {
 	*x = StreamRequest{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
+	mi := &file_trilith_v1_kv_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5062,7 +5484,7 @@ func (x *StreamRequest) String() string {
 func (*StreamRequest) ProtoMessage() {}
 
 func (x *StreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[51]
+	mi := &file_trilith_v1_kv_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5075,7 +5497,7 @@ func (x *StreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamRequest.ProtoReflect.Descriptor instead.
 func (*StreamRequest) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{51}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *StreamRequest) GetOperations() []*Operation {
@@ -5094,7 +5516,7 @@ type StreamResponse struct {
 
 func (x *StreamResponse) Reset() {
 	*x = StreamResponse{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
+	mi := &file_trilith_v1_kv_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5106,7 +5528,7 @@ func (x *StreamResponse) String() string {
 func (*StreamResponse) ProtoMessage() {}
 
 func (x *StreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[52]
+	mi := &file_trilith_v1_kv_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5119,7 +5541,7 @@ func (x *StreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamResponse.ProtoReflect.Descriptor instead.
 func (*StreamResponse) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{52}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *StreamResponse) GetResults() []*Result {
@@ -5140,7 +5562,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
+	mi := &file_trilith_v1_kv_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5152,7 +5574,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[53]
+	mi := &file_trilith_v1_kv_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5165,7 +5587,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{53}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Failure) GetCode() int32 {
@@ -5220,7 +5642,7 @@ type ErrorDetail struct {
 
 func (x *ErrorDetail) Reset() {
 	*x = ErrorDetail{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
+	mi := &file_trilith_v1_kv_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5232,7 +5654,7 @@ func (x *ErrorDetail) String() string {
 func (*ErrorDetail) ProtoMessage() {}
 
 func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[54]
+	mi := &file_trilith_v1_kv_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5245,7 +5667,7 @@ func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorDetail.ProtoReflect.Descriptor instead.
 func (*ErrorDetail) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{54}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ErrorDetail) GetDetail() isErrorDetail_Detail {
@@ -5559,7 +5981,7 @@ type ConditionNotMet struct {
 
 func (x *ConditionNotMet) Reset() {
 	*x = ConditionNotMet{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5571,7 +5993,7 @@ func (x *ConditionNotMet) String() string {
 func (*ConditionNotMet) ProtoMessage() {}
 
 func (x *ConditionNotMet) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[55]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5584,7 +6006,7 @@ func (x *ConditionNotMet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConditionNotMet.ProtoReflect.Descriptor instead.
 func (*ConditionNotMet) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{55}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
 }
 
 type SequenceReused struct {
@@ -5595,7 +6017,7 @@ type SequenceReused struct {
 
 func (x *SequenceReused) Reset() {
 	*x = SequenceReused{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5607,7 +6029,7 @@ func (x *SequenceReused) String() string {
 func (*SequenceReused) ProtoMessage() {}
 
 func (x *SequenceReused) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[56]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5620,7 +6042,7 @@ func (x *SequenceReused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SequenceReused.ProtoReflect.Descriptor instead.
 func (*SequenceReused) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
 }
 
 type UniqueViolation struct {
@@ -5633,7 +6055,7 @@ type UniqueViolation struct {
 
 func (x *UniqueViolation) Reset() {
 	*x = UniqueViolation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5645,7 +6067,7 @@ func (x *UniqueViolation) String() string {
 func (*UniqueViolation) ProtoMessage() {}
 
 func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[57]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5658,7 +6080,7 @@ func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UniqueViolation.ProtoReflect.Descriptor instead.
 func (*UniqueViolation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{57}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *UniqueViolation) GetIndex() string {
@@ -5686,7 +6108,7 @@ type IndexNotReady struct {
 
 func (x *IndexNotReady) Reset() {
 	*x = IndexNotReady{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5698,7 +6120,7 @@ func (x *IndexNotReady) String() string {
 func (*IndexNotReady) ProtoMessage() {}
 
 func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[58]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5711,7 +6133,7 @@ func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexNotReady.ProtoReflect.Descriptor instead.
 func (*IndexNotReady) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{58}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *IndexNotReady) GetIndex() string {
@@ -5744,7 +6166,7 @@ type UnknownIndex struct {
 
 func (x *UnknownIndex) Reset() {
 	*x = UnknownIndex{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5756,7 +6178,7 @@ func (x *UnknownIndex) String() string {
 func (*UnknownIndex) ProtoMessage() {}
 
 func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[59]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5769,7 +6191,7 @@ func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownIndex.ProtoReflect.Descriptor instead.
 func (*UnknownIndex) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{59}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *UnknownIndex) GetIndex() string {
@@ -5788,7 +6210,7 @@ type SnapshotExpired struct {
 
 func (x *SnapshotExpired) Reset() {
 	*x = SnapshotExpired{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5800,7 +6222,7 @@ func (x *SnapshotExpired) String() string {
 func (*SnapshotExpired) ProtoMessage() {}
 
 func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[60]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5813,7 +6235,7 @@ func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExpired.ProtoReflect.Descriptor instead.
 func (*SnapshotExpired) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SnapshotExpired) GetCoveredUpTo() uint32 {
@@ -5832,7 +6254,7 @@ type BadToken struct {
 
 func (x *BadToken) Reset() {
 	*x = BadToken{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5844,7 +6266,7 @@ func (x *BadToken) String() string {
 func (*BadToken) ProtoMessage() {}
 
 func (x *BadToken) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5857,7 +6279,7 @@ func (x *BadToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadToken.ProtoReflect.Descriptor instead.
 func (*BadToken) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *BadToken) GetWhy() string {
@@ -5878,7 +6300,7 @@ type Compacted struct {
 
 func (x *Compacted) Reset() {
 	*x = Compacted{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5890,7 +6312,7 @@ func (x *Compacted) String() string {
 func (*Compacted) ProtoMessage() {}
 
 func (x *Compacted) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5903,7 +6325,7 @@ func (x *Compacted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compacted.ProtoReflect.Descriptor instead.
 func (*Compacted) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Compacted) GetPartition() uint64 {
@@ -5936,7 +6358,7 @@ type Unsuitable struct {
 
 func (x *Unsuitable) Reset() {
 	*x = Unsuitable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5948,7 +6370,7 @@ func (x *Unsuitable) String() string {
 func (*Unsuitable) ProtoMessage() {}
 
 func (x *Unsuitable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5961,7 +6383,7 @@ func (x *Unsuitable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unsuitable.ProtoReflect.Descriptor instead.
 func (*Unsuitable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Unsuitable) GetWhy() Unsuitable_Why {
@@ -5982,7 +6404,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5994,7 +6416,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6007,7 +6429,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *NotLeader) GetPartition() uint64 {
@@ -6041,7 +6463,7 @@ type WrongEpoch struct {
 
 func (x *WrongEpoch) Reset() {
 	*x = WrongEpoch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6053,7 +6475,7 @@ func (x *WrongEpoch) String() string {
 func (*WrongEpoch) ProtoMessage() {}
 
 func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6066,7 +6488,7 @@ func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongEpoch.ProtoReflect.Descriptor instead.
 func (*WrongEpoch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *WrongEpoch) GetPartitions() []*PartitionEntry {
@@ -6094,7 +6516,7 @@ type OverLimit struct {
 
 func (x *OverLimit) Reset() {
 	*x = OverLimit{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6106,7 +6528,7 @@ func (x *OverLimit) String() string {
 func (*OverLimit) ProtoMessage() {}
 
 func (x *OverLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6119,7 +6541,7 @@ func (x *OverLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverLimit.ProtoReflect.Descriptor instead.
 func (*OverLimit) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *OverLimit) GetWhat() string {
@@ -6152,7 +6574,7 @@ type RetryAfter struct {
 
 func (x *RetryAfter) Reset() {
 	*x = RetryAfter{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6164,7 +6586,7 @@ func (x *RetryAfter) String() string {
 func (*RetryAfter) ProtoMessage() {}
 
 func (x *RetryAfter) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6177,7 +6599,7 @@ func (x *RetryAfter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryAfter.ProtoReflect.Descriptor instead.
 func (*RetryAfter) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RetryAfter) GetMilliseconds() uint64 {
@@ -6197,7 +6619,7 @@ type OutcomeUnknown struct {
 
 func (x *OutcomeUnknown) Reset() {
 	*x = OutcomeUnknown{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6209,7 +6631,7 @@ func (x *OutcomeUnknown) String() string {
 func (*OutcomeUnknown) ProtoMessage() {}
 
 func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6222,7 +6644,7 @@ func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeUnknown.ProtoReflect.Descriptor instead.
 func (*OutcomeUnknown) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *OutcomeUnknown) GetWhy() string {
@@ -6247,7 +6669,7 @@ type CrossSlot struct {
 
 func (x *CrossSlot) Reset() {
 	*x = CrossSlot{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
+	mi := &file_trilith_v1_kv_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6259,7 +6681,7 @@ func (x *CrossSlot) String() string {
 func (*CrossSlot) ProtoMessage() {}
 
 func (x *CrossSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
+	mi := &file_trilith_v1_kv_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6272,7 +6694,7 @@ func (x *CrossSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CrossSlot.ProtoReflect.Descriptor instead.
 func (*CrossSlot) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{75}
 }
 
 type UnknownTable struct {
@@ -6284,7 +6706,7 @@ type UnknownTable struct {
 
 func (x *UnknownTable) Reset() {
 	*x = UnknownTable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[70]
+	mi := &file_trilith_v1_kv_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6296,7 +6718,7 @@ func (x *UnknownTable) String() string {
 func (*UnknownTable) ProtoMessage() {}
 
 func (x *UnknownTable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[70]
+	mi := &file_trilith_v1_kv_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6309,7 +6731,7 @@ func (x *UnknownTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownTable.ProtoReflect.Descriptor instead.
 func (*UnknownTable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{70}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *UnknownTable) GetTable() string {
@@ -6328,7 +6750,7 @@ type BadCursor struct {
 
 func (x *BadCursor) Reset() {
 	*x = BadCursor{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[71]
+	mi := &file_trilith_v1_kv_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6340,7 +6762,7 @@ func (x *BadCursor) String() string {
 func (*BadCursor) ProtoMessage() {}
 
 func (x *BadCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[71]
+	mi := &file_trilith_v1_kv_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6353,7 +6775,7 @@ func (x *BadCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadCursor.ProtoReflect.Descriptor instead.
 func (*BadCursor) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{71}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *BadCursor) GetWhy() string {
@@ -6372,7 +6794,7 @@ type AlreadyExists struct {
 
 func (x *AlreadyExists) Reset() {
 	*x = AlreadyExists{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[72]
+	mi := &file_trilith_v1_kv_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6384,7 +6806,7 @@ func (x *AlreadyExists) String() string {
 func (*AlreadyExists) ProtoMessage() {}
 
 func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[72]
+	mi := &file_trilith_v1_kv_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6397,7 +6819,7 @@ func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlreadyExists.ProtoReflect.Descriptor instead.
 func (*AlreadyExists) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{72}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *AlreadyExists) GetWhat() string {
@@ -6417,7 +6839,7 @@ type WrongCluster struct {
 
 func (x *WrongCluster) Reset() {
 	*x = WrongCluster{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[73]
+	mi := &file_trilith_v1_kv_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6429,7 +6851,7 @@ func (x *WrongCluster) String() string {
 func (*WrongCluster) ProtoMessage() {}
 
 func (x *WrongCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[73]
+	mi := &file_trilith_v1_kv_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6442,7 +6864,7 @@ func (x *WrongCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongCluster.ProtoReflect.Descriptor instead.
 func (*WrongCluster) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{73}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *WrongCluster) GetExpected() []byte {
@@ -6470,7 +6892,7 @@ type ReplicaEntry struct {
 
 func (x *ReplicaEntry) Reset() {
 	*x = ReplicaEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[74]
+	mi := &file_trilith_v1_kv_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6482,7 +6904,7 @@ func (x *ReplicaEntry) String() string {
 func (*ReplicaEntry) ProtoMessage() {}
 
 func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[74]
+	mi := &file_trilith_v1_kv_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6495,7 +6917,7 @@ func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaEntry.ProtoReflect.Descriptor instead.
 func (*ReplicaEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{74}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ReplicaEntry) GetReplica() uint64 {
@@ -6534,7 +6956,7 @@ type PartitionEntry struct {
 
 func (x *PartitionEntry) Reset() {
 	*x = PartitionEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[75]
+	mi := &file_trilith_v1_kv_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6546,7 +6968,7 @@ func (x *PartitionEntry) String() string {
 func (*PartitionEntry) ProtoMessage() {}
 
 func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[75]
+	mi := &file_trilith_v1_kv_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6559,7 +6981,7 @@ func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionEntry.ProtoReflect.Descriptor instead.
 func (*PartitionEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{75}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *PartitionEntry) GetPartition() uint64 {
@@ -6804,7 +7226,31 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\ffirst_bucket\x18\x02 \x01(\rR\vfirstBucket\x12\x1f\n" +
 	"\vlast_bucket\x18\x03 \x01(\rR\n" +
 	"lastBucket\"\x0f\n" +
-	"\rClearResponse\"\xaf\x03\n" +
+	"\rClearResponse\"m\n" +
+	"\x0eCommandRequest\x12\x14\n" +
+	"\x05table\x18\x01 \x01(\tR\x05table\x12\x1c\n" +
+	"\targuments\x18\x02 \x03(\fR\targuments\x12'\n" +
+	"\x05retry\x18\x03 \x01(\v2\x11.trilith.v1.RetryR\x05retry\":\n" +
+	"\x0fCommandResponse\x12'\n" +
+	"\x05reply\x18\x01 \x01(\v2\x11.trilith.v1.ReplyR\x05reply\"\x83\x02\n" +
+	"\x05Reply\x12\x14\n" +
+	"\x04data\x18\x01 \x01(\fH\x00R\x04data\x12\x18\n" +
+	"\x06status\x18\x02 \x01(\tH\x00R\x06status\x12\x1a\n" +
+	"\ainteger\x18\x03 \x01(\x12H\x00R\ainteger\x12\x18\n" +
+	"\x06number\x18\x04 \x01(\x01H\x00R\x06number\x12\x1a\n" +
+	"\aboolean\x18\x05 \x01(\bH\x00R\aboolean\x12.\n" +
+	"\x05array\x18\x06 \x01(\v2\x16.trilith.v1.ReplyArrayH\x00R\x05array\x12(\n" +
+	"\x03map\x18\a \x01(\v2\x14.trilith.v1.ReplyMapH\x00R\x03map\x12\x16\n" +
+	"\x05error\x18\b \x01(\tH\x00R\x05errorB\x06\n" +
+	"\x04kind\";\n" +
+	"\n" +
+	"ReplyArray\x12-\n" +
+	"\belements\x18\x01 \x03(\v2\x11.trilith.v1.ReplyR\belements\"7\n" +
+	"\bReplyMap\x12+\n" +
+	"\x05pairs\x18\x01 \x03(\v2\x15.trilith.v1.ReplyPairR\x05pairs\"Y\n" +
+	"\tReplyPair\x12#\n" +
+	"\x03key\x18\x01 \x01(\v2\x11.trilith.v1.ReplyR\x03key\x12'\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.trilith.v1.ReplyR\x05value\"\xaf\x03\n" +
 	"\x0eExecuteRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x123\n" +
 	"\bcommands\x18\x02 \x03(\v2\x17.trilith.v1.CommandLineR\bcommands\x12\x16\n" +
@@ -7179,7 +7625,7 @@ func file_trilith_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_trilith_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
+var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
 var file_trilith_v1_kv_proto_goTypes = []any{
 	(Transactions)(0),             // 0: trilith.v1.Transactions
 	(IndexType)(0),                // 1: trilith.v1.IndexType
@@ -7216,56 +7662,62 @@ var file_trilith_v1_kv_proto_goTypes = []any{
 	(*CopyResponse)(nil),          // 32: trilith.v1.CopyResponse
 	(*ClearRequest)(nil),          // 33: trilith.v1.ClearRequest
 	(*ClearResponse)(nil),         // 34: trilith.v1.ClearResponse
-	(*ExecuteRequest)(nil),        // 35: trilith.v1.ExecuteRequest
-	(*CommandLine)(nil),           // 36: trilith.v1.CommandLine
-	(*WatchedKey)(nil),            // 37: trilith.v1.WatchedKey
-	(*ExecuteEnvironment)(nil),    // 38: trilith.v1.ExecuteEnvironment
-	(*ExecuteResponse)(nil),       // 39: trilith.v1.ExecuteResponse
-	(*Operation)(nil),             // 40: trilith.v1.Operation
-	(*Result)(nil),                // 41: trilith.v1.Result
-	(*BatchRequest)(nil),          // 42: trilith.v1.BatchRequest
-	(*BatchResponse)(nil),         // 43: trilith.v1.BatchResponse
-	(*Compare)(nil),               // 44: trilith.v1.Compare
-	(*TxnRequest)(nil),            // 45: trilith.v1.TxnRequest
-	(*TxnResponse)(nil),           // 46: trilith.v1.TxnResponse
-	(*ScanRequest)(nil),           // 47: trilith.v1.ScanRequest
-	(*ScanResponse)(nil),          // 48: trilith.v1.ScanResponse
-	(*QueryRequest)(nil),          // 49: trilith.v1.QueryRequest
-	(*IndexValues)(nil),           // 50: trilith.v1.IndexValues
-	(*IndexRange)(nil),            // 51: trilith.v1.IndexRange
-	(*QueryResponse)(nil),         // 52: trilith.v1.QueryResponse
-	(*QueryPlan)(nil),             // 53: trilith.v1.QueryPlan
-	(*WatchRequest)(nil),          // 54: trilith.v1.WatchRequest
-	(*BeginWatch)(nil),            // 55: trilith.v1.BeginWatch
-	(*Interest)(nil),              // 56: trilith.v1.Interest
-	(*KeyRange)(nil),              // 57: trilith.v1.KeyRange
-	(*WatchResponse)(nil),         // 58: trilith.v1.WatchResponse
-	(*Event)(nil),                 // 59: trilith.v1.Event
-	(*StreamRequest)(nil),         // 60: trilith.v1.StreamRequest
-	(*StreamResponse)(nil),        // 61: trilith.v1.StreamResponse
-	(*Failure)(nil),               // 62: trilith.v1.Failure
-	(*ErrorDetail)(nil),           // 63: trilith.v1.ErrorDetail
-	(*ConditionNotMet)(nil),       // 64: trilith.v1.ConditionNotMet
-	(*SequenceReused)(nil),        // 65: trilith.v1.SequenceReused
-	(*UniqueViolation)(nil),       // 66: trilith.v1.UniqueViolation
-	(*IndexNotReady)(nil),         // 67: trilith.v1.IndexNotReady
-	(*UnknownIndex)(nil),          // 68: trilith.v1.UnknownIndex
-	(*SnapshotExpired)(nil),       // 69: trilith.v1.SnapshotExpired
-	(*BadToken)(nil),              // 70: trilith.v1.BadToken
-	(*Compacted)(nil),             // 71: trilith.v1.Compacted
-	(*Unsuitable)(nil),            // 72: trilith.v1.Unsuitable
-	(*NotLeader)(nil),             // 73: trilith.v1.NotLeader
-	(*WrongEpoch)(nil),            // 74: trilith.v1.WrongEpoch
-	(*OverLimit)(nil),             // 75: trilith.v1.OverLimit
-	(*RetryAfter)(nil),            // 76: trilith.v1.RetryAfter
-	(*OutcomeUnknown)(nil),        // 77: trilith.v1.OutcomeUnknown
-	(*CrossSlot)(nil),             // 78: trilith.v1.CrossSlot
-	(*UnknownTable)(nil),          // 79: trilith.v1.UnknownTable
-	(*BadCursor)(nil),             // 80: trilith.v1.BadCursor
-	(*AlreadyExists)(nil),         // 81: trilith.v1.AlreadyExists
-	(*WrongCluster)(nil),          // 82: trilith.v1.WrongCluster
-	(*ReplicaEntry)(nil),          // 83: trilith.v1.ReplicaEntry
-	(*PartitionEntry)(nil),        // 84: trilith.v1.PartitionEntry
+	(*CommandRequest)(nil),        // 35: trilith.v1.CommandRequest
+	(*CommandResponse)(nil),       // 36: trilith.v1.CommandResponse
+	(*Reply)(nil),                 // 37: trilith.v1.Reply
+	(*ReplyArray)(nil),            // 38: trilith.v1.ReplyArray
+	(*ReplyMap)(nil),              // 39: trilith.v1.ReplyMap
+	(*ReplyPair)(nil),             // 40: trilith.v1.ReplyPair
+	(*ExecuteRequest)(nil),        // 41: trilith.v1.ExecuteRequest
+	(*CommandLine)(nil),           // 42: trilith.v1.CommandLine
+	(*WatchedKey)(nil),            // 43: trilith.v1.WatchedKey
+	(*ExecuteEnvironment)(nil),    // 44: trilith.v1.ExecuteEnvironment
+	(*ExecuteResponse)(nil),       // 45: trilith.v1.ExecuteResponse
+	(*Operation)(nil),             // 46: trilith.v1.Operation
+	(*Result)(nil),                // 47: trilith.v1.Result
+	(*BatchRequest)(nil),          // 48: trilith.v1.BatchRequest
+	(*BatchResponse)(nil),         // 49: trilith.v1.BatchResponse
+	(*Compare)(nil),               // 50: trilith.v1.Compare
+	(*TxnRequest)(nil),            // 51: trilith.v1.TxnRequest
+	(*TxnResponse)(nil),           // 52: trilith.v1.TxnResponse
+	(*ScanRequest)(nil),           // 53: trilith.v1.ScanRequest
+	(*ScanResponse)(nil),          // 54: trilith.v1.ScanResponse
+	(*QueryRequest)(nil),          // 55: trilith.v1.QueryRequest
+	(*IndexValues)(nil),           // 56: trilith.v1.IndexValues
+	(*IndexRange)(nil),            // 57: trilith.v1.IndexRange
+	(*QueryResponse)(nil),         // 58: trilith.v1.QueryResponse
+	(*QueryPlan)(nil),             // 59: trilith.v1.QueryPlan
+	(*WatchRequest)(nil),          // 60: trilith.v1.WatchRequest
+	(*BeginWatch)(nil),            // 61: trilith.v1.BeginWatch
+	(*Interest)(nil),              // 62: trilith.v1.Interest
+	(*KeyRange)(nil),              // 63: trilith.v1.KeyRange
+	(*WatchResponse)(nil),         // 64: trilith.v1.WatchResponse
+	(*Event)(nil),                 // 65: trilith.v1.Event
+	(*StreamRequest)(nil),         // 66: trilith.v1.StreamRequest
+	(*StreamResponse)(nil),        // 67: trilith.v1.StreamResponse
+	(*Failure)(nil),               // 68: trilith.v1.Failure
+	(*ErrorDetail)(nil),           // 69: trilith.v1.ErrorDetail
+	(*ConditionNotMet)(nil),       // 70: trilith.v1.ConditionNotMet
+	(*SequenceReused)(nil),        // 71: trilith.v1.SequenceReused
+	(*UniqueViolation)(nil),       // 72: trilith.v1.UniqueViolation
+	(*IndexNotReady)(nil),         // 73: trilith.v1.IndexNotReady
+	(*UnknownIndex)(nil),          // 74: trilith.v1.UnknownIndex
+	(*SnapshotExpired)(nil),       // 75: trilith.v1.SnapshotExpired
+	(*BadToken)(nil),              // 76: trilith.v1.BadToken
+	(*Compacted)(nil),             // 77: trilith.v1.Compacted
+	(*Unsuitable)(nil),            // 78: trilith.v1.Unsuitable
+	(*NotLeader)(nil),             // 79: trilith.v1.NotLeader
+	(*WrongEpoch)(nil),            // 80: trilith.v1.WrongEpoch
+	(*OverLimit)(nil),             // 81: trilith.v1.OverLimit
+	(*RetryAfter)(nil),            // 82: trilith.v1.RetryAfter
+	(*OutcomeUnknown)(nil),        // 83: trilith.v1.OutcomeUnknown
+	(*CrossSlot)(nil),             // 84: trilith.v1.CrossSlot
+	(*UnknownTable)(nil),          // 85: trilith.v1.UnknownTable
+	(*BadCursor)(nil),             // 86: trilith.v1.BadCursor
+	(*AlreadyExists)(nil),         // 87: trilith.v1.AlreadyExists
+	(*WrongCluster)(nil),          // 88: trilith.v1.WrongCluster
+	(*ReplicaEntry)(nil),          // 89: trilith.v1.ReplicaEntry
+	(*PartitionEntry)(nil),        // 90: trilith.v1.PartitionEntry
 }
 var file_trilith_v1_kv_proto_depIdxs = []int32{
 	13,  // 0: trilith.v1.TableSettings.history:type_name -> trilith.v1.HistorySettings
@@ -7296,86 +7748,94 @@ var file_trilith_v1_kv_proto_depIdxs = []int32{
 	6,   // 25: trilith.v1.Renew.only:type_name -> trilith.v1.Renew.Only
 	14,  // 26: trilith.v1.ModifyResponse.before:type_name -> trilith.v1.Item
 	17,  // 27: trilith.v1.CopyRequest.retry:type_name -> trilith.v1.Retry
-	36,  // 28: trilith.v1.ExecuteRequest.commands:type_name -> trilith.v1.CommandLine
-	37,  // 29: trilith.v1.ExecuteRequest.watched:type_name -> trilith.v1.WatchedKey
-	17,  // 30: trilith.v1.ExecuteRequest.retry:type_name -> trilith.v1.Retry
-	38,  // 31: trilith.v1.ExecuteRequest.environment:type_name -> trilith.v1.ExecuteEnvironment
-	36,  // 32: trilith.v1.ExecuteResponse.blocked:type_name -> trilith.v1.CommandLine
-	37,  // 33: trilith.v1.ExecuteResponse.watched:type_name -> trilith.v1.WatchedKey
-	15,  // 34: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
-	19,  // 35: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
-	21,  // 36: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
-	23,  // 37: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
-	42,  // 38: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
-	45,  // 39: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
-	26,  // 40: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
-	31,  // 41: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
-	33,  // 42: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
-	35,  // 43: trilith.v1.Operation.execute:type_name -> trilith.v1.ExecuteRequest
-	16,  // 44: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
-	20,  // 45: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
-	22,  // 46: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
-	24,  // 47: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
-	43,  // 48: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
-	46,  // 49: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
-	62,  // 50: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
-	30,  // 51: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
-	32,  // 52: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
-	34,  // 53: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
-	39,  // 54: trilith.v1.Result.execute:type_name -> trilith.v1.ExecuteResponse
-	40,  // 55: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
-	17,  // 56: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
-	41,  // 57: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
-	44,  // 58: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
-	40,  // 59: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
-	40,  // 60: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
-	17,  // 61: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
-	41,  // 62: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
-	14,  // 63: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
-	50,  // 64: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
-	51,  // 65: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
-	14,  // 66: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
-	53,  // 67: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
-	12,  // 68: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
-	55,  // 69: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
-	56,  // 70: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
-	56,  // 71: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
-	57,  // 72: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
-	59,  // 73: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
-	7,   // 74: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
-	14,  // 75: trilith.v1.Event.item:type_name -> trilith.v1.Item
-	14,  // 76: trilith.v1.Event.before:type_name -> trilith.v1.Item
-	40,  // 77: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
-	41,  // 78: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
-	63,  // 79: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
-	73,  // 80: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
-	74,  // 81: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
-	75,  // 82: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
-	76,  // 83: trilith.v1.ErrorDetail.retry_after:type_name -> trilith.v1.RetryAfter
-	77,  // 84: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
-	78,  // 85: trilith.v1.ErrorDetail.cross_slot:type_name -> trilith.v1.CrossSlot
-	79,  // 86: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
-	80,  // 87: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
-	81,  // 88: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
-	82,  // 89: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
-	72,  // 90: trilith.v1.ErrorDetail.unsuitable:type_name -> trilith.v1.Unsuitable
-	71,  // 91: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
-	70,  // 92: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
-	66,  // 93: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
-	67,  // 94: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
-	68,  // 95: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
-	69,  // 96: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
-	65,  // 97: trilith.v1.ErrorDetail.sequence_reused:type_name -> trilith.v1.SequenceReused
-	64,  // 98: trilith.v1.ErrorDetail.condition_not_met:type_name -> trilith.v1.ConditionNotMet
-	8,   // 99: trilith.v1.Unsuitable.why:type_name -> trilith.v1.Unsuitable.Why
-	84,  // 100: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
-	3,   // 101: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
-	83,  // 102: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
-	103, // [103:103] is the sub-list for method output_type
-	103, // [103:103] is the sub-list for method input_type
-	103, // [103:103] is the sub-list for extension type_name
-	103, // [103:103] is the sub-list for extension extendee
-	0,   // [0:103] is the sub-list for field type_name
+	17,  // 28: trilith.v1.CommandRequest.retry:type_name -> trilith.v1.Retry
+	37,  // 29: trilith.v1.CommandResponse.reply:type_name -> trilith.v1.Reply
+	38,  // 30: trilith.v1.Reply.array:type_name -> trilith.v1.ReplyArray
+	39,  // 31: trilith.v1.Reply.map:type_name -> trilith.v1.ReplyMap
+	37,  // 32: trilith.v1.ReplyArray.elements:type_name -> trilith.v1.Reply
+	40,  // 33: trilith.v1.ReplyMap.pairs:type_name -> trilith.v1.ReplyPair
+	37,  // 34: trilith.v1.ReplyPair.key:type_name -> trilith.v1.Reply
+	37,  // 35: trilith.v1.ReplyPair.value:type_name -> trilith.v1.Reply
+	42,  // 36: trilith.v1.ExecuteRequest.commands:type_name -> trilith.v1.CommandLine
+	43,  // 37: trilith.v1.ExecuteRequest.watched:type_name -> trilith.v1.WatchedKey
+	17,  // 38: trilith.v1.ExecuteRequest.retry:type_name -> trilith.v1.Retry
+	44,  // 39: trilith.v1.ExecuteRequest.environment:type_name -> trilith.v1.ExecuteEnvironment
+	42,  // 40: trilith.v1.ExecuteResponse.blocked:type_name -> trilith.v1.CommandLine
+	43,  // 41: trilith.v1.ExecuteResponse.watched:type_name -> trilith.v1.WatchedKey
+	15,  // 42: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
+	19,  // 43: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
+	21,  // 44: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
+	23,  // 45: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
+	48,  // 46: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
+	51,  // 47: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
+	26,  // 48: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
+	31,  // 49: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
+	33,  // 50: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
+	41,  // 51: trilith.v1.Operation.execute:type_name -> trilith.v1.ExecuteRequest
+	16,  // 52: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
+	20,  // 53: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
+	22,  // 54: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
+	24,  // 55: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
+	49,  // 56: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
+	52,  // 57: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
+	68,  // 58: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
+	30,  // 59: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
+	32,  // 60: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
+	34,  // 61: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
+	45,  // 62: trilith.v1.Result.execute:type_name -> trilith.v1.ExecuteResponse
+	46,  // 63: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
+	17,  // 64: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
+	47,  // 65: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
+	50,  // 66: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
+	46,  // 67: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
+	46,  // 68: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
+	17,  // 69: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
+	47,  // 70: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
+	14,  // 71: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
+	56,  // 72: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
+	57,  // 73: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
+	14,  // 74: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
+	59,  // 75: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
+	12,  // 76: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
+	61,  // 77: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
+	62,  // 78: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
+	62,  // 79: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
+	63,  // 80: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
+	65,  // 81: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
+	7,   // 82: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
+	14,  // 83: trilith.v1.Event.item:type_name -> trilith.v1.Item
+	14,  // 84: trilith.v1.Event.before:type_name -> trilith.v1.Item
+	46,  // 85: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
+	47,  // 86: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
+	69,  // 87: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
+	79,  // 88: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
+	80,  // 89: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
+	81,  // 90: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
+	82,  // 91: trilith.v1.ErrorDetail.retry_after:type_name -> trilith.v1.RetryAfter
+	83,  // 92: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
+	84,  // 93: trilith.v1.ErrorDetail.cross_slot:type_name -> trilith.v1.CrossSlot
+	85,  // 94: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
+	86,  // 95: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
+	87,  // 96: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
+	88,  // 97: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
+	78,  // 98: trilith.v1.ErrorDetail.unsuitable:type_name -> trilith.v1.Unsuitable
+	77,  // 99: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
+	76,  // 100: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
+	72,  // 101: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
+	73,  // 102: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
+	74,  // 103: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
+	75,  // 104: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
+	71,  // 105: trilith.v1.ErrorDetail.sequence_reused:type_name -> trilith.v1.SequenceReused
+	70,  // 106: trilith.v1.ErrorDetail.condition_not_met:type_name -> trilith.v1.ConditionNotMet
+	8,   // 107: trilith.v1.Unsuitable.why:type_name -> trilith.v1.Unsuitable.Why
+	90,  // 108: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
+	3,   // 109: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
+	89,  // 110: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
+	111, // [111:111] is the sub-list for method output_type
+	111, // [111:111] is the sub-list for method input_type
+	111, // [111:111] is the sub-list for extension type_name
+	111, // [111:111] is the sub-list for extension extendee
+	0,   // [0:111] is the sub-list for field type_name
 }
 
 func init() { file_trilith_v1_kv_proto_init() }
@@ -7407,7 +7867,17 @@ func file_trilith_v1_kv_proto_init() {
 		(*ModifyRequest_MergePatch)(nil),
 		(*ModifyRequest_JsonPatch)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[31].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[28].OneofWrappers = []any{
+		(*Reply_Data)(nil),
+		(*Reply_Status)(nil),
+		(*Reply_Integer)(nil),
+		(*Reply_Number)(nil),
+		(*Reply_Boolean)(nil),
+		(*Reply_Array)(nil),
+		(*Reply_Map)(nil),
+		(*Reply_Error)(nil),
+	}
+	file_trilith_v1_kv_proto_msgTypes[37].OneofWrappers = []any{
 		(*Operation_Get)(nil),
 		(*Operation_Put)(nil),
 		(*Operation_Delete)(nil),
@@ -7419,7 +7889,7 @@ func file_trilith_v1_kv_proto_init() {
 		(*Operation_Clear)(nil),
 		(*Operation_Execute)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[32].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[38].OneofWrappers = []any{
 		(*Result_Get)(nil),
 		(*Result_Put)(nil),
 		(*Result_Delete)(nil),
@@ -7432,32 +7902,32 @@ func file_trilith_v1_kv_proto_init() {
 		(*Result_Clear)(nil),
 		(*Result_Execute)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[35].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[41].OneofWrappers = []any{
 		(*Compare_Absent)(nil),
 		(*Compare_Exists)(nil),
 		(*Compare_VersionEquals)(nil),
 		(*Compare_VersionBelow)(nil),
 		(*Compare_ValueEquals)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[40].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[46].OneofWrappers = []any{
 		(*QueryRequest_Equals)(nil),
 		(*QueryRequest_In)(nil),
 		(*QueryRequest_Prefix)(nil),
 		(*QueryRequest_Range)(nil),
 		(*QueryRequest_Missing)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[42].OneofWrappers = []any{}
-	file_trilith_v1_kv_proto_msgTypes[45].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[48].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[51].OneofWrappers = []any{
 		(*WatchRequest_Begin)(nil),
 		(*WatchRequest_Add)(nil),
 		(*WatchRequest_Remove)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[47].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[53].OneofWrappers = []any{
 		(*Interest_Key)(nil),
 		(*Interest_Prefix)(nil),
 		(*Interest_Range)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[54].OneofWrappers = []any{
+	file_trilith_v1_kv_proto_msgTypes[60].OneofWrappers = []any{
 		(*ErrorDetail_NotLeader)(nil),
 		(*ErrorDetail_WrongEpoch)(nil),
 		(*ErrorDetail_OverLimit)(nil),
@@ -7478,14 +7948,14 @@ func file_trilith_v1_kv_proto_init() {
 		(*ErrorDetail_SequenceReused)(nil),
 		(*ErrorDetail_ConditionNotMet)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[60].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[66].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trilith_v1_kv_proto_rawDesc), len(file_trilith_v1_kv_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   76,
+			NumMessages:   82,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

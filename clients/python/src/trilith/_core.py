@@ -101,7 +101,7 @@ def _method(name: str, service: str = "KV", is_stream: bool = False) -> Method:
 
 
 _METHODS = {name.lower(): _method(name) for name in ("Get", "Put", "Delete", "Exists", "Modify")}
-BATCH, TXN = _method("Batch"), _method("Txn")
+BATCH, TXN, COMMAND = _method("Batch"), _method("Txn"), _method("Command")
 SCAN, QUERY, WATCH = (_method(name, is_stream=True) for name in ("Scan", "Query", "Watch"))
 # It is a stream, but without `watch` it has one response.
 _MAP = _method("Map", "Admin")

@@ -8,6 +8,7 @@ import grpc
 import grpc.aio
 
 from . import _lists, _streams
+from ._command import Argument, command
 from ._connections import Connection, Connections
 from ._core import Read, Send, Sleep, Step, Steps
 from ._lists import BatchResult, Conditions, Operations, TxnResult
@@ -142,6 +143,10 @@ class Table:
     async def txn(self, when: Conditions, then: Operations = (), otherwise: Operations = ()) -> TxnResult:
         """Runs `then` if all conditions hold, else `otherwise`, atomically."""
         return await self._io.run(_lists.txn(self._io.core, self.name, when, then, otherwise, self._deadline))
+
+    async def command(self, name: Data, *arguments: Argument) -> Any:
+        """Runs a Redis command on keys, or a script, atomically. Like every write it is applied once."""
+        return await self._io.run(command(self._io.core, self.name, name, arguments, self._deadline))
 
     def scan(
         self,

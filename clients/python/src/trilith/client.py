@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import grpc
 
 from . import _lists, _streams
+from ._command import Argument, command
 from ._connections import Connections
 from ._core import Read, Send, Sleep, Step, Steps
 from ._lists import BatchResult, Conditions, Operations, TxnResult
@@ -147,6 +148,15 @@ class Table:
         condition does not hold, nothing is applied, and the error names the `operation`.
         """
         return self._io.run(_lists.txn(self._io.core, self.name, when, then, otherwise, self._deadline))
+
+    def command(self, name: Data, *arguments: Argument) -> Any:
+        """Runs a Redis command on keys, or a script, atomically. Like every write it is applied once.
+
+        The reply is `None`, `bytes`, a `str` such as `"OK"`, `int`, `float`, `bool`, `list` or `dict`. An
+        error of the command raises `CommandError`. Scripts can also return one as an element, and a map
+        whose keys are not strings, which becomes a list of pairs.
+        """
+        return self._io.run(command(self._io.core, self.name, name, arguments, self._deadline))
 
     def scan(
         self,

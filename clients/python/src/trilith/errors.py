@@ -62,6 +62,15 @@ class ConditionNotMet(Error):
     """The condition of an operation in a transaction does not hold. Nothing was done."""
 
 
+class CommandError(Error):
+    """A Redis command has replied with an error. A script keeps the writes before its error."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message)
+        # The first word of the message, such as `WRONGTYPE`.
+        self.code = message.partition(" ")[0]
+
+
 class FailedPrecondition(Error):
     """The cluster's state does not allow the operation."""
 

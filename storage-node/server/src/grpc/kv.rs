@@ -14,8 +14,9 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::Message;
 use proto::v1::{
-    BatchRequest, CopyRequest, DeleteRequest, ExistsRequest, GetRequest, ModifyRequest, PutRequest,
-    QueryRequest, QueryResponse, Result as OperationResult, ScanRequest, ScanResponse, TxnRequest,
+    BatchRequest, CommandRequest, CommandResponse, CopyRequest, DeleteRequest, ExistsRequest, GetRequest,
+    ModifyRequest, PutRequest, QueryRequest, QueryResponse, Result as OperationResult, ScanRequest,
+    ScanResponse, TxnRequest,
 };
 use proto::{OperationKind, TypedOperation, failure};
 use storage_node::observability::traces::Trace;
@@ -27,9 +28,9 @@ use tonic::metadata::MetadataMap;
 
 use super::pipeline::{Counted, Pipeline, value_count};
 use super::requests::{Requests, decode};
-use super::{PREFIX_BYTES, no_memory, status};
-use crate::Operations;
+use super::{MAX_MESSAGE_BYTES, PREFIX_BYTES, no_memory, status};
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
+use crate::{Operations, redis_commands};
 
 /// The memory of a response message in the HTTP/2 library, without its bytes.
 const FRAME_BYTES: usize = 512;
@@ -58,6 +59,7 @@ impl KvCall {
             "Copy" => self.run::<CopyRequest>(requests, |_| true).boxed(),
             "Txn" => self.run::<TxnRequest>(requests, |_| true).boxed(),
             "Batch" => self.run(requests, has_write).boxed(),
+            "Command" => self.command(requests).boxed(),
             "Scan" => self.pages::<ScanRequest, ScanResponse>(requests).boxed(),
             "Query" => self.pages::<QueryRequest, QueryResponse>(requests).boxed(),
             "Stream" => ready(self.stream(requests)).boxed(),
@@ -87,6 +89,21 @@ impl KvCall {
         self.memory.grow(more).map_err(|_| status(dropped()))?;
         let message = self.memory.attach_to(request_memory.attach_to(encode(&response)));
         Ok(respond(stream::iter([Ok(message)])))
+    }
+
+    async fn command(self, requests: Requests) -> CallResult {
+        let (request, _request_memory) = requests.single::<CommandRequest>().await?;
+        let (context, mut reply_memory) = (self.context(), self.memory.connection().empty_reservation());
+        let reply =
+            redis_commands::run(&self.operations, &context, request, |bytes| reply_memory.grow(bytes));
+        let message = encode(&CommandResponse { reply: Some(reply.await.map_err(status)?.into()) });
+        // The library of the client would reject it with a status that means that nothing was done.
+        if message.len() > MAX_MESSAGE_BYTES {
+            return Err(status(failure::outcome_unknown("the reply is too large for a message")));
+        }
+        // The message takes the place of the request and the reply.
+        let message = self.memory.connection().reserve_anyway(message.len()).attach_to(message);
+        Ok(respond(stream::iter([Ok(self.memory.attach_to(message))])))
     }
 
     /// Streams all pages of a scan or a query.

@@ -41,6 +41,7 @@ pub mod api_docs;
 pub mod batch;
 pub mod body;
 pub mod cluster;
+mod command;
 pub mod conditions;
 pub mod idempotency;
 pub mod indexes;

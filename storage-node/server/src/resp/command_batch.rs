@@ -26,6 +26,7 @@ use super::parse::Request;
 use super::reply_writer::{ReplyWriter, SendError};
 use crate::Operations;
 use crate::connections::ALLOWANCE_BYTES;
+use crate::redis_commands::size_of_words;
 
 /// Timeout of an operation. Redis clients do not send one.
 pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -255,11 +256,6 @@ impl PendingReply {
             Self::Known(_) => 0,
         }
     }
-}
-
-/// The size of a command in a request.
-pub fn size_of_words(words: &[Bytes]) -> usize {
-    words.iter().map(|word| word.len() + 5).sum()
 }
 
 /// The reply of a split command. If some parts were or may have been applied, the error says that, and not why the

@@ -88,14 +88,7 @@ async fn metrics(server: &RespServer, section: &str, count_timeout: Duration) ->
             ("connection_memory_rejections", connections.rejected_reservations().to_string()),
         ],
         "memory" => {
-            let resident = process::resident_bytes().unwrap_or(0);
-            vec![
-                ("used_memory", resident.to_string()),
-                ("used_memory_rss", resident.to_string()),
-                ("maxmemory", "0".to_owned()),
-                ("maxmemory_policy", "noeviction".to_owned()),
-                ("mem_fragmentation_ratio", "1.00".to_owned()),
-            ]
+            memory(process::resident_bytes().unwrap_or(0), process::peak_resident_bytes().unwrap_or(0))
         }
         "persistence" => vec![
             ("loading", "0".to_owned()),
@@ -120,11 +113,39 @@ async fn metrics(server: &RespServer, section: &str, count_timeout: Duration) ->
     }
 }
 
+fn memory(resident_bytes: u64, peak_bytes: u64) -> Vec<(&'static str, String)> {
+    let hundredths = |number: u64| format!("{}.{:02}", number / 100, number % 100);
+    let mebibytes = |bytes: u64| format!("{}M", hundredths((bytes * 100) >> 20));
+    vec![
+        ("used_memory", resident_bytes.to_string()),
+        ("used_memory_human", mebibytes(resident_bytes)),
+        ("used_memory_rss", resident_bytes.to_string()),
+        ("used_memory_peak", peak_bytes.to_string()),
+        ("used_memory_peak_human", mebibytes(peak_bytes)),
+        ("used_memory_peak_perc", format!("{}%", hundredths(resident_bytes * 10_000 / peak_bytes.max(1)))),
+        ("maxmemory", "0".to_owned()),
+        ("maxmemory_policy", "noeviction".to_owned()),
+        ("mem_fragmentation_ratio", "1.00".to_owned()),
+    ]
+}
+
 async fn keyspace(server: &RespServer, count_timeout: Duration) -> Vec<(&'static str, String)> {
     let Ok(member) = server.operations.member() else { return Vec::new() };
     let context = server.operations.context(count_timeout);
     match member.router.count(&context, DEFAULT_TABLE, server.redirects()).await {
         Ok(count) if count > 0 => vec![("db0", format!("keys={count},expires=0,avg_ttl=0"))],
         _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_has_the_notation_of_redis() {
+        let fields = memory(3 << 19, 6 << 20);
+        assert!(fields.contains(&("used_memory_human", "1.50M".to_owned())));
+        assert!(fields.contains(&("used_memory_peak_perc", "25.00%".to_owned())));
     }
 }

@@ -74,6 +74,19 @@ async fn scan_page(
     let member = server.operations.member()?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let buckets = member.router.table_or_refresh(&context, table, &[], Right::Read).await?.buckets.get();
+    // As in Redis, the first call returns all keys of a small table. Some applications rely on that.
+    if first == 0 && from == FromKey::First && !server.redirects() {
+        let request = ScanRequest {
+            table: table.to_owned(),
+            keys_only: true,
+            limit: count + 1,
+            ..ScanRequest::default()
+        };
+        let page = server.operations.scan(&context, &request).await?;
+        if page.cursor.is_empty() && page.items.len() as u64 <= count {
+            return Ok((0, page.items));
+        }
+    }
     let mut keys = Vec::new();
     let mut scanned = 0;
     for bucket in first..buckets {

@@ -125,10 +125,19 @@ pub(super) fn register(registry: &Registry) {
 
 /// The resident memory of the process. Only available on Linux.
 pub fn resident_bytes() -> Option<u64> {
+    status_bytes("VmRSS:")
+}
+
+/// The largest resident memory that the process has had. Only available on Linux.
+pub fn peak_resident_bytes() -> Option<u64> {
+    status_bytes("VmHWM:")
+}
+
+fn status_bytes(label: &str) -> Option<u64> {
     // The line reads `VmRSS:     12345 kB`, where kB means 1024 bytes.
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kib: u64 = resident.split_whitespace().next()?.parse().ok()?;
+    let size = status.lines().find_map(|line| line.strip_prefix(label))?;
+    let kib: u64 = size.split_whitespace().next()?.parse().ok()?;
     Some(kib * 1024)
 }
 

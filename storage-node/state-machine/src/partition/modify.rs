@@ -314,7 +314,7 @@ pub(super) fn unsuitable(why: Why) -> Failure {
         Why::Overflow => "the sum does not fit into a 64-bit integer",
         Why::NotFinite => "the sum is not finite",
         Why::TooLong => "the new value would exceed the size limit",
-        Why::WrongType => "the key holds a collection: use the Redis protocol for its elements",
+        Why::WrongType => "the key holds a collection: use Redis commands for its elements",
         _ => "the value has the wrong type for this operation",
     };
     let detail = Detail::Unsuitable(Unsuitable { why: why.into() });

@@ -237,12 +237,13 @@ impl Evaluation<'_> {
             self.rejection.get_or_insert(refused);
             return Ok(());
         }
-        let [old_count, new_count] =
-            [&found, &item].map(|item| item.as_ref().map_or(0, StoredItem::page_count));
-        let owner = PagesOf { table: self.descriptor.table, bucket, key: &key };
-        owner.truncate(old_count, new_count, self.overlay.pages());
-        pages.iter().for_each(|page| owner.change(page.clone(), self.overlay.pages()));
+        let new_count = item.as_ref().map_or(0, StoredItem::page_count);
         self.progress.has_pages |= new_count > 0;
+        if self.progress.has_pages {
+            let owner = PagesOf { table: self.descriptor.table, bucket, key: &key };
+            owner.truncate(found.as_ref().map_or(0, StoredItem::page_count), new_count, self.overlay.pages());
+            pages.iter().for_each(|page| owner.change(page.clone(), self.overlay.pages()));
+        }
         if self.history.is_on() {
             // Only a continuous backup needs the pages.
             let pages = if self.history.records_renewals() { pages } else { Vec::new() };

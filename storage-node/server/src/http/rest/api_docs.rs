@@ -33,6 +33,8 @@ pub struct ProblemView {
     /// For an atomic batch: the result of each operation.
     #[schema(no_recursion)]
     pub results: Option<Vec<super::batch::BatchResult>>,
+    /// For `command-failed`: the first word of the error, such as `WRONGTYPE`.
+    pub code: Option<String>,
     /// For an exceeded limit: the limit.
     pub limit: Option<u64>,
     /// For an exceeded limit: the value in the request.
@@ -235,6 +237,12 @@ problems!(
         Kind::NotUnique,
         Kind::OutcomeUnknown
     ]
+);
+problems!(
+    CommandProblems,
+    COMMON_PROBLEMS,
+    BODY_PROBLEMS,
+    &[Kind::CrossSlot, Kind::CommandFailed, Kind::IdempotencyKeyReused, Kind::OutcomeUnknown]
 );
 problems!(
     /// Problems of reading the state of tables or of the cluster.

@@ -12,7 +12,7 @@ use utoipa::openapi::{ObjectBuilder, OpenApi, Required, ResponsesBuilder, Type};
 use utoipa_axum::router::OpenApiRouter;
 
 use super::api_docs::ProblemView;
-use super::{Api, batch, cluster, indexes, keys, range, sessions, stats, tables, watch};
+use super::{Api, batch, cluster, command, indexes, keys, range, sessions, stats, tables, watch};
 
 const PAGE: &str = include_str!("openapi/page.html");
 const SCRIPT: &str = include_str!("openapi/page.js");
@@ -45,6 +45,7 @@ pub fn routes() -> OpenApiRouter<Api> {
         OpenApiRouter::new()
             .merge(keys::routes())
             .merge(batch::routes())
+            .merge(command::routes())
             .merge(range::routes())
             .merge(watch::routes())
             .merge(stats::routes())
@@ -91,8 +92,9 @@ pub fn pages(document: OpenApi) -> Router {
 /// Adds what the macros do not generate: the table in the path, and HEAD for each GET of a key.
 fn add_derived_operations(mut document: OpenApi) -> OpenApi {
     for (path, item) in &mut document.paths.paths {
-        let in_table =
-            path.starts_with("/api/v1/tables/{table}/kv") || path == "/api/v1/tables/{table}/watch";
+        let in_table = path
+            .strip_prefix("/api/v1/tables/{table}")
+            .is_some_and(|rest| rest.starts_with("/kv") || matches!(rest, "/watch" | "/command"));
         let of_key = path.ends_with("/kv") || path.ends_with("/kv/{key}");
         if of_key {
             item.head = item.get.as_ref().map(without_body);
@@ -173,7 +175,7 @@ mod tests {
         let document = document();
         assert_eq!(document["openapi"], "3.1.0");
         let paths: BTreeSet<_> = document["paths"].as_object().unwrap().keys().cloned().collect();
-        for path in ["/kv", "/kv/{key}", "/kv/batch", "/kv/range", "/kv/stats"] {
+        for path in ["/kv", "/kv/{key}", "/kv/batch", "/kv/range", "/kv/stats", "/command"] {
             assert!(paths.contains(&format!("/api/v1{path}")), "{path} is not in {paths:?}");
             assert!(paths.contains(&format!("/api/v1/tables/{{table}}{path}")), "{path} is not in {paths:?}");
         }

@@ -10,16 +10,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use storage_node::router::read_snapshots;
 use utoipa::ToSchema;
-use views::{key_members, seconds};
+use views::{is_binary, key_members, seconds};
 
 use super::problem::{Kind, Problem};
 use super::url::Query;
 
 /// The maximum time to live, 100 years. A larger number is probably in the wrong unit.
 const MAX_TTL_SECONDS: f64 = 3_153_600_000.0;
-
-/// A text up to this length is sent as a string, whatever characters it has.
-const MAX_ESCAPED_BYTES: usize = 1 << 10;
 
 /// The encoding of a JSON string that is not stored as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -68,7 +65,7 @@ pub struct ItemView {
     pub ttl: Option<f64>,
 }
 
-/// A collection. Its elements are read through the Redis protocol.
+/// A collection. Its elements are read with commands.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Collection)]
 pub struct CollectionView {
@@ -125,13 +122,6 @@ fn value_members(item: &Item) -> (Option<Box<RawValue>>, Option<Encoding>) {
             (RawValue::from_string(json).ok(), Some(Encoding::Base64))
         }
     }
-}
-
-/// Whether a long text is sent in base64 because of its control characters. In a JSON string, each of
-/// them takes six bytes.
-fn is_binary(text: &str) -> bool {
-    let controls = text.bytes().filter(|byte| *byte < b' ' && !byte.is_ascii_whitespace());
-    text.len() > MAX_ESCAPED_BYTES && controls.count() > text.len() / 8
 }
 
 /// Converts a value from a request to its stored form.

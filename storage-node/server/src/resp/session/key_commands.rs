@@ -4,25 +4,20 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use commands::reply::Reply;
-use commands::spec::{Access, Keys};
 use commands::{Command, Spec};
 use placement::Slot;
 use proto::failure;
-use proto::v1::{CommandLine, ExecuteRequest, Failure};
+use proto::v1::{CommandLine, ExecuteRequest};
 use storage_node::seams::clock;
-use storage_node::security::access::Caller;
 
 use super::{ReplyMode, Session};
-use crate::resp::command_batch::{OPERATION_TIMEOUT, Target, size_of_words};
+use crate::redis_commands::{self, MAX_REQUEST_BYTES, require_any_keys, size_of_words};
+use crate::resp::command_batch::{OPERATION_TIMEOUT, Target};
 use crate::resp::parse::Request;
 use crate::resp::reply_writer::{ReplyWriter, SendError};
 use crate::resp::subscriptions::SubscriptionKind;
 use crate::resp::{RespServer, cluster, errors};
 
-/// The most keys of a command. Each takes a few hundred bytes until the command is executed.
-const MAX_COMMAND_KEYS: usize = 100_000;
-/// The most bytes in a command or transaction that runs as one. It must fit into a message between nodes.
-pub(super) const MAX_REQUEST_BYTES: usize = 17 << 20;
 /// A blocked command is sent again after this time. So it follows its partition, and notices a shutdown.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 
@@ -88,27 +83,11 @@ impl Session {
     /// Checks a command before any part of it is executed. In cluster mode its keys must be in one slot that this
     /// node serves.
     pub(super) fn check(&self, spec: &Spec, words: &[Bytes]) -> Result<(), Reply> {
-        let (operations, keys) = (&self.server.operations, spec.keys.of(words));
-        let to_reply = |failure: Failure| errors::from_failure(&failure);
-        if matches!(operations.caller(), Caller::User(_)) {
-            let access = &operations.node().access;
-            access
-                .check_command(operations.protocol(), operations.caller(), &self.table, words)
-                .map_err(to_reply)?;
-        }
-        if matches!(spec.keys, Keys::Range(_, _, 2)) && words.len().is_multiple_of(2) {
-            return Err(commands::Error::arity(spec.name).into());
-        }
-        if words.len() > MAX_COMMAND_KEYS && keys.clone().count() > MAX_COMMAND_KEYS {
-            return Err(Reply::err(format!("a command has at most {MAX_COMMAND_KEYS} keys")));
-        }
-        let member = operations.member().map_err(to_reply)?;
-        // Some libraries pass empty keys to scripts that do not use them.
-        for key in keys.clone().filter(|key| spec.access != Access::Script || !key.is_empty()) {
-            member.router.limits().check_key(key).map_err(to_reply)?;
-        }
+        redis_commands::check(&self.server.operations, &self.table, spec, words)
+            .map_err(|failure| errors::from_failure(&failure))?;
+        let keys = spec.keys.of(words);
         let Some(first) = keys.clone().next().filter(|_| self.server.redirects()) else { return Ok(()) };
-        if crosses_slots(keys) {
+        if Slot::are_several(keys) {
             return Err(errors::cross_slot());
         }
         cluster::redirect(&self.server, Slot::of_key(first)).map_or(Ok(()), Err)
@@ -165,7 +144,7 @@ impl Session {
 
 /// Whether a command must be split by key. Fails if that would be necessary, but is not possible.
 async fn must_split(server: &RespServer, table: &str, spec: &Spec, words: &[Bytes]) -> Result<bool, Reply> {
-    if let Err(error) = check_slots(server, table, crosses_slots(spec.keys.of(words))).await {
+    if let Err(error) = check_slots(server, table, Slot::are_several(spec.keys.of(words))).await {
         // After a failed lookup, the table may allow any keys. The command must then stay atomic.
         let is_cross_slot = error == errors::from_failure(&failure::cross_slot());
         return if is_cross_slot && spec.merge.is_some() { Ok(true) } else { Err(error) };
@@ -176,13 +155,6 @@ async fn must_split(server: &RespServer, table: &str, spec: &Spec, words: &[Byte
     Ok(false)
 }
 
-/// Whether keys are in several slots.
-pub(super) fn crosses_slots<'a>(mut keys: impl Iterator<Item = &'a Bytes>) -> bool {
-    let Some(first) = keys.next() else { return false };
-    let mut slot = None;
-    keys.any(|key| Slot::of_key(key) != *slot.get_or_insert_with(|| Slot::of_key(first)))
-}
-
 /// Rejects keys in several slots, unless the table allows transactions over any keys.
 pub(super) async fn check_slots(server: &RespServer, table: &str, crosses_slots: bool) -> Result<(), Reply> {
     if !crosses_slots {
@@ -191,10 +163,34 @@ pub(super) async fn check_slots(server: &RespServer, table: &str, crosses_slots:
     if server.redirects() {
         return Err(errors::cross_slot());
     }
-    let check = async {
-        let (member, context) = (server.operations.member()?, server.operations.context(OPERATION_TIMEOUT));
-        let table = member.router.find_table_or_refresh(&context, table).await?;
-        if table.allows_any_keys() { Ok(()) } else { Err(failure::cross_slot()) }
-    };
-    check.await.map_err(|failure| errors::from_failure(&failure))
+    let context = server.operations.context(OPERATION_TIMEOUT);
+    require_any_keys(&server.operations, &context, table)
+        .await
+        .map_err(|failure| errors::from_failure(&failure))
+}
+
+#[cfg(test)]
+mod tests {
+    use storage_node::observability::Protocol;
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::connections::Connections;
+    use crate::node_for_tests;
+    use crate::resp::Shared;
+
+    #[tokio::test]
+    async fn a_command_is_not_split_after_a_failed_lookup_of_its_table() {
+        let folder = TempDir::new().unwrap();
+        // The node belongs to no cluster, so each lookup fails.
+        let node = node_for_tests::start_node(&folder).await;
+        let shared = Shared::new(Connections::new(1, 64 << 20));
+        let server = RespServer::new(node, Protocol::Redis, shared, String::new());
+        for line in ["MSET a 1 b 2", "DEL a b", "MGET a b"] {
+            let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
+            let spec = commands::find(&words[0]).unwrap().declaration();
+            let outcome = must_split(&server, "default", &spec, &words).await;
+            assert!(outcome.is_err(), "{line}: {outcome:?}");
+        }
+    }
 }

@@ -2,21 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use commands::arguments::{is, rest, word};
 use commands::reply::{Reply, Version};
 use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt as _, StreamExt as _};
-use placement::TableName;
-use proto::v1::{Failure, ListSubscriptionsRequest, PubSubChannel, PublishedMessage};
-use proto::{Right, failure};
-use storage_node::node::Member;
+use proto::Right;
+use proto::v1::{Failure, ListSubscriptionsRequest, PubSubChannel};
 use storage_node::security::access::Action;
 
 use super::Session;
 use crate::Operations;
+use crate::channels::{admit, publish};
 use crate::resp::errors;
 use crate::resp::subscription_watch::SubscriptionWatch;
 use crate::resp::subscriptions::notifications::{gets_notifications, literal_prefix};
@@ -33,14 +31,10 @@ const MAX_PATTERNS: usize = 1_000;
 const MAX_NOTIFICATION_SUBSCRIPTIONS: usize = 1_000;
 /// The most channels in PUBSUB NUMSUB.
 const MAX_COUNTED_CHANNELS: usize = 1_000;
-/// The most bytes of a channel in addition to the key: `__keyspace@TABLE__:`.
-const CHANNEL_OVERHEAD_BYTES: usize = TableName::MAX_LENGTH + 16;
 /// The copies of a channel while its watch starts.
 const CHANNEL_COPIES: usize = 4;
 /// Messages are sent when they take this many bytes.
 const MESSAGE_BATCH_BYTES: usize = 64 << 10;
-/// How long a command waits for a node that has just started to receive the users and the other nodes.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Session {
     /// Whether the client has subscriptions.
@@ -163,7 +157,9 @@ impl Session {
     ) -> BoxFuture<'static, Result<Reply, Reply>> {
         let channel =
             PubSubChannel { table: self.table.to_string(), kind: kind.into(), name: channel.clone() };
-        publish(self.server.operations.clone(), channel, message.clone()).boxed()
+        let (operations, message) = (self.server.operations.clone(), message.clone());
+        async move { publish(&operations, channel, message).await.map(Reply::length).map_err(to_reply) }
+            .boxed()
     }
 
     /// PUBSUB. The future does not borrow the session, which is not `Sync`.
@@ -214,16 +210,6 @@ impl Session {
     fn record_subscriptions(&self) {
         self.registration.client.state.lock().subscriptions = self.subscriptions.counts();
     }
-}
-
-async fn publish(operations: Operations, channel: PubSubChannel, payload: Bytes) -> Result<Reply, Reply> {
-    let member = admit(&operations, std::slice::from_ref(&channel.name)).await.map_err(to_reply)?;
-    check_right(&operations, &channel.table, &channel.name, Right::Write)?;
-    let (limit, actual) = (operations.node().config.max_value_bytes as u64, payload.len() as u64);
-    if actual > limit {
-        return Err(to_reply(failure::over_limit("length of the message in bytes", limit, actual)));
-    }
-    Ok(Reply::length(member.broadcast.publish(PublishedMessage { channel: Some(channel), payload }).await))
 }
 
 async fn pubsub(operations: Operations, table: String, words: Vec<Bytes>) -> Result<Reply, Reply> {
@@ -281,23 +267,6 @@ async fn count_subscribers(
         }
     }
     Ok(counts)
-}
-
-/// Checks the lengths of channels or patterns, waits until this node knows the rights of the caller, and
-/// counts one operation of the user.
-async fn admit(operations: &Operations, names: &[Bytes]) -> Result<Arc<Member>, Failure> {
-    let node = operations.node();
-    let limit = node.config.max_key_bytes + CHANNEL_OVERHEAD_BYTES;
-    let longest = names.iter().map(Bytes::len).max().unwrap_or(0);
-    if longest > limit {
-        let what = "length of the channel or pattern in bytes";
-        return Err(failure::over_limit(what, limit as u64, longest as u64));
-    }
-    let (member, deadline) = (operations.member()?, operations.context(STARTUP_TIMEOUT).deadline);
-    node.access.wait_for_rights_of(operations.caller(), deadline).await?;
-    node.access.check(operations.protocol(), operations.caller(), Action::Inspect)?;
-    node.access.limit_rate(operations.caller(), 1)?;
-    Ok(member)
 }
 
 /// Checks a channel like a key of its table.

@@ -3,11 +3,13 @@
 use bytes::Bytes;
 use commands::reply::Reply;
 use commands::spec::Merge;
+use placement::Slot;
 use proto::v1::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
 use state_machine::partition::execution::{WATCH, keys_of};
 
 use super::Session;
-use super::key_commands::{MAX_REQUEST_BYTES, check_slots, crosses_slots};
+use super::key_commands::check_slots;
+use crate::redis_commands::MAX_REQUEST_BYTES;
 use crate::resp::command_batch::CommandBatch;
 use crate::resp::command_table::{ConnectionCommand, Found};
 use crate::resp::errors;
@@ -175,7 +177,7 @@ impl Session {
             return Ok(ExecuteResponse::default());
         }
         let keys = commands.iter().flat_map(|line| keys_of(&line.words));
-        let crosses_slots = crosses_slots(watched.iter().map(|watched| &watched.key).chain(keys));
+        let crosses_slots = Slot::are_several(watched.iter().map(|watched| &watched.key).chain(keys));
         check_slots(&self.server, &self.table, crosses_slots).await?;
         let request = ExecuteRequest {
             commands,

@@ -17,7 +17,7 @@ pub enum Kind {
     SnapshotExpired,
     /// The resume token belongs to another watch.
     BadToken,
-    /// The keys of an atomic batch are in different slots.
+    /// The keys of an atomic batch or a command are in different slots.
     CrossSlot,
     /// The client has not authenticated, or its name or secret is wrong.
     Unauthenticated,
@@ -53,6 +53,8 @@ pub enum Kind {
     ValueNotJson,
     /// A path of the patch does not exist in the value, or a test of the patch failed.
     PatchFailed,
+    /// A Redis command has replied with an error.
+    CommandFailed,
     /// The value violates the value constraint of the table.
     ViolatesConstraint,
     /// Another operation of the atomic batch failed.
@@ -97,7 +99,7 @@ pub enum Kind {
 
 impl Kind {
     /// All types, in the order of their declaration.
-    pub const ALL: [Self; 45] = [
+    pub const ALL: [Self; 46] = [
         Self::InvalidRequest,
         Self::InvalidJson,
         Self::JsonTooDeep,
@@ -122,6 +124,7 @@ impl Kind {
         Self::ConditionNotMet,
         Self::ValueNotJson,
         Self::PatchFailed,
+        Self::CommandFailed,
         Self::ViolatesConstraint,
         Self::NotApplied,
         Self::Compacted,
@@ -173,7 +176,7 @@ impl Kind {
             Self::BadCursor => ("bad-cursor", 400, "The cursor does not belong to this scan"),
             Self::SnapshotExpired => ("snapshot-expired", 410, "The read snapshot of the cursor has expired"),
             Self::BadToken => ("bad-token", 400, "The resume token belongs to another watch"),
-            Self::CrossSlot => ("cross-slot", 400, "The keys of the atomic batch are in different slots"),
+            Self::CrossSlot => ("cross-slot", 400, "The keys of the request are in different slots"),
             Self::Unauthenticated => ("unauthenticated", 401, "A user name and a secret are required"),
             Self::PermissionDenied => ("permission-denied", 403, "The user lacks a right"),
             Self::OriginNotAllowed => {
@@ -196,6 +199,7 @@ impl Kind {
             }
             Self::ValueNotJson => ("value-not-json", 409, "The stored value is not JSON"),
             Self::PatchFailed => ("patch-failed", 409, "The patch does not apply to the stored value"),
+            Self::CommandFailed => ("command-failed", 409, "The command has replied with an error"),
             Self::ViolatesConstraint => {
                 ("value-violates-constraint", 422, "The value violates the value constraint of the table")
             }

@@ -22,6 +22,17 @@ final class Arguments {
         return ByteString.copyFromUtf8(text);
     }
 
+    /** Encodes an argument of a command. */
+    static ByteString commandArgument(Object argument) {
+        if (argument instanceof byte[] bytes) {
+            return ByteString.copyFrom(bytes);
+        }
+        if (argument instanceof String || argument instanceof Number) {
+            return utf8(argument.toString());
+        }
+        throw new TrilithException.InvalidArgument("an argument must be a String, a byte[] or a Number");
+    }
+
     /** A time to live in milliseconds. It is never 0, which has a special meaning in the protocol. */
     static long ttlMillis(Duration ttl) {
         if (ttl.isNegative() || ttl.isZero()) {

@@ -117,6 +117,20 @@ public final class AsyncTable {
                 response -> new TxnResult(response.getSucceeded(), results(response.getResultsList())));
     }
 
+    /** Runs a Redis command. See {@link Table#command}. */
+    public CompletableFuture<Reply> command(String command, Object... arguments) {
+        var request = Kv.CommandRequest.newBuilder().setTable(name).addArguments(Arguments.utf8(command));
+        for (Object argument : arguments) {
+            request.addArguments(Arguments.commandArgument(argument));
+        }
+        // The first key of most commands. After a wrong guess the node forwards the command.
+        int position = command.regionMatches(true, 0, "eval", 0, 4) ? 3 : 1;
+        ByteString key = position < request.getArgumentsCount() ? request.getArguments(position) : null;
+        // The client does not know which commands write.
+        return call(key, true, KVGrpc.getCommandMethod(),
+                retry -> request.setRetry(retry).build(), Reply::of);
+    }
+
     /** Reads items in key order, page by page. */
     public Pages scan(ScanOptions options) {
         return Pages.scan(this, options);

@@ -9,14 +9,16 @@ import trilith.v1.Kv;
  * A key with its value.
  *
  * @param version increases with each change of the key, and is never reused
+ * @param content the content type of the value, or the type of a collection
  * @param ttl the remaining time to live, if the item expires
  */
-public record Item(byte[] key, byte[] value, long version, Optional<Duration> ttl) {
+public record Item(byte[] key, byte[] value, long version, Content content, Optional<Duration> ttl) {
     static Item of(Kv.Item item) {
         return new Item(
                 item.getKey().toByteArray(),
                 item.getValue().toByteArray(),
                 item.getVersion(),
+                Content.of(item.getContent()),
                 item.hasTtlMs() ? Optional.of(Duration.ofMillis(item.getTtlMs())) : Optional.empty());
     }
 

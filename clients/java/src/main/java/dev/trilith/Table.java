@@ -118,6 +118,15 @@ public class Table {
     }
 
     /**
+     * Runs a Redis command on keys, or a script, atomically. Like every write it is applied once. An argument
+     * is a {@code String}, a {@code byte[]} or a {@code Number}. An error of the command is a
+     * {@link TrilithException.Command}.
+     */
+    public Reply command(String command, Object... arguments) {
+        return write(blocking.command(command, arguments));
+    }
+
+    /**
      * Reads items of the whole table in key order. Pages are read on demand, and the deadline applies to
      * each of them. Close the stream if you do not read it to the end.
      */

@@ -6,7 +6,8 @@ import trilith.v1.Kv;
 
 /**
  * The error of a call. Each kind that an application can act on is a nested class. Except after
- * {@link OutcomeUnknown}, it is certain that nothing was done.
+ * {@link OutcomeUnknown}, it is certain that nothing was done. Only a script keeps the writes before its
+ * {@link Command} error.
  *
  * <p>Results such as "no such key" or "the condition did not hold" are values, not errors.
  */
@@ -121,6 +122,18 @@ public abstract class TrilithException extends RuntimeException {
     public static final class ConditionNotMet extends TrilithException {
         ConditionNotMet(String message) {
             super(message);
+        }
+    }
+
+    /** A Redis command has replied with an error. */
+    public static final class Command extends TrilithException {
+        Command(String message) {
+            super(message);
+        }
+
+        /** The first word of the message, such as {@code WRONGTYPE}. */
+        public String code() {
+            return getMessage().split(" ", 2)[0];
         }
     }
 

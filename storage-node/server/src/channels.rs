@@ -1,0 +1,51 @@
+//! Publishes messages, for Redis connections and for the scripts of all protocols.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use placement::TableName;
+use proto::v1::{Failure, PubSubChannel, PublishedMessage};
+use proto::{Right, failure};
+use storage_node::node::Member;
+use storage_node::security::access::Action;
+
+use crate::Operations;
+
+/// The most bytes of a channel in addition to the key: `__keyspace@TABLE__:`.
+const CHANNEL_OVERHEAD_BYTES: usize = TableName::MAX_LENGTH + 16;
+/// How long a command waits for a node that has just started to receive the users and the other nodes.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sends a message to the subscribers on all nodes, and returns their number.
+pub async fn publish(
+    operations: &Operations,
+    channel: PubSubChannel,
+    payload: Bytes,
+) -> Result<u64, Failure> {
+    let member = admit(operations, std::slice::from_ref(&channel.name)).await?;
+    let action = Action::Keys { table: &channel.table, prefix: &channel.name, right: Right::Write };
+    operations.node().access.check(operations.protocol(), operations.caller(), action)?;
+    let (limit, actual) = (operations.node().config.max_value_bytes as u64, payload.len() as u64);
+    if actual > limit {
+        return Err(failure::over_limit("length of the message in bytes", limit, actual));
+    }
+    Ok(member.broadcast.publish(PublishedMessage { channel: Some(channel), payload }).await)
+}
+
+/// Checks the lengths of channels or patterns, waits until this node knows the rights of the caller, and
+/// counts one operation of the user.
+pub async fn admit(operations: &Operations, names: &[Bytes]) -> Result<Arc<Member>, Failure> {
+    let node = operations.node();
+    let limit = node.config.max_key_bytes + CHANNEL_OVERHEAD_BYTES;
+    let longest = names.iter().map(Bytes::len).max().unwrap_or(0);
+    if longest > limit {
+        let what = "length of the channel or pattern in bytes";
+        return Err(failure::over_limit(what, limit as u64, longest as u64));
+    }
+    let (member, deadline) = (operations.member()?, operations.context(STARTUP_TIMEOUT).deadline);
+    node.access.wait_for_rights_of(operations.caller(), deadline).await?;
+    node.access.check(operations.protocol(), operations.caller(), Action::Inspect)?;
+    node.access.limit_rate(operations.caller(), 1)?;
+    Ok(member)
+}
