@@ -102,6 +102,15 @@ test('a view says which right is missing, and live changes use the session', asy
   await expect(changes.getByRole('listitem')).toContainText([`put ${key} 7`]);
 });
 
+test('a user who may only read sees the elements of a collection, and no actions', async ({ page }) => {
+  trilith(cluster.data, 'command', 'XADD', 'events', '1-1', 'kind', 'login');
+  await page.goto(`${consoleUrl}/tables/default/data?key=events`);
+  await logIn(page, secret);
+  const item = page.getByRole('region', { name: 'Item', exact: true });
+  await expect(item.getByRole('row', { name: '1-1 kind: login' })).toBeVisible();
+  await expect(item.getByRole('button', { name: /TTL|Delete/ })).toHaveCount(0);
+});
+
 /** A load balancer, like a Service. `use` closes all connections, and selects the node for new ones; 0: none. */
 async function startBalancer() {
   const sockets = new Set<Socket>();

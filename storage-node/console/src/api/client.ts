@@ -13,11 +13,14 @@ export const api = createClient<paths>({ fetch: send });
 
 /** Sends a request. Only reads time out: after an aborted write its outcome would be unknown. */
 async function send(request: Request): Promise<Response> {
-  if (request.method !== 'GET') {
-    return fetch(request).catch(() => {
-      throw new Problem('Connection to the node lost: it is not known whether the change was made', 0);
-    });
-  }
+  if (request.method === 'GET') return sendRead(request);
+  return fetch(request).catch(() => {
+    throw new Problem('Connection to the node lost: it is not known whether the change was made', 0);
+  });
+}
+
+/** Sends a request that changes nothing. */
+export async function sendRead(request: Request): Promise<Response> {
   const controller = new AbortController();
   let timer = 0;
   const restartTimer = () => {

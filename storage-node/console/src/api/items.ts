@@ -1,7 +1,7 @@
 // Reads and writes items. Values stay exactly as they are stored, because JSON numbers may have more digits than
 // JavaScript keeps.
 
-import { bytes } from '../format';
+import { bytes, count } from '../format';
 import { api, Problem, problemOf, type Schemas, unwrap } from './client';
 
 /** An item whose value is still unparsed JSON; see [[parseItems]]. */
@@ -10,16 +10,22 @@ export type Item = Schemas['Item'] & { value?: string };
 /** A key, in base64url if it is not UTF-8. */
 export type Key = { key: string } | { key64: string };
 
-export interface Entry {
-  key: Key;
+export interface Content {
   /** The format of the value. JSON and text can be edited, other bytes are read-only. */
   kind: 'json' | 'text' | 'bytes';
   /** The value: stored JSON, text, or bytes in base64. */
   text: string;
+}
+
+export interface Entry extends Content {
+  key: Key;
   version: number;
   /** The remaining time to live in seconds; null if the item does not expire. */
   ttl: number | null;
 }
+
+/** A hash, list, set, sorted set or stream. It has no value, so it cannot be passed to [[write]]. */
+export type Collection = Schemas['Collection'] & Omit<Entry, keyof Content>;
 
 /** Parses a response with items, and keeps their values as unparsed JSON. */
 export function parseItems<T>(response: string): T {
@@ -53,7 +59,7 @@ function endOfValue(json: string, begin: number): number {
 }
 
 /** Returns the value of an item and its format. */
-export function contentOf({ value = '', encoding }: Item): Pick<Entry, 'kind' | 'text'> {
+export function contentOf({ value = '', encoding }: Item): Content {
   if (!value.startsWith('"') || encoding === 'json') return { kind: 'json', text: value };
   return { kind: encoding ? 'bytes' : 'text', text: JSON.parse(value) };
 }
@@ -62,10 +68,27 @@ export function contentOf({ value = '', encoding }: Item): Pick<Entry, 'kind' | 
 const PREVIEW_LENGTH = 120;
 const PREVIEW_BYTES = 15;
 
-/** The beginning of a value, in one line. */
+/** The name of each type of collection, of one element, and of several. */
+const COLLECTION_NAMES: Record<string, [string, string, string]> = {
+  hash: ['Hash', 'field', 'fields'],
+  list: ['List', 'element', 'elements'],
+  set: ['Set', 'member', 'members'],
+  sorted_set: ['Sorted set', 'member', 'members'],
+  stream: ['Stream', 'entry', 'entries'],
+};
+
+export function describeCollection({ type, length }: Schemas['Collection']): string {
+  const [name, one, many] = COLLECTION_NAMES[type] ?? [type, 'element', 'elements'];
+  return `${name} (${count(length, one, many)})`;
+}
+
+/** The beginning of a value, or the type and length of a collection. */
 export function preview(item: Item): string {
-  if (item.collection) return `(${item.collection.type}, length ${item.collection.length})`;
-  const { kind, text } = contentOf(item);
+  return item.collection ? describeCollection(item.collection) : previewOf(contentOf(item));
+}
+
+/** The beginning of a value, in one line. */
+export function previewOf({ kind, text }: Content): string {
   if (kind === 'bytes') return `Binary (${bytes(bytesIn(text))}) ${hex(text.slice(0, (PREVIEW_BYTES / 3) * 4), ' ')}`;
   // The copy lets the browser free the full value, which a slice would keep in memory.
   return text.length > PREVIEW_LENGTH ? `${[...text.slice(0, PREVIEW_LENGTH)].join('')}…` : text;
@@ -94,9 +117,22 @@ export function formatKey(key: Key): string {
   return 'key' in key ? key.key : `0x${hex(key.key64)}`;
 }
 
-function hex(base64url: string, separator = ''): string {
-  const binary = atob(base64url.replaceAll('-', '+').replaceAll('_', '/'));
-  return [...binary].map((byte) => byte.charCodeAt(0).toString(16).padStart(2, '0')).join(separator);
+export function bytesOf(key: Key): Uint8Array {
+  return 'key' in key ? new TextEncoder().encode(key.key) : fromBase64(key.key64);
+}
+
+/** Decodes base64 or base64url. */
+export function fromBase64(base64: string): Uint8Array<ArrayBuffer> {
+  const binary = atob(base64.replaceAll('-', '+').replaceAll('_', '/'));
+  return new Uint8Array(binary.length).map((_, at) => binary.charCodeAt(at));
+}
+
+export function toBase64(data: Uint8Array): string {
+  return btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join(''));
+}
+
+function hex(base64: string, separator = ''): string {
+  return Array.from(fromBase64(base64), (byte) => byte.toString(16).padStart(2, '0')).join(separator);
 }
 
 /** The number of bytes in a line of a hex dump. */
@@ -119,10 +155,25 @@ function urlOf(table: string, key: Key): string {
   return `/api/v1/tables/${encodeURIComponent(table)}/kv?${name}=${encodeURIComponent(text)}`;
 }
 
-export async function read(table: string, key: Key): Promise<Entry> {
+export async function read(table: string, key: Key): Promise<Entry | Collection> {
   const params = { path: { table }, query: key };
-  const item = parseItems<Item>(await unwrap(api.GET('/api/v1/tables/{table}/kv', { params, parseAs: 'text' })));
-  return { ...contentOf(item), key, version: item.version ?? 0, ttl: item.ttl ?? null };
+  const item = await unwrap(api.GET('/api/v1/tables/{table}/kv', { params, parseAs: 'text' })).then(parseItems<Item>, (problem: Problem) => {
+    // The node refuses to read a collection as a value. Only a scan has its type, length and version.
+    if (problem.status !== 409) throw problem;
+    return scanOne(table, key);
+  });
+  return { ...(item.collection ?? contentOf(item)), key, version: item.version ?? 0, ttl: item.ttl ?? null };
+}
+
+/** A key is the first of all keys that begin with it. */
+async function scanOne(table: string, key: Key): Promise<Item> {
+  const escaped = (key: Key) => hex(toBase64(bytesOf(key))).replaceAll(/../g, '%$&');
+  // The default serializer cannot send bytes that are not UTF-8.
+  const querySerializer = () => `limit=1&prefix=${escaped(key)}`;
+  const page = await unwrap(api.GET('/api/v1/tables/{table}/kv/range', { params: { path: { table } }, querySerializer, parseAs: 'text' }));
+  const [item] = parseItems<{ items: Item[] }>(page).items;
+  if (!item || escaped(keyOf(item)) !== escaped(key)) throw new Problem('there is no such key in this table', 404);
+  return item;
 }
 
 /** Writes an item if it still has the version of the entry; version 0 means that it must not exist. */

@@ -4,17 +4,18 @@ import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 
 import type { Problem } from '../api/client';
-import { bytesIn, type Entry, formatKey, hasSameValue, hexDump, type Key, read, remove, write } from '../api/items';
-import { bytes, shorten } from '../format';
+import { describeCollection, type Entry, formatKey, hasSameValue, type Key, read, remove, write } from '../api/items';
+import { shorten } from '../format';
 import { useLive } from '../live';
 import { Allowed } from './cluster';
+import { CollectionViewer } from './collection';
 import { ConfirmButton, useAction } from './confirm';
 import { useJsonError, ValueEditor } from './value-editor';
+import { PREVIEW_LENGTH, ValuePreview } from './value-preview';
 import { ErrorMessage, Loaded } from './view';
 
 /** Larger values are read-only: a preview is shown, and the whole value can be downloaded. */
 const MAX_EDIT_LENGTH = 256 << 10;
-const PREVIEW_LENGTH = 4 << 10;
 
 interface PanelProps {
   table: string;
@@ -37,13 +38,17 @@ export function ItemEditor({ table, of, close, changed }: PanelProps & { of: Key
     setResets(resets + 1);
     void live.refresh();
   };
+  // A key that is gone has no older data to show, except for an edit.
+  const current = live.problem?.status === 404 ? { problem: live.problem, refresh: live.refresh } : live;
   return (
     <Panel label="Item" title={formatKey(of)} close={close}>
-      <Loaded live={original ? { ...live, value: original } : live}>
+      <Loaded live={original ? { ...live, value: original } : current}>
         {(entry) => (
           <>
-            {readOnlyReason(entry) ? (
-              <Preview entry={entry} />
+            {'type' in entry ? (
+              <CollectionViewer key={entry.type} table={table} collection={entry} refresh={live.refresh} changed={saved} />
+            ) : readOnlyReason(entry) ? (
+              <ValuePreview content={entry} label={readOnlyReason(entry) ?? ''} fileName={formatKey(of)} />
             ) : (
               <Form
                 key={`${entry.version} ${resets}`}
@@ -191,7 +196,7 @@ function Form({ id, table, entry, currentVersion = 0, edited, discarded, saved, 
       if (problem.status !== 412 || problem.currentVersion === null || !earlier) throw problem;
       const current = await read(table, next.key);
       uncertain.current = null;
-      if (formatKey(earlier.key) !== formatKey(next.key) || !hasSameValue(current, earlier)) throw problem;
+      if (formatKey(earlier.key) !== formatKey(next.key) || 'type' in current || !hasSameValue(current, earlier)) throw problem;
       // The earlier write succeeded after all, so the conflict is with this user's own change.
       return send({ ...next, version: current.version });
     }
@@ -280,14 +285,18 @@ function Conflict({ table, of, overwrite }: { table: string; of: Key; overwrite:
     <div class="error" role="alert">
       <p>Conflict: the item was changed since you opened it. Your changes are not saved. Current value:</p>
       <Loaded live={live}>
-        {(entry) => (
-          <>
-            <pre>{entry.text.slice(0, PREVIEW_LENGTH)}</pre>
-            <button type="button" onClick={() => overwrite(entry.version)}>
-              Overwrite
-            </button>
-          </>
-        )}
+        {(entry) =>
+          'type' in entry ? (
+            <p>{describeCollection(entry)}. A value cannot overwrite a collection: delete the key first.</p>
+          ) : (
+            <>
+              <pre>{entry.text.slice(0, PREVIEW_LENGTH)}</pre>
+              <button type="button" onClick={() => overwrite(entry.version)}>
+                Overwrite
+              </button>
+            </>
+          )
+        }
       </Loaded>
     </div>
   );
@@ -303,27 +312,4 @@ function readOnlyReason({ kind, text }: Entry): string | null {
 /** The different line endings of a text. */
 function lineEndings(text: string): string[] {
   return [...new Set(text.match(/\r\n|\r|\n/g))];
-}
-
-function Preview({ entry }: { entry: Entry }) {
-  const download = () => {
-    const raw = entry.kind === 'bytes' ? Uint8Array.from(atob(entry.text), (byte) => byte.charCodeAt(0)) : entry.text;
-    const link = document.createElement('a');
-    link.href = URL.createObjectURL(new Blob([raw]));
-    link.download = formatKey(entry.key).replaceAll(/[^\w.-]/g, '_');
-    link.click();
-    URL.revokeObjectURL(link.href);
-  };
-  const size = bytes(entry.kind === 'bytes' ? bytesIn(entry.text) : new Blob([entry.text]).size);
-  return (
-    <>
-      <p>
-        {readOnlyReason(entry)} ({size}). Preview:
-      </p>
-      <pre class="preview">{entry.kind === 'bytes' ? hexDump(entry.text, PREVIEW_LENGTH) : entry.text.slice(0, PREVIEW_LENGTH)}</pre>
-      <button type="button" onClick={download}>
-        Download
-      </button>
-    </>
-  );
 }
