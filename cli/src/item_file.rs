@@ -5,13 +5,14 @@
 //!   bytes ──▶ ItemReader ──▶ item and its position
 //! ```
 //!
-//! `trilith import` also reads the RDB files of Redis, with `rdb`.
+//! `trilith import` also reads the RDB files of Redis, with `rdb`. A collection consists of one or
+//! more items: see `part`.
 //!
 //! This module does not access clusters. Start with `json_lines`, the shortest format.
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Seek as _, SeekFrom};
+use std::io::{self, BufRead, BufReader, Read, Seek as _, SeekFrom};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -24,7 +25,9 @@ use self::binary::{BlockReader, BlockWriter};
 pub use self::csv::ChosenColumns;
 use self::csv::{CsvReader, CsvWriter};
 use self::json_lines::{JsonLineReader, JsonLineWriter};
+pub use self::part::{COLLECTION_TYPES, Element, Part, PartBuilder, collection_type};
 pub use self::position::{Location, Position, ReadError, show_key};
+pub use self::rdb::DumpReader;
 use self::rdb::RdbReader;
 
 mod binary;
@@ -32,6 +35,7 @@ mod csv;
 mod csv_record;
 mod json_lines;
 mod lines;
+mod part;
 mod position;
 mod rdb;
 
@@ -60,11 +64,14 @@ pub enum FileFormat {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileItem {
     pub key: Bytes,
+    /// Empty for a collection.
     pub value: Bytes,
-    /// The content kind of the value.
+    /// The content kind of the value, or the type of the collection.
     pub content: ContentKind,
     /// The TTL, counted from the time of the import. `None` means the default of the table.
     pub ttl_ms: Option<u64>,
+    /// Present for a collection.
+    pub part: Option<Part>,
 }
 
 /// Reads the items of a file in order.
@@ -86,7 +93,7 @@ pub trait ItemWriter: Send {
     /// Writes the header of the file.
     fn begin(&mut self, out: &mut Vec<u8>);
 
-    /// Adds an item. It may be buffered.
+    /// Adds an item. It may be buffered. It may be a part only if the format holds collections.
     fn write(&mut self, item: &FileItem, out: &mut Vec<u8>);
 
     /// Writes all buffered items, so that an export can be resumed from here.
@@ -114,6 +121,11 @@ impl FileFormat {
     /// Whether positions in the file are line numbers.
     pub fn has_lines(self) -> bool {
         self != Self::Binary
+    }
+
+    /// Whether the format can hold collections.
+    pub fn holds_collections(self) -> bool {
+        self != Self::Csv
     }
 
     /// Converts a position to the form shown to users.
@@ -184,8 +196,12 @@ impl FileFormat {
     }
 }
 
-/// Creates a reader for the strings in a database of an RDB file, from its beginning or from a position.
-pub fn read_rdb(file: File, database: u64, from: Option<Position>) -> Result<Box<dyn ItemReader>, ReadError> {
+/// Creates a reader for the keys in a database of an RDB file, from its beginning or from a position.
+pub fn read_rdb(
+    file: impl Read + Send + 'static,
+    database: u64,
+    from: Option<Position>,
+) -> Result<Box<dyn ItemReader>, ReadError> {
     let input = BufReader::with_capacity(READ_BUFFER_BYTES, file);
     Ok(Box::new(RdbReader::begin(input, database, from, SystemTime::now)?))
 }
@@ -193,7 +209,7 @@ pub fn read_rdb(file: File, database: u64, from: Option<Position>) -> Result<Box
 impl FileItem {
     /// Checks the hard limits of an item. Nodes can have lower limits.
     pub fn validated(self) -> Result<Self, String> {
-        let bytes = self.key.len().saturating_add(self.value.len());
+        let bytes = self.size();
         if self.key.is_empty() {
             return Err("the key is empty".to_owned());
         }
@@ -201,6 +217,16 @@ impl FileItem {
             return Err(format!("key and value have {bytes} bytes, but the maximum is {MAX_ITEM_BYTES}"));
         }
         Ok(Self { ttl_ms: self.ttl_ms.map(|ttl| ttl.min(MAX_TTL_MS)), ..self })
+    }
+
+    /// The size of the key, and of the value or the elements.
+    pub fn size(&self) -> usize {
+        self.key.len() + self.value.len() + self.part.as_ref().map_or(0, Part::size)
+    }
+
+    /// Whether another part of the same collection follows.
+    pub fn has_more(&self) -> bool {
+        self.part.as_ref().is_some_and(|part| part.has_more)
     }
 
     /// Converts the item to an operation that writes it.
@@ -214,7 +240,7 @@ impl FileItem {
 impl From<Item> for FileItem {
     fn from(item: Item) -> Self {
         let content = item.content();
-        Self { key: item.key, value: item.value, content, ttl_ms: item.ttl_ms }
+        Self { key: item.key, value: item.value, content, ttl_ms: item.ttl_ms, part: None }
     }
 }
 

@@ -29,6 +29,7 @@ use crate::output::{Output, note};
 use crate::progress::{Progress, ShowProgress};
 use crate::quantity::show_count;
 
+mod collection;
 mod exporter;
 mod target;
 
@@ -39,6 +40,9 @@ const EXAMPLES: &str = "\
 Items are in key order. `trilith import` restores them with their content kind and remaining TTL. Each page
 is a linearizable read of every partition at the time that it is read. Writes during the export may or may
 not be included.
+
+Collections need the format jsonl or binary. One of up to 4 MiB is read at one moment. If a larger one changes
+while it is read, the export says so, or fails if it is a list.
 
 The export writes to FILE.partial and renames it to FILE when it is complete. An existing FILE is replaced.
 If the export is interrupted, --resume continues at the last checkpoint, which is in FILE.progress.
@@ -105,7 +109,7 @@ impl Export {
             ScanOptions { prefix: at.prefix.clone(), cursor: at.cursor.clone(), ..ScanOptions::default() };
         let pages = prefetch(table.scan(options));
         let (started, before) = (Instant::now(), at.items);
-        let mut copy = Exporter::begin(target, at, Progress::new(self.progress));
+        let mut copy = Exporter::begin(table, target, at, Progress::new(self.progress));
         let is_complete = match copy.run(pages, interrupt).await {
             Ok(is_complete) => is_complete,
             Err(error) => {

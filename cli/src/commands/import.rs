@@ -32,6 +32,7 @@ use crate::output::{Output, note};
 use crate::progress::{Progress, ShowProgress, WorkDone};
 
 mod checkpoint;
+mod collection;
 mod dispatcher;
 mod redis;
 mod report;
@@ -54,12 +55,14 @@ const WORKER_LIMITS: (usize, usize) = (16, 64);
 const EXAMPLES: &str = r#"Each line of JSON is an item, in the format of REST, `trilith scan -o json` and `trilith export`:
   {"key":"k","value":{"a":1}}
   {"key":"k","value":"v","ttl":10}
+  {"key":"k","content":"hash","elements":[["field","value"]]}
 A value is text or any other JSON. A ttl is a number of seconds, or a duration such as "1h".
 Bytes that are not text: a value in base64 with "encoding":"base64", a key in base64url as "key64".
 CSV has a header with the columns key, value and optionally ttl, content, key_encoding, value_encoding.
 For other columns, use --key.
 
-From Redis, only strings are imported, with their TTLs. The number of other keys is printed at the end.
+From Redis, all keys are imported with their TTLs, except values of modules and hashes whose fields have
+TTLs. Their number is printed at the end.
 
 The import stops at the first error, and prints its location and the number of imported items. While it
 runs, it saves a checkpoint in FILE.import: all items before it are acknowledged. --resume continues there.
@@ -71,11 +74,11 @@ Examples:
   trilith import orders.jsonl -t orders --resume         # after correcting the file, or after Ctrl-C
   trilith import users.csv --if-absent                   # existing keys keep their values
   trilith import users.csv --key id                      # the value is a JSON object of all columns
-  trilith import redis://10.0.0.7/0                      # the strings of a running Redis or Valkey
+  trilith import redis://10.0.0.7/0                      # the keys of a running Redis or Valkey
   trilith import dump.rdb                                # from `redis-cli --rdb dump.rdb`
   generate | trilith import -                            # one JSON object per line"#;
 
-/// Import the items of a file or the strings of a Redis into a table.
+/// Import the items of a file or the keys of a Redis into a table.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Import {

@@ -5,10 +5,12 @@
 //! block  1 u8 │ length u32 │ preceding items u64 │ CRC32C u32 │ item … (length bytes of items)
 //! end    2 u8 │ 0 u32      │ total items u64     │ CRC32C u32
 //! item   flags u8 │ key length u32 │ value length u32 │ [ttl in ms u64] │ key │ value
+//! part   type u8 │ number u64 │ more u8 │ (word count u32 │ (length u32 │ word) …) …     the value of a collection
 //! ```
 //!
 //! A checksum covers the items of its block and the header fields before the checksum. The count of
-//! preceding items reveals missing and duplicate blocks. A file without an end record is truncated.
+//! preceding items reveals missing and duplicate blocks. A collection counts with its last part. A
+//! file without an end record is truncated.
 
 use std::io::{self, BufRead, Read, Seek, SeekFrom};
 
@@ -16,7 +18,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use trilith_client::ContentKind;
 
 use super::position::{Location, Position, ReadError};
-use super::{FileItem, ItemReader, ItemWriter, MAX_ITEM_BYTES};
+use super::{FileItem, ItemReader, ItemWriter, MAX_ITEM_BYTES, Part};
 
 const MAGIC: &[u8; 8] = b"TRILITH\n";
 /// The supported version of the format.
@@ -33,12 +35,14 @@ const END: u8 = 2;
 const TARGET_BLOCK_BYTES: usize = 128 << 10;
 /// The maximum length of a block: its last item can be the largest possible one.
 const MAX_BLOCK_BYTES: usize = TARGET_BLOCK_BYTES + MAX_ITEM_BYTES + MAX_ITEM_HEADER_BYTES;
-/// The maximum length of an item before its key.
-const MAX_ITEM_HEADER_BYTES: usize = 17;
+/// The maximum length of the fixed fields of an item and its part.
+const MAX_ITEM_HEADER_BYTES: usize = 27;
 /// The bits of an item's flags that hold its content kind.
 const CONTENT_MASK: u8 = 0b011;
 /// The flag of an item with a TTL.
 const HAS_TTL: u8 = 0b100;
+/// The flag of an item whose value is a part of a collection.
+const IS_PART: u8 = 0b1000;
 
 /// A reader of the binary format.
 #[derive(Debug)]
@@ -59,7 +63,7 @@ pub struct BlockReader<R> {
 pub struct BlockWriter {
     /// The encoded items of the current block.
     items: Vec<u8>,
-    /// The number of items in the current block.
+    /// The number of items in the current block, without the parts that another one follows.
     count: u64,
     /// The number of items in earlier blocks.
     preceding_items: u64,
@@ -150,7 +154,7 @@ impl<R: BufRead + Send> ItemReader for BlockReader<R> {
         let item = take_item(&mut self.items).and_then(|item| item.validated());
         let at = Location::Block(self.block.offset);
         let item = item.map_err(|why| ReadError::File { at, why })?;
-        self.next.number += 1;
+        self.next.number += u64::from(!item.has_more());
         Ok(Some((self.block, item)))
     }
 
@@ -191,22 +195,29 @@ impl ItemWriter for BlockWriter {
 
     fn write(&mut self, item: &FileItem, out: &mut Vec<u8>) {
         let ttl = if item.ttl_ms.is_some() { HAS_TTL } else { 0 };
-        self.items.put_u8(item.content as u8 & CONTENT_MASK | ttl);
+        let part = item.part.as_ref().map(|part| encode_part(item.content, part));
+        let (kind, value) = match &part {
+            Some(part) => (IS_PART, &part[..]),
+            None => (item.content as u8 & CONTENT_MASK, &item.value[..]),
+        };
+        self.items.put_u8(kind | ttl);
         self.items.put_u32(item.key.len() as u32);
-        self.items.put_u32(item.value.len() as u32);
+        self.items.put_u32(value.len() as u32);
         if let Some(ttl) = item.ttl_ms {
             self.items.put_u64(ttl);
         }
         self.items.put_slice(&item.key);
-        self.items.put_slice(&item.value);
-        self.count += 1;
-        if self.items.len() >= TARGET_BLOCK_BYTES {
+        self.items.put_slice(value);
+        self.count += u64::from(!item.has_more());
+        // An import is resumed at the block of a later item. That must not begin in the middle of a collection.
+        let ends_parts = item.part.as_ref().is_some_and(|part| part.number > 0 && !part.has_more);
+        if self.items.len() >= TARGET_BLOCK_BYTES || ends_parts {
             self.flush(out);
         }
     }
 
     fn flush(&mut self, out: &mut Vec<u8>) {
-        if self.count > 0 {
+        if !self.items.is_empty() {
             self.write_block(BLOCK, out);
         }
     }
@@ -227,12 +238,46 @@ fn take_item(block: &mut Bytes) -> Result<FileItem, String> {
     let ttl_ms = has_ttl.then(|| block.try_get_u64()).transpose().map_err(short)?;
     let content = ContentKind::try_from(i32::from(flags & CONTENT_MASK))
         .ok()
-        .filter(|content| !content.is_collection() && flags <= CONTENT_MASK | HAS_TTL);
+        .filter(|content| !content.is_collection() && flags <= CONTENT_MASK | HAS_TTL | IS_PART);
     let content = content.ok_or_else(|| format!("an item has invalid flags {flags:#04x}"))?;
     if key.saturating_add(value) > block.len() {
         return Err("an item is truncated".to_owned());
     }
-    Ok(FileItem { key: block.split_to(key), value: block.split_to(value), content, ttl_ms })
+    let (key, value) = (block.split_to(key), block.split_to(value));
+    if flags & IS_PART == 0 {
+        return Ok(FileItem { key, value, content, ttl_ms, part: None });
+    }
+    let (content, part) = decode_part(value).ok_or("a part of a collection is invalid")?;
+    Ok(FileItem { key, value: Bytes::new(), content, ttl_ms, part: Some(part) })
+}
+
+fn encode_part(content: ContentKind, part: &Part) -> Vec<u8> {
+    let mut out = vec![content as u8];
+    out.put_u64(part.number);
+    out.put_u8(part.has_more.into());
+    for element in &part.elements {
+        out.put_u32(element.len() as u32);
+        for word in element {
+            out.put_u32(word.len() as u32);
+            out.put_slice(word);
+        }
+    }
+    out
+}
+
+fn decode_part(mut value: Bytes) -> Option<(ContentKind, Part)> {
+    let content = ContentKind::try_from(i32::from(value.try_get_u8().ok()?)).ok()?;
+    let (number, has_more) = (value.try_get_u64().ok()?, value.try_get_u8().ok()? != 0);
+    let mut elements = Vec::new();
+    while !value.is_empty() {
+        let mut element = Vec::new();
+        for _ in 0..value.try_get_u32().ok()? {
+            let length = value.try_get_u32().ok()? as usize;
+            element.push((length <= value.len()).then(|| value.split_to(length))?);
+        }
+        elements.push(element);
+    }
+    content.is_collection().then_some((content, Part { number, has_more, elements }))
 }
 
 fn read_exactly(input: &mut impl Read, to: &mut [u8], at: Location) -> Result<(), ReadError> {
@@ -259,6 +304,7 @@ mod tests {
             value: vec![n; usize::from(n)].into(),
             content: ContentKind::Json,
             ttl_ms: n.is_multiple_of(2).then_some(u64::from(n)),
+            part: None,
         };
         (1..4).map(small).chain([large]).chain((4..6).map(small)).collect()
     }
@@ -340,6 +386,23 @@ mod tests {
         newer[11] = 9;
         assert!(read(&newer).unwrap_err().contains("version 9: this program supports 1"));
         assert!(read(b"{\"key\":\"k\",\"value\":\"v\"}").unwrap_err().contains("not a binary file"));
+    }
+
+    #[test]
+    fn the_item_after_a_collection_in_parts_begins_a_block() {
+        let part = |number, has_more| FileItem {
+            key: "k".into(),
+            content: ContentKind::List,
+            part: Some(Part { number, has_more, elements: Vec::new() }),
+            ..FileItem::default()
+        };
+        let (mut writer, mut out) = (BlockWriter::after(0), Vec::new());
+        writer.begin(&mut out);
+        [part(0, true), part(1, false), part(0, false)].iter().for_each(|item| writer.write(item, &mut out));
+        writer.finish(&mut out);
+        let mut reader = BlockReader::begin(&out[..]).unwrap();
+        let places = std::iter::from_fn(|| reader.next_item().unwrap()).map(|(place, _)| place.number);
+        assert_eq!(places.collect::<Vec<_>>(), [0, 0, 1]);
     }
 
     #[test]

@@ -249,7 +249,7 @@ impl Columns {
             "" => implied,
             name => json::parse_content(name)?,
         };
-        FileItem { key, value, content, ttl_ms }.validated()
+        FileItem { key, value, content, ttl_ms, part: None }.validated()
     }
 }
 
@@ -322,6 +322,7 @@ mod tests {
             value: "a\nb".into(),
             content: ContentKind::Json,
             ttl_ms: Some(3_600_000),
+            part: None,
         };
         let second = FileItem { key: "l".into(), value: "plain".into(), ..FileItem::default() };
         assert_eq!(found, [Ok(first), Ok(second)]);

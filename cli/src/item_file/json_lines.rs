@@ -3,14 +3,17 @@
 use std::borrow::Cow;
 use std::io::BufRead;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use serde::de::IgnoredAny;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use trilith_client::ContentKind;
 
 use super::lines::{Line, Lines};
 use super::position::{Location, Position, ReadError};
-use super::{FileItem, ItemReader, ItemWriter};
+use super::{COLLECTION_TYPES, Element, FileItem, ItemReader, ItemWriter, Part};
 use crate::json::{self, Encoding, Ttl, ValueJson};
 
 /// A line in the output. The encoding and the content kind are omitted if the value implies them.
@@ -20,11 +23,18 @@ struct OutputLine<'a> {
     key: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key64: Option<String>,
-    value: ValueJson<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<ValueJson<'a>>,
     #[serde(skip_serializing_if = "Encoding::is_text")]
     encoding: Encoding,
     #[serde(skip_serializing_if = "Option::is_none")]
     content: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    part: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    more: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    elements: Option<Vec<ElementJson>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<f64>,
 }
@@ -36,8 +46,14 @@ struct InputLine<'a> {
     key: Option<Cow<'a, str>>,
     #[serde(borrow, default)]
     key64: Option<Cow<'a, str>>,
-    #[serde(borrow)]
-    value: &'a RawValue,
+    #[serde(borrow, default, deserialize_with = "any_json")]
+    value: Option<&'a RawValue>,
+    #[serde(default)]
+    elements: Option<Vec<ElementJson>>,
+    #[serde(default)]
+    part: u64,
+    #[serde(default)]
+    more: bool,
     #[serde(default)]
     encoding: Encoding,
     #[serde(borrow, default)]
@@ -47,6 +63,14 @@ struct InputLine<'a> {
     /// Accepted because a scan prints it, and ignored: an import assigns new versions.
     #[serde(default, rename = "version")]
     _version: IgnoredAny,
+}
+
+/// An element of a collection.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged, expecting = "an element is a string, or an array of strings")]
+enum ElementJson {
+    Word(String),
+    Words(Vec<String>),
 }
 
 /// A reader of the JSON lines format.
@@ -101,17 +125,21 @@ impl ItemWriter for JsonLineWriter {
 
     fn write(&mut self, item: &FileItem, out: &mut Vec<u8>) {
         let (key, key64) = json::show_key(&item.key);
-        let (mut value, mut encoding) = json::show_value(&item.value, item.content);
-        // JSON with line breaks is written as a string, because only that preserves every byte.
-        if matches!(&value, ValueJson::Json(json) if json.get().as_bytes() != item.value) {
-            (value, encoding) = json::show_value(&item.value, ContentKind::Bytes);
-        }
-        let implied = match value {
-            ValueJson::Json(_) => ContentKind::Json,
-            ValueJson::Text(_) => ContentKind::Bytes,
+        let mut line = OutputLine {
+            key,
+            key64,
+            value: None,
+            encoding: Encoding::Text,
+            content: Some(item.content.name()),
+            part: None,
+            more: None,
+            elements: None,
+            ttl: item.ttl_ms.map(views::seconds),
         };
-        let content = (item.content != implied).then(|| item.content.name());
-        let line = OutputLine { key, key64, value, encoding, content, ttl: item.ttl_ms.map(views::seconds) };
+        match &item.part {
+            Some(part) => line.set_part(part),
+            None => line.set_value(item),
+        }
         serde_json::to_writer(&mut *out, &line).expect("strings and numbers are always written to memory");
         out.push(b'\n');
     }
@@ -121,13 +149,83 @@ impl ItemWriter for JsonLineWriter {
     fn finish(&mut self, _out: &mut Vec<u8>) {}
 }
 
+impl<'a> OutputLine<'a> {
+    fn set_value(&mut self, item: &'a FileItem) {
+        let (mut value, mut encoding) = json::show_value(&item.value, item.content);
+        // JSON with line breaks is written as a string, because only that preserves every byte.
+        if matches!(&value, ValueJson::Json(json) if json.get().as_bytes() != item.value) {
+            (value, encoding) = json::show_value(&item.value, ContentKind::Bytes);
+        }
+        let implied = match value {
+            ValueJson::Json(_) => ContentKind::Json,
+            ValueJson::Text(_) => ContentKind::Bytes,
+        };
+        self.content = self.content.filter(|_| item.content != implied);
+        (self.value, self.encoding) = (Some(value), encoding);
+    }
+
+    /// One word that is not UTF-8 puts all words of the line in base64.
+    fn set_part(&mut self, part: &Part) {
+        let is_text = part.elements.iter().flatten().all(|word| std::str::from_utf8(word).is_ok());
+        let text = |word: &Bytes| match is_text {
+            true => String::from_utf8_lossy(word).into_owned(),
+            false => STANDARD.encode(word),
+        };
+        let elements = part.elements.iter().map(|element| match &element[..] {
+            [word] => ElementJson::Word(text(word)),
+            words => ElementJson::Words(words.iter().map(text).collect()),
+        });
+        self.elements = Some(elements.collect());
+        self.encoding = if is_text { Encoding::Text } else { Encoding::Base64 };
+        self.part = (part.number > 0).then_some(part.number);
+        self.more = part.has_more.then_some(true);
+    }
+}
+
+impl ElementJson {
+    fn decode(self, encoding: Encoding) -> Result<Element, String> {
+        let words = match self {
+            Self::Word(word) => vec![word],
+            Self::Words(words) => words,
+        };
+        words.into_iter().map(|word| encoding.decode("element", word.into())).collect()
+    }
+}
+
 fn parse(text: &[u8]) -> Result<FileItem, String> {
     let line: InputLine<'_> = serde_json::from_slice(text).map_err(|error| describe_error(&error))?;
     let ttl_ms = line.ttl.map(|ttl| ttl.milliseconds()).transpose()?;
     let key = json::read_key(line.key, line.key64)?;
-    let (value, implied) = json::read_value(line.value, line.encoding)?;
-    let content = line.content.as_deref().map(json::parse_content).transpose()?.unwrap_or(implied);
-    FileItem { key, value, content, ttl_ms }.validated()
+    let (content, encoding) = (line.content.as_deref(), line.encoding);
+    let item = match (line.value, line.elements) {
+        (Some(value), None) if line.part == 0 && !line.more => {
+            let (value, implied) = json::read_value(value, encoding)?;
+            let content = content.map(json::parse_content).transpose()?.unwrap_or(implied);
+            FileItem { key, value, content, ttl_ms, part: None }
+        }
+        (None, Some(elements)) => {
+            let (content, _) = COLLECTION_TYPES
+                .into_iter()
+                .find(|(kind, _)| Some(kind.name()) == content)
+                .ok_or("the `content` of a collection must be hash, list, set, sorted_set or stream")?;
+            // An import of it would delete the key.
+            if elements.is_empty() && line.part == 0 {
+                return Err("a collection needs at least one element".to_owned());
+            }
+            let elements = elements.into_iter().map(|element| element.decode(encoding));
+            let elements = elements.collect::<Result<_, _>>()?;
+            let part = Part { number: line.part, has_more: line.more, elements };
+            FileItem { key, value: Bytes::new(), content, ttl_ms, part: Some(part) }
+        }
+        (None, None) => return Err("not an item: missing field `value`".to_owned()),
+        (Some(_), _) => return Err("an item with a `value` has no `elements`, `part` or `more`".to_owned()),
+    };
+    item.validated()
+}
+
+/// Unlike the default for an option, this takes `null` as a value.
+fn any_json<'de, D: Deserializer<'de>>(input: D) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(input).map(Some)
 }
 
 /// Formats an error without serde's line number. It is always 1 here and would be mistaken for the
@@ -157,7 +255,7 @@ mod tests {
 {"key":"k","value":"{\"b\":1}","content":"json"}
 {"key":"k","value":"{\"b\":1}"}"#;
         let item = |value: &'static [u8], content, ttl_ms| {
-            Ok(FileItem { key: "k".into(), value: value.into(), content, ttl_ms })
+            Ok(FileItem { key: "k".into(), value: value.into(), content, ttl_ms, part: None })
         };
         assert_eq!(
             read(text),
@@ -205,12 +303,29 @@ mod tests {
             ("{\"key\":\"k\",\"value\":\"?\",\"encoding\":\"base64\"}", "not base64"),
             ("{\"key\":\"k\",\"value\":\"v\",\"content\":\"xml\"}", "xml"),
             ("{\"key\":\"k\",\"value\":\"v\",\"tll\":\"1s\"}", "unknown field"),
+            ("{\"key\":\"k\",\"elements\":[]}", "the `content` of a collection"),
+            ("{\"key\":\"k\",\"content\":\"set\",\"elements\":[]}", "at least one element"),
+            ("{\"key\":\"k\",\"content\":\"set\",\"elements\":[1]}", "an element is a string"),
+            ("{\"key\":\"k\",\"value\":1,\"more\":true}", "has no `elements`"),
             ("\u{0}\u{1}", "line 1: not an item"),
         ] {
             let found = read(&format!("{line}\n{{\"key\":\"k\",\"value\":\"v\"}}\n"));
             let error = found[0].clone().unwrap_err();
             assert!(error.contains(part) && !error.contains("at line"), "{line}: {error}");
             assert!(found[1].is_ok() && found.len() == 2, "{line}");
+        }
+    }
+
+    #[test]
+    fn the_lines_of_collections_are_stable() {
+        for line in [
+            r#"{"key":"k","content":"list","elements":["a","b"],"ttl":1.5}"#,
+            r#"{"key":"k","content":"sorted_set","part":2,"more":true,"elements":[["a","1"]]}"#,
+            r#"{"key":"k","encoding":"base64","content":"hash","elements":[["YQ==","/w=="]]}"#,
+        ] {
+            let mut out = Vec::new();
+            JsonLineWriter.write(&parse(line.as_bytes()).unwrap(), &mut out);
+            assert_eq!(String::from_utf8(out).unwrap(), format!("{line}\n"));
         }
     }
 
@@ -225,7 +340,7 @@ mod tests {
             ("[\n1]", ContentKind::Json, r#"{"key":"k","value":"[\n1]","content":"json"}"#),
         ] {
             let mut out = Vec::new();
-            let item = FileItem { key: "k".into(), value: value.into(), content, ttl_ms: None };
+            let item = FileItem { key: "k".into(), value: value.into(), content, ..FileItem::default() };
             JsonLineWriter.write(&item, &mut out);
             assert_eq!(String::from_utf8(out).unwrap(), format!("{line}\n"));
         }

@@ -1,34 +1,42 @@
-//! The RDB format, in which Redis and Valkey save their keys. Only strings become items.
+//! The RDB format, in which Redis and Valkey save their keys.
 //!
 //! ```text
 //! file    "REDIS" or "VALKEY" │ version in digits │ record … │ key … │ 255 │ CRC-64 of the file
 //! key     record … (its expiry, the number of the database) │ type u8 │ key │ value
 //! ```
 //!
-//! `layout` has the layouts of records and values, `input` decodes numbers and strings.
+//! `input` decodes numbers and strings, `collection` the other values, and `layout` describes what is skipped.
+//! `dump` reads a single value that a running server sends.
 
 use std::io::{self, BufRead};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 
+use self::collection::{CollectionReader, collection_encoding};
+pub use self::dump::DumpReader;
 use self::input::{RdbInput, invalid};
-use self::layout::{record_layout, value_layout};
+use self::layout::{Part, record_layout, value_layout};
 use super::position::{Location, Position, ReadError};
 use super::{FileItem, ItemReader};
 
+mod collection;
+mod dump;
 mod input;
 mod layout;
+mod packed;
+mod stream;
 
 /// The first version with a checksum.
 const CHECKSUM_VERSION: u32 = 5;
 const STRING: u8 = 0;
+const STRING_LAYOUT: (&str, &[Part]) = ("string", &[Part::Text]);
 const EXPIRY_MILLISECONDS: u8 = 252;
 const EXPIRY_SECONDS: u8 = 253;
 const DATABASE: u8 = 254;
 const END: u8 = 255;
 
-/// A reader of the strings in a database of an RDB file.
+/// A reader of the keys in a database of an RDB file.
 #[derive(Debug)]
 pub struct RdbReader<R> {
     input: RdbInput<R>,
@@ -40,9 +48,11 @@ pub struct RdbReader<R> {
     current_database: u64,
     /// The number of keys before the next one.
     keys: u64,
-    /// Strings before this offset are skipped.
+    /// Keys before this offset are skipped.
     from: u64,
     now: fn() -> SystemTime,
+    /// The collection that has more parts, and its position.
+    collection: Option<(Position, CollectionReader)>,
 }
 
 /// A key in the file.
@@ -51,15 +61,22 @@ struct Entry {
     key: Bytes,
     /// In milliseconds since 1970.
     expiry: Option<u64>,
-    value: Value,
+    /// The code of the value's type and encoding.
+    code: u8,
+    /// The name of the type.
+    name: &'static str,
+    layout: &'static [Part],
 }
 
-#[derive(Debug)]
-enum Value {
-    /// A string; `None` if it is larger than the largest item.
-    Text(Option<Bytes>),
-    /// The name of another type.
-    Other(&'static str),
+/// What has become of a key.
+enum Outcome {
+    Item(FileItem),
+    /// A string that is larger than the largest item.
+    TooLarge(Bytes),
+    /// The key cannot be imported, for this reason.
+    LeftOut(Bytes, String),
+    /// The key was imported before, or its parts are read next.
+    Nothing,
 }
 
 impl<R: BufRead> RdbReader<R> {
@@ -90,13 +107,14 @@ impl<R: BufRead> RdbReader<R> {
             keys: 0,
             from: from.map_or(0, |from| from.offset),
             now,
+            collection: None,
         })
     }
 
-    /// Reads the next key. Returns `None` at the end of the file.
+    /// Reads the next key, up to its value. Returns `None` at the end of the file.
     fn read_entry(&mut self) -> io::Result<Option<Entry>> {
         let mut expiry = None;
-        let value_type = loop {
+        let code = loop {
             let [code] = self.input.array()?;
             match code {
                 DATABASE => self.current_database = self.input.length()?,
@@ -114,43 +132,57 @@ impl<R: BufRead> RdbReader<R> {
                 },
             }
         };
-        let layout = value_layout(value_type, self.is_valkey);
-        if value_type != STRING && layout.is_none() {
-            return Err(invalid(format!(
-                "the record type {value_type} is not supported: import from the running server instead"
-            )));
-        }
+        let layout = if code == STRING { Some(STRING_LAYOUT) } else { value_layout(code, self.is_valkey) };
+        let (name, layout) = layout.ok_or_else(|| {
+            invalid(format!(
+                "the record type {code} is not supported: import from the running server instead"
+            ))
+        })?;
         let key =
             self.input.text()?.ok_or_else(|| invalid("a key is larger than the largest item".to_owned()))?;
-        let value = match layout {
-            Some((name, parts)) => {
-                self.input.skip(parts)?;
-                Value::Other(name)
-            }
-            None => Value::Text(self.input.text()?),
-        };
-        Ok(Some(Entry { key, expiry, value }))
+        Ok(Some(Entry { key, expiry, code, name, layout }))
     }
 
-    /// Converts a key to an item, or returns why it is none.
-    fn item(&self, entry: Entry, at: Location) -> Result<FileItem, ReadError> {
-        let Entry { key, expiry, value } = entry;
-        if self.current_database != self.database {
-            return Err(ReadError::LeftOut { key, why: format!("in database {}", self.current_database) });
-        }
+    /// Reads or skips the value of the key at a position. Of a collection, it reads only the beginning.
+    fn read_value(&mut self, entry: Entry, place: Position) -> io::Result<Outcome> {
+        let Entry { key, expiry, code, name, layout } = entry;
         let now = (self.now)().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
         let ttl_ms = expiry.map(|expiry| expiry.saturating_sub(now));
-        if ttl_ms == Some(0) {
-            return Err(ReadError::LeftOut { key, why: "with an expired TTL".to_owned() });
-        }
-        match value {
-            Value::Other(name) => Err(ReadError::LeftOut { key, why: format!("of type {name}") }),
-            Value::Text(None) => Err(ReadError::too_large(at, &key)),
-            Value::Text(Some(value)) => {
-                let item = FileItem { key, value, ttl_ms, ..FileItem::default() };
-                item.validated().map_err(|why| ReadError::Item { at, why })
+        let skipped = match collection_encoding(code, self.is_valkey) {
+            _ if self.current_database != self.database => {
+                Outcome::LeftOut(key, format!("in database {}", self.current_database))
             }
+            _ if ttl_ms == Some(0) => Outcome::LeftOut(key, "with an expired TTL".to_owned()),
+            None if code != STRING => Outcome::LeftOut(key, format!("of type {name}")),
+            _ if place.offset < self.from => Outcome::Nothing,
+            None => {
+                return Ok(match self.input.text()? {
+                    Some(value) => Outcome::Item(FileItem { key, value, ttl_ms, ..FileItem::default() }),
+                    None => Outcome::TooLarge(key),
+                });
+            }
+            Some(encoding) => {
+                let collection = CollectionReader::begin(&mut self.input, key, encoding, ttl_ms)?;
+                self.collection = Some((place, collection));
+                return Ok(Outcome::Nothing);
+            }
+        };
+        self.input.skip(layout)?;
+        Ok(skipped)
+    }
+
+    /// Reads the next part or key, which begins at this position. Returns `None` at the end of the file.
+    fn read_next(&mut self, place: Position) -> io::Result<Option<Outcome>> {
+        if let Some((_, collection)) = &mut self.collection {
+            let item = collection.next_part(&mut self.input)?;
+            if !item.has_more() {
+                self.collection = None;
+            }
+            return Ok(Some(Outcome::Item(item)));
         }
+        let Some(entry) = self.read_entry()? else { return Ok(None) };
+        self.keys += 1;
+        self.read_value(entry, place).map(Some)
     }
 }
 
@@ -159,19 +191,24 @@ impl<R: BufRead + Send> ItemReader for RdbReader<R> {
         loop {
             let place = self.position();
             let at = Location::Byte(place.offset);
-            let Some(entry) = self.read_entry().map_err(|error| read_error(error, at))? else {
-                return Ok(None);
+            return match self.read_next(place).map_err(|error| read_error(error, at))? {
+                None => Ok(None),
+                Some(Outcome::Nothing) => continue,
+                Some(Outcome::Item(item)) => item
+                    .validated()
+                    .map(|item| Some((place, item)))
+                    .map_err(|why| ReadError::Item { at, why }),
+                Some(Outcome::TooLarge(key)) => Err(ReadError::too_large(at, &key)),
+                Some(Outcome::LeftOut(key, why)) => Err(ReadError::LeftOut { key, why }),
             };
-            self.keys += 1;
-            let item = self.item(entry, at)?;
-            if place.offset >= self.from {
-                return Ok(Some((place, item)));
-            }
         }
     }
 
     fn position(&self) -> Position {
-        Position { offset: self.input.offset(), number: self.keys }
+        match &self.collection {
+            Some((place, _)) => *place,
+            None => Position { offset: self.input.offset(), number: self.keys },
+        }
     }
 
     fn skip_to_line(&mut self, _line: u64) -> Result<(), ReadError> {

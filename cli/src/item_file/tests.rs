@@ -34,7 +34,20 @@ fn any_item() -> impl Strategy<Value = FileItem> {
     (bytes(), bytes(), content, prop::option::of(0..u64::from(u32::MAX))).prop_map(
         |(mut key, value, content, ttl_ms)| {
             key.push(b'k');
-            FileItem { key: key.into(), value: value.into(), content, ttl_ms }
+            FileItem { key: key.into(), value: value.into(), content, ttl_ms, part: None }
+        },
+    )
+}
+
+fn any_part() -> impl Strategy<Value = FileItem> {
+    let word = prop_oneof![prop::collection::vec(any::<u8>(), 0..4), ".{0,4}".prop_map(String::into_bytes)];
+    let elements = prop::collection::vec(prop::collection::vec(word.prop_map(Bytes::from), 0..4), 0..4);
+    (any_item(), 0..COLLECTION_TYPES.len(), 0..3_u64, any::<bool>(), elements).prop_map(
+        |(item, kind, number, has_more, elements)| FileItem {
+            value: Bytes::new(),
+            content: COLLECTION_TYPES[kind].0,
+            part: Some(Part { number, has_more, elements }),
+            ..item
         },
     )
 }
@@ -62,6 +75,15 @@ proptest! {
         for format in FORMATS {
             let file = written(format, &items, pauses);
             let found = all_of(format.read_stream(Cursor::new(file), None).unwrap());
+            let found: Vec<_> = found.into_iter().map(|(_, item)| item).collect();
+            prop_assert_eq!(&found, &items, "{:?}", format);
+        }
+    }
+
+    #[test]
+    fn written_parts_are_read_back(items in prop::collection::vec(any_part(), 0..9), pauses in 1..9_usize) {
+        for format in FORMATS.into_iter().filter(|format| format.holds_collections()) {
+            let found = all_of(format.read_stream(Cursor::new(written(format, &items, pauses)), None).unwrap());
             let found: Vec<_> = found.into_iter().map(|(_, item)| item).collect();
             prop_assert_eq!(&found, &items, "{:?}", format);
         }

@@ -4,17 +4,20 @@
 use std::io::Cursor;
 
 use cli::commands::batch::line;
-use cli::item_file::{FileFormat, FileItem, ReadError};
+use cli::item_file::{FileFormat, FileItem, ItemReader, ReadError, read_rdb};
 
 const FORMATS: [FileFormat; 3] = [FileFormat::Jsonl, FileFormat::Csv, FileFormat::Binary];
+/// A short RDB file can have gigabytes of elements.
+const MAX_RDB_ITEMS: usize = 30;
 
 pub fn run(file: &[u8]) {
     for line in file.split(|byte| *byte == b'\n') {
         let _ = line::parse_line(line);
     }
-    for format in FORMATS {
-        let items = read(format, file.to_vec());
-        for format in FORMATS {
+    let rdb = items_of(read_rdb(Cursor::new(file.to_vec()), 0, None), MAX_RDB_ITEMS);
+    for items in FORMATS.map(|format| read(format, file.to_vec())).into_iter().chain([rdb]) {
+        let has_parts = items.iter().any(|item| item.part.is_some());
+        for format in FORMATS.into_iter().filter(|format| format.holds_collections() || !has_parts) {
             let (mut writer, mut out) = (format.writer(0), Vec::new());
             writer.begin(&mut out);
             items.iter().for_each(|item| writer.write(item, &mut out));
@@ -24,15 +27,20 @@ pub fn run(file: &[u8]) {
     }
 }
 
-/// Returns the items up to the first error that ends the reading of the file.
 fn read(format: FileFormat, file: Vec<u8>) -> Vec<FileItem> {
-    let Ok(mut reader) = format.read_stream(Cursor::new(file), None) else { return Vec::new() };
+    items_of(format.read_stream(Cursor::new(file), None), usize::MAX)
+}
+
+/// Returns the items up to the first error that ends the reading of the file, or up to a number of attempts.
+fn items_of(reader: Result<Box<dyn ItemReader>, ReadError>, attempts: usize) -> Vec<FileItem> {
+    let Ok(mut reader) = reader else { return Vec::new() };
     let mut items = Vec::new();
-    loop {
+    for _ in 0..attempts {
         match reader.next_item() {
             Ok(Some((_, item))) => items.push(item),
             Err(ReadError::Item { .. } | ReadError::LeftOut { .. }) => {}
-            Ok(None) | Err(ReadError::File { .. } | ReadError::Io(_)) => return items,
+            Ok(None) | Err(ReadError::File { .. } | ReadError::Io(_)) => break,
         }
     }
+    items
 }

@@ -1,37 +1,57 @@
-//! Moves the strings of a real Redis to Trilith with `trilith import`, from the running server and from
-//! an RDB file.
+//! Moves the keys of a real Redis to Trilith with `trilith import`, from the running server and from an RDB
+//! file, and from there to other tables with `trilith export`.
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use e2e::commands::trilith;
-use e2e::redis::{Connection, RedisServer, encode, programs};
+use e2e::commands::{shell, trilith};
+use e2e::redis::{Connection, RedisServer, Reply, encode, programs};
 use e2e::{Cluster, ClusterOptions, Scenario};
 use rand::RngExt as _;
 
 use crate::bulk::items_of;
 
 const STRING_COUNT: u32 = 20_000;
+/// These, two more strings and the collections, as a summary shows their number.
+const ALL_KEYS: &str = "20,012";
 /// The TTL of every third string.
 const TTL: Duration = Duration::from_secs(3_600);
-/// Keys of other types, and a user with exactly the rights that an import needs.
-const OTHER_COMMANDS: [&str; 7] = [
-    "HSET cart:1 apple 1",
-    "HSET cart:2 apple 1",
-    "RPUSH queue a",
-    "SADD tags a",
-    "ZADD scores 1 a",
-    "XADD events * a 1",
+/// Small collections, and a user with exactly the rights that an import needs.
+const OTHER_COMMANDS: [&str; 15] = [
+    "HSET cart pear 2 apple 1",
+    "RPUSH queue a b a",
+    "SADD tags 1 2",
+    "ZADD scores 1.5 a -inf b",
+    "XADD empty MAXLEN 0 7-7 f v",
+    "XGROUP CREATE large:stream workers 0",
+    "XGROUP CREATE large:stream idle $",
+    "XGROUP CREATECONSUMER large:stream idle eve",
+    "XREADGROUP GROUP workers ann COUNT 2500 STREAMS large:stream >",
+    "XCLAIM large:stream workers bob 0 2-1 RETRYCOUNT 5",
+    "XDEL large:stream 2-1 20000-1",
+    "EXPIRE cart 3600",
+    "EXPIRE large:list 3600",
+    "EXPIRE large:stream 3600",
     "ACL SETUSER importer on >s:cret ~* +@read +@connection",
 ];
-const LEFT_OUT: [&str; 5] = [
-    "not imported: 2 keys of type hash: cart:",
-    "not imported: 1 key of type list: queue",
-    "not imported: 1 key of type set: tags",
-    "not imported: 1 key of type zset: scores",
-    "not imported: 1 key of type stream: events",
+/// With this many elements, a large collection needs many requests in an import, and two in an export.
+const LARGE_ELEMENTS: u32 = 20_000;
+const ELEMENT_BYTES: usize = 250;
+/// The command that reads each collection, with `KEY` for its key.
+const READS: [(&str, &str); 10] = [
+    ("cart", "HGETALL KEY"),
+    ("queue", "LRANGE KEY 0 -1"),
+    ("tags", "SMEMBERS KEY"),
+    ("scores", "ZRANGE KEY 0 -1 WITHSCORES"),
+    ("empty", "XINFO STREAM KEY FULL COUNT 0"),
+    ("large:hash", "HGETALL KEY"),
+    ("large:list", "LRANGE KEY 0 -1"),
+    ("large:set", "SMEMBERS KEY"),
+    ("large:zset", "ZRANGE KEY 0 -1 WITHSCORES"),
+    ("large:stream", "XINFO STREAM KEY FULL COUNT 0"),
 ];
 
 /// Values by their keys, and whether they have a TTL.
@@ -39,16 +59,22 @@ type Strings = BTreeMap<Vec<u8>, (Vec<u8>, bool)>;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-redis"]
-async fn the_strings_of_a_redis_are_imported() -> anyhow::Result<()> {
+async fn the_keys_of_a_redis_are_imported() -> anyhow::Result<()> {
     let scenario = Scenario::start("redis import")?;
     let redis = RedisServer::start(&["--repl-diskless-sync-delay", "0"]).await?;
     let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
     let strings = fill(&scenario, &redis).await?;
 
     from_the_server(&cluster, &redis, &strings).await?;
-    scenario.log("the strings of a running Redis were imported, and the other keys reported");
+    scenario.log("the keys of a running Redis were imported");
     from_a_file(&cluster, &redis, &strings).await?;
-    scenario.log("the strings of an RDB file were imported, after it was truncated at first");
+    scenario.log("the keys of an RDB file were imported, after it was truncated at first");
+    through_an_export(&cluster, &redis, &strings).await?;
+    scenario.log("all types were exported and imported");
+    after_interruptions(&cluster, &redis).await?;
+    scenario.log("interrupted imports of a list were completed");
+    while_collections_change(&cluster).await?;
+    scenario.log("exports reported collections that changed");
     cluster.finish()
 }
 
@@ -60,12 +86,12 @@ async fn from_the_server(cluster: &Cluster, redis: &RedisServer, strings: &Strin
     };
     import("importer:wrong", &[]).await?.failed_with(1, "WRONGPASS")?;
     let moved = import("importer:s%3Acret", &[]).await?;
-    for keys in LEFT_OUT {
-        moved.failed_with(0, keys)?;
-    }
+    moved.exited_with(0)?;
     ensure!(!moved.stderr.contains("cret"), "the password is printed: {}", moved.stderr);
-    ensure_moved(cluster, "moved", strings).await?;
-    import("importer:s%3Acret", &["--if-absent"]).await?.failed_with(0, "\n0 imported, ")
+    ensure_moved(cluster, redis, "moved", strings).await?;
+    import("importer:s%3Acret", &["--if-absent"])
+        .await?
+        .failed_with(0, &format!("0 imported, {ALL_KEYS} already existed"))
 }
 
 async fn from_a_file(cluster: &Cluster, redis: &RedisServer, strings: &Strings) -> anyhow::Result<()> {
@@ -84,11 +110,64 @@ async fn from_a_file(cluster: &Cluster, redis: &RedisServer, strings: &Strings) 
     stopped.failed_with(1, "the file is truncated")?;
     stopped.failed_with(1, "--resume")?;
     fs::write(&file, &whole)?;
-    let dumped = import(&["--resume"]).await?;
-    for keys in LEFT_OUT {
-        dumped.failed_with(0, keys)?;
+    import(&["--resume"]).await?.exited_with(0)?;
+    ensure_moved(cluster, redis, "dumped", strings).await
+}
+
+async fn through_an_export(cluster: &Cluster, redis: &RedisServer, strings: &Strings) -> anyhow::Result<()> {
+    let (folder, endpoints) = (tempfile::tempdir()?, cluster.endpoints());
+    let file = |extension: &str| folder.path().join(format!("all.{extension}")).display().to_string();
+    let csv = trilith(&endpoints, &["export", &file("csv"), "-t", "moved"]).await?;
+    csv.failed_with(1, "CSV cannot hold collections")?;
+    // The second import replaces the keys of the first one.
+    cluster.create_table("copied", 2).await?;
+    for file in [file("jsonl"), file("trilith")] {
+        let exported = trilith(&endpoints, &["export", &file, "-t", "moved"]).await?;
+        exported.failed_with(0, &format!("{ALL_KEYS} exported"))?;
+        let imported = trilith(&endpoints, &["import", &file, "-t", "copied"]).await?;
+        imported.failed_with(0, &format!("{ALL_KEYS} imported"))?;
+        ensure_moved(cluster, redis, "copied", strings).await?;
     }
-    ensure_moved(cluster, "dumped", strings).await
+    Ok(())
+}
+
+async fn after_interruptions(cluster: &Cluster, redis: &RedisServer) -> anyhow::Result<()> {
+    let (folder, endpoints) = (tempfile::tempdir()?, cluster.endpoints());
+    let file = folder.path().join("list.jsonl").display().to_string();
+    let run = async |arguments: &[&str]| trilith(&endpoints, &[arguments, &["-t", "copied"]].concat()).await;
+    run(&["export", &file, "--prefix", "large:list"]).await?.exited_with(0)?;
+    let whole = fs::read_to_string(&file)?;
+    let mut table = select(cluster.redis_address(0)?, "copied").await?;
+
+    // The string makes the import save a checkpoint.
+    let string = "{\"key\":\"first\",\"value\":\"v\"}\n";
+    fs::write(&file, string.to_owned() + &whole.split_inclusive('\n').take(3).collect::<String>())?;
+    run(&["import", &file]).await?.failed_with(1, "its part 3 is missing")?;
+    ensure!(table.command(&["EXISTS", "large:list"]).await?.integer()? == 0, "a part of the list is left");
+    fs::write(&file, string.to_owned() + &whole)?;
+    run(&["import", &file, "--resume"]).await?.failed_with(0, "1 imported")?;
+    ensure_same_collections(cluster, redis, "copied").await?;
+
+    // This is what an import leaves when it is killed.
+    let first_part = words("IMPORTPART large:list list 7 0 MORE ELEMENTS 1 a");
+    ensure!(table.command_bytes(&first_part).await?.integer()? == 1, "the first part was not written");
+    run(&["export", "-", "--prefix", "large:list"]).await?.failed_with(1, "the collection is incomplete")?;
+    run(&["import", &file, "--if-absent"]).await?.failed_with(0, "1 imported, 1 already existed")?;
+    ensure_same_collections(cluster, redis, "copied").await
+}
+
+async fn while_collections_change(cluster: &Cluster) -> anyhow::Result<()> {
+    for (command, key, status, text) in
+        [("LPOP", "large:list", 1, "pause its writers"), ("SPOP", "large:set", 0, "from several moments")]
+    {
+        // The export waits for the full pipe, in the middle of the collection.
+        let line = format!(
+            "trilith export - -t copied --prefix {key} | \
+             {{ head -c 1; trilith command -t copied {command} {key}; cat; }} >/dev/null"
+        );
+        shell(&cluster.endpoints(), &line).await?.failed_with(status, text)?;
+    }
+    Ok(())
 }
 
 /// Writes strings and other keys to the database 2.
@@ -113,6 +192,17 @@ async fn fill(scenario: &Scenario, redis: &RedisServer) -> anyhow::Result<String
         }
         commands.push(set);
     }
+    for n in 1..=LARGE_ELEMENTS {
+        let element: Vec<u8> = (0..ELEMENT_BYTES).map(|_| random.random()).collect();
+        let beginnings = [
+            format!("HSET large:hash {n}"),
+            "RPUSH large:list".to_owned(),
+            "SADD large:set".to_owned(),
+            format!("ZADD large:zset {}.5", n % 100),
+            format!("XADD large:stream {n}-1 field-{}", n % 2),
+        ];
+        commands.extend(beginnings.map(|beginning| [words(&beginning), vec![element.clone()]].concat()));
+    }
     commands.extend(OTHER_COMMANDS.map(words));
     let encoded: Vec<u8> = commands.iter().flat_map(|command| encode(command)).collect();
     let mut connection = Connection::open(redis.address()).await?;
@@ -126,9 +216,47 @@ fn words(command: &str) -> Vec<Vec<u8>> {
     command.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }
 
-async fn ensure_moved(cluster: &Cluster, table: &str, strings: &Strings) -> anyhow::Result<()> {
+async fn select(address: SocketAddr, table: &str) -> anyhow::Result<Connection> {
+    let mut connection = Connection::open(address).await?;
+    let reply = connection.command(&["SELECT", table]).await?;
+    ensure!(reply == Reply::Simple("OK".to_owned()), "SELECT {table}: {reply}");
+    Ok(connection)
+}
+
+async fn ensure_same_collections(cluster: &Cluster, redis: &RedisServer, table: &str) -> anyhow::Result<()> {
+    let (mut theirs, mut ours) =
+        (select(redis.address(), "2").await?, select(cluster.redis_address(0)?, table).await?);
+    for (key, read) in READS {
+        let is_same = contents(&mut theirs, key, read).await? == contents(&mut ours, key, read).await?;
+        ensure!(is_same, "{key} differs in the table {table}");
+        let expected = theirs.command(&["TTL", key]).await?.integer()?;
+        let actual = ours.command(&["TTL", key]).await?.integer()?;
+        ensure!(expected.abs_diff(actual) < TTL.as_secs() / 2, "{key} has the TTL {actual}, not {expected}");
+    }
+    Ok(())
+}
+
+/// Reads a collection, without what depends on the server.
+async fn contents(server: &mut Connection, key: &str, read: &str) -> anyhow::Result<Vec<Vec<Reply>>> {
+    let replies = server.command_bytes(&words(&read.replace("KEY", key))).await?.array_items()?;
+    let width = if read.starts_with("HGETALL") || read.starts_with("XINFO") { 2 } else { 1 };
+    let mut elements: Vec<_> = replies.chunks(width).map(<[Reply]>::to_vec).collect();
+    elements.retain(|element| !element[0].bytes().is_ok_and(|name| name.starts_with(b"radix-tree")));
+    if matches!(key, "large:hash" | "large:set") {
+        elements.sort();
+    }
+    Ok(elements)
+}
+
+async fn ensure_moved(
+    cluster: &Cluster,
+    redis: &RedisServer,
+    table: &str,
+    strings: &Strings,
+) -> anyhow::Result<()> {
+    ensure_same_collections(cluster, redis, table).await?;
     let items = items_of(&cluster.client()?, table).await?;
-    ensure!(items.len() == strings.len(), "{} strings became {} items", strings.len(), items.len());
+    ensure!(items.len() == strings.len() + READS.len(), "the table {table} has {} items", items.len());
     for (key, (value, has_ttl)) in strings {
         let item = items.get(key).with_context(|| format!("{} is missing", key.escape_ascii()))?;
         let ttl = item.ttl_ms.map(Duration::from_millis);

@@ -1,20 +1,31 @@
 //! Writes pages to the target, and saves checkpoints between them.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use anyhow::{bail, ensure};
+use bytes::Bytes;
+use futures::future::try_join_all;
 use tokio::sync::mpsc;
-use trilith_client::{Error, Page};
+use trilith_client::{ContentKind, Error, Page, Table};
 
+use super::collection::{ElementPage, read_elements, version_of};
 use super::target::{ExportPosition, Target};
 use crate::interrupt::Interrupt;
-use crate::item_file::{FileItem, ItemWriter};
+use crate::item_file::{FileItem, ItemWriter, PartBuilder, show_key};
+use crate::output::note;
 use crate::progress::{Progress, WorkDone};
 
 /// How often a checkpoint is saved.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
+/// This many collections are read at once, with up to 4 MiB each.
+const CONCURRENT_COLLECTIONS: usize = 16;
+/// While collections are added, the buffer is written at this size.
+const MAX_BUFFER_BYTES: usize = 1 << 20;
 
 /// A running export.
 pub struct Exporter {
+    table: Table,
     target: Target,
     writer: Box<dyn ItemWriter>,
     /// Encoded items that are not written yet.
@@ -27,13 +38,13 @@ pub struct Exporter {
 
 impl Exporter {
     /// Starts at the beginning of the table, or where an earlier export stopped.
-    pub fn begin(target: Target, position: ExportPosition, progress: Progress) -> Self {
+    pub fn begin(table: Table, target: Target, position: ExportPosition, progress: Progress) -> Self {
         let mut writer = position.format.writer(position.items);
         let mut buffer = Vec::new();
         if position.cursor.is_empty() {
             writer.begin(&mut buffer);
         }
-        Self { target, writer, buffer, position, bytes: 0, progress }
+        Self { table, target, writer, buffer, position, bytes: 0, progress }
     }
 
     /// Writes all pages. Returns false if the export was interrupted.
@@ -55,7 +66,18 @@ impl Exporter {
             let now = Instant::now();
             match page {
                 None => break,
-                Some(Ok(page)) => self.add_page(page)?,
+                Some(Ok(page)) => {
+                    // The middle of a page is no checkpoint, so the last one stays.
+                    let added = tokio::select! {
+                        biased;
+                        added = self.add_page(page) => added.map(|()| true),
+                        () = interrupt.received() => Ok(false),
+                    };
+                    if !matches!(added, Ok(true)) {
+                        self.progress.clear();
+                        return added;
+                    }
+                }
                 Some(Err(error)) => {
                     self.progress.clear();
                     self.save()?;
@@ -85,23 +107,96 @@ impl Exporter {
         self.target.print_resume_hint();
     }
 
-    fn add_page(&mut self, page: Page) -> anyhow::Result<()> {
-        if let Some(item) = page.items.iter().find(|item| item.content().is_collection()) {
-            anyhow::bail!(
-                "the key {:?} holds a {}, and collections cannot be exported: a backup saves them \
-                 (`trilith backup now`)",
-                String::from_utf8_lossy(&item.key),
+    async fn add_page(&mut self, page: Page) -> anyhow::Result<()> {
+        let (mut items, mut prefetched) = (page.items.into_iter(), VecDeque::new());
+        while let Some(item) = items.next() {
+            if !item.content().is_collection() {
+                self.add_item(&FileItem::from(item));
+                continue;
+            }
+            ensure!(
+                self.position.format.holds_collections(),
+                "the key {} holds a {}, and CSV cannot hold collections: use the format jsonl or binary",
+                show_key(&item.key),
                 item.content().name()
             );
-        }
-        for item in page.items {
-            let item = FileItem::from(item);
-            self.position.items += 1;
-            self.bytes += (item.key.len() + item.value.len()) as u64;
-            self.writer.write(&item, &mut self.buffer);
+            if prefetched.is_empty() {
+                let others = items.as_slice().iter().filter(|other| other.content().is_collection());
+                let reads: Vec<_> = std::iter::once(&item)
+                    .chain(others)
+                    .take(CONCURRENT_COLLECTIONS)
+                    .map(|item| read_elements(&self.table, item.key.clone(), Bytes::new()))
+                    .collect();
+                prefetched = VecDeque::from(try_join_all(reads).await?);
+            }
+            match prefetched.pop_front().flatten() {
+                // The key was removed after the scan.
+                None => {}
+                Some(whole) if whole.cursor.is_empty() => {
+                    let mut parts = PartBuilder::new(item.key, whole.content, whole.ttl_ms);
+                    self.add_elements(&mut parts, whole)?;
+                    self.add_item(&parts.finish());
+                }
+                Some(first) => self.add_large_collection(item.key, first.content).await?,
+            }
         }
         self.position.cursor = page.cursor;
         self.write_buffer()
+    }
+
+    /// Adds a collection that needs several replies. It gets its last part only if it is usable, so that an import
+    /// rejects it otherwise.
+    async fn add_large_collection(&mut self, key: Bytes, content: ContentKind) -> anyhow::Result<()> {
+        let (name, version) = (show_key(&key), version_of(&self.table, &key).await?);
+        let (mut builder, mut cursor) = (None, Bytes::new());
+        let mut parts = loop {
+            let page = read_elements(&self.table, key.clone(), cursor).await?;
+            let Some(page) = page.filter(|page| page.content == content) else {
+                bail!("the key {name} was removed or replaced while it was exported: try again");
+            };
+            let mut parts =
+                builder.take().unwrap_or_else(|| PartBuilder::new(key.clone(), content, page.ttl_ms));
+            cursor = page.cursor.clone();
+            self.add_elements(&mut parts, page)?;
+            if cursor.is_empty() {
+                break parts;
+            }
+            builder = Some(parts);
+        };
+        if version_of(&self.table, &key).await? != version {
+            // The cursor of a list is a rank, so a change can repeat or omit other elements.
+            ensure!(
+                content != ContentKind::List,
+                "the list {name} has more than 4 MiB, and changed while it was exported: pause its writers, \
+                 or use a backup (`trilith backup now`)"
+            );
+            self.progress.clear();
+            note(format_args!(
+                "the key {name} changed while it was exported: its elements are from several moments"
+            ));
+        }
+        self.add_item(&parts.finish());
+        Ok(())
+    }
+
+    fn add_elements(&mut self, parts: &mut PartBuilder, page: ElementPage) -> anyhow::Result<()> {
+        for element in page.elements {
+            self.bytes += element.iter().map(Bytes::len).sum::<usize>() as u64;
+            if let Some(part) = parts.push(element) {
+                self.add_item(&part);
+            }
+        }
+        let done = self.done();
+        self.progress.show(Instant::now(), done);
+        if self.buffer.len() >= MAX_BUFFER_BYTES { self.write_buffer() } else { Ok(()) }
+    }
+
+    fn add_item(&mut self, item: &FileItem) {
+        if !item.has_more() {
+            self.position.items += 1;
+            self.bytes += (item.key.len() + item.value.len()) as u64;
+        }
+        self.writer.write(item, &mut self.buffer);
     }
 
     fn save(&mut self) -> anyhow::Result<()> {

@@ -1,15 +1,18 @@
 //! Reads the items of an import and distributes them to the workers. It has its own thread, because
 //! reading a file blocks.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
-use trilith_client::Condition;
+use trilith_client::{Condition, ContentKind};
 
-use super::tracker::{ImportError, Tracker};
+use super::collection::PartWrite;
+use super::tracker::{Counts, ImportError, Tracker};
 use super::worker::{CHUNK_BYTES, Chunk, worker_of};
-use crate::item_file::{FileItem, ItemReader, Position, ReadError};
+use crate::item_file::{FileItem, ItemReader, Position, ReadError, show_key};
 use crate::output::note;
 
 /// The maximum size of queued and in-flight items in KiB. In addition, memory is used for the
@@ -29,6 +32,19 @@ pub struct Dispatcher {
     /// The incomplete chunk of each worker.
     chunks: Vec<PartialChunk>,
     permits: Arc<Semaphore>,
+    collection: Option<OpenCollection>,
+}
+
+/// A collection whose last part has not been read yet.
+struct OpenCollection {
+    key: Bytes,
+    content: ContentKind,
+    next_part: u64,
+    id: u32,
+    /// The position of its first part.
+    place: Position,
+    /// An empty chunk in the tracker, which keeps the checkpoint before the first part.
+    chunk: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -48,6 +64,9 @@ struct PartialChunk {
     number: u64,
     places: Vec<Position>,
     operations: Vec<trilith_client::Operation>,
+    parts: Vec<PartWrite>,
+    /// The keys of these parts.
+    part_keys: HashSet<Bytes>,
     bytes: usize,
 }
 
@@ -66,7 +85,7 @@ impl Dispatcher {
         let (queues, ends): (Vec<_>, Vec<_>) = (0..workers).map(|_| mpsc::channel(QUEUE_CHUNKS)).unzip();
         let chunks = queues.iter().map(|_| PartialChunk::default()).collect();
         let room = Arc::new(Semaphore::new(MAX_IN_FLIGHT_KIB as usize));
-        (Self { reader, tracker, stop, options, queues, chunks, permits: room }, ends)
+        (Self { reader, tracker, stop, options, queues, chunks, permits: room, collection: None }, ends)
     }
 
     /// Starts the thread. It is never joined, because it may be blocked on an idle pipe when the
@@ -82,7 +101,7 @@ impl Dispatcher {
         }
         while !*self.stop.borrow() {
             let before = self.reader.position();
-            let taken = match self.reader.next_item() {
+            let taken = match self.next_item() {
                 Ok(Some((place, item))) => self.add(item, place, runtime),
                 Ok(None) => {
                     if self.send_all(runtime).is_ok() {
@@ -114,17 +133,64 @@ impl Dispatcher {
         }
     }
 
-    fn add(&mut self, item: FileItem, place: Position, runtime: &Handle) -> Result<(), WorkersEnded> {
+    /// Reads the next item, and checks that no part of a collection is missing. Such an error cannot be skipped,
+    /// because earlier parts may be in the table.
+    fn next_item(&mut self) -> Result<Option<(Position, FileItem)>, ReadError> {
+        let next = self.reader.next_item();
+        let found = next.as_ref().ok().and_then(Option::as_ref);
+        let number = found.and_then(|(_, item)| item.part.as_ref()).map_or(0, |part| part.number);
+        let (place, key, missing) = match (&self.collection, found) {
+            (Some(open), Some((_, item)))
+                if item.key == open.key && item.content == open.content && number == open.next_part =>
+            {
+                return next;
+            }
+            (Some(open), _) => (open.place, open.key.clone(), open.next_part),
+            (None, Some((place, item))) if number > 0 => (*place, item.key.clone(), 0),
+            (None, _) => return next,
+        };
+        Err(match next {
+            Err(ReadError::Item { at, why }) => ReadError::File { at, why },
+            Err(fault) => fault,
+            Ok(_) => ReadError::File {
+                at: self.tracker.location(place),
+                why: format!("the key {} is incomplete: its part {missing} is missing", show_key(&key)),
+            },
+        })
+    }
+
+    fn add(&mut self, mut item: FileItem, place: Position, runtime: &Handle) -> Result<(), WorkersEnded> {
         let worker = worker_of(&item.key, self.queues.len());
+        // The parts in a chunk are written concurrently, and after its other items.
+        if self.chunks.get(worker).is_some_and(|chunk| chunk.part_keys.contains(&item.key)) {
+            self.send(worker, runtime)?;
+        }
+        let place = self.collection.as_ref().map_or(place, |open| open.place);
         let Some(chunk) = self.chunks.get_mut(worker) else { return Err(WorkersEnded) };
-        if chunk.operations.is_empty() {
+        if chunk.count() == 0 {
             chunk.number = self.tracker.open_chunk(place);
         }
-        let operation = item.into_put(self.options.condition);
-        chunk.bytes += operation.size();
-        chunk.places.push(place);
-        chunk.operations.push(operation);
-        if chunk.operations.len() >= self.options.chunk_items || chunk.bytes >= CHUNK_BYTES {
+        let size = item.size();
+        if let Some(part) = item.part.take() {
+            let open = self.collection.take();
+            let id = open.as_ref().map_or_else(rand::random, |open| open.id);
+            if part.has_more {
+                let chunk = open.map_or_else(|| self.tracker.open_chunk(place), |open| open.chunk);
+                let (key, content, next_part) = (item.key.clone(), item.content, part.number + 1);
+                self.collection = Some(OpenCollection { key, content, next_part, id, place, chunk });
+            } else if let Some(open) = open {
+                self.tracker.close_chunk(open.chunk, Counts::default(), None);
+            }
+            chunk.bytes += size;
+            chunk.part_keys.insert(item.key.clone());
+            chunk.parts.push(PartWrite::new(place, item, part, id, self.options.condition.is_some()));
+        } else {
+            let operation = item.into_put(self.options.condition);
+            chunk.bytes += operation.size();
+            chunk.places.push(place);
+            chunk.operations.push(operation);
+        }
+        if chunk.count() >= self.options.chunk_items || chunk.bytes >= CHUNK_BYTES {
             return self.send(worker, runtime);
         }
         Ok(())
@@ -138,14 +204,20 @@ impl Dispatcher {
         let (Some(chunk), Some(to)) = (self.chunks.get_mut(worker), self.queues.get(worker)) else {
             return Err(WorkersEnded);
         };
-        if chunk.operations.is_empty() {
+        if chunk.count() == 0 {
             return Ok(());
         }
-        let PartialChunk { number, places, operations, bytes } = std::mem::take(chunk);
+        let PartialChunk { number, places, operations, parts, bytes, .. } = std::mem::take(chunk);
         // An item that is larger than the limit takes all permits.
         let permits = u32::try_from(bytes >> 10).unwrap_or(u32::MAX).clamp(1, MAX_IN_FLIGHT_KIB);
         let room = runtime.block_on(Arc::clone(&self.permits).acquire_many_owned(permits)).ok();
-        to.blocking_send(Chunk { number, places, operations, permits: room }).map_err(|_| WorkersEnded)
+        to.blocking_send(Chunk { number, places, operations, parts, permits: room }).map_err(|_| WorkersEnded)
+    }
+}
+
+impl PartialChunk {
+    fn count(&self) -> usize {
+        self.operations.len() + self.parts.len()
     }
 }
 
@@ -168,5 +240,51 @@ mod tests {
         let keys: Vec<_> = chunk.operations.iter().map(|operation| operation.key().clone()).collect();
         assert_eq!(keys, ["b"]);
         assert_eq!(chunk.places.iter().map(|place| place.number).collect::<Vec<_>>(), [3]);
+    }
+
+    /// Dispatches lines to one worker that acknowledges everything. Returns the number of values and parts in each chunk.
+    async fn dispatch(lines: &[&str]) -> (Vec<(usize, usize)>, Arc<Tracker>) {
+        let reader = FileFormat::Jsonl.read_stream(std::io::Cursor::new(lines.join("\n")), None).unwrap();
+        let tracker = Arc::new(Tracker::new(SourceKind::Items(FileFormat::Jsonl), Position::FIRST));
+        let options = ImportOptions { condition: None, skip_bad: true, from_line: 0, chunk_items: 10 };
+        let (_stop, stopped) = watch::channel(false);
+        let (feed, mut queues) = Dispatcher::new(reader, Arc::clone(&tracker), stopped, options, 1);
+        feed.start(Handle::current()).unwrap();
+        let mut sizes = Vec::new();
+        while let Some(chunk) = queues[0].recv().await {
+            tracker.close_chunk(chunk.number, Counts::default(), None);
+            sizes.push((chunk.operations.len(), chunk.parts.len()));
+        }
+        (sizes, tracker)
+    }
+
+    const VALUE: &str = r#"{"key":"k","value":"v"}"#;
+    const PARTS: [&str; 3] = [
+        r#"{"key":"k","content":"list","more":true,"elements":["a"]}"#,
+        r#"{"key":"k","content":"list","part":1,"more":true,"elements":["b"]}"#,
+        r#"{"key":"k","content":"list","part":2,"elements":["c"]}"#,
+    ];
+
+    #[tokio::test]
+    async fn the_writes_of_a_key_stay_in_order() {
+        let (sizes, tracker) = dispatch(&[VALUE, PARTS[0], PARTS[1], PARTS[2], VALUE]).await;
+        assert_eq!(sizes, [(1, 1), (0, 1), (0, 1), (1, 0)]);
+        assert!(tracker.is_complete());
+    }
+
+    #[tokio::test]
+    async fn a_missing_part_stops_the_import_before_its_collection() {
+        for (lines, text) in [
+            (&[VALUE, PARTS[0], PARTS[1]][..], "line 2: the key k is incomplete: its part 2 is missing"),
+            (&[VALUE, PARTS[0], PARTS[2]][..], "its part 1 is missing"),
+            (&[VALUE, PARTS[0], VALUE][..], "its part 1 is missing"),
+            (&[VALUE, PARTS[1], PARTS[2]][..], "its part 0 is missing"),
+            (&[VALUE, PARTS[0], "{", PARTS[2]][..], "line 3: not an item"),
+        ] {
+            let (_, tracker) = dispatch(lines).await;
+            assert_eq!(tracker.resume_position().number, 2, "{text}");
+            let Some(ImportError::File(error)) = tracker.take_error() else { panic!("{text}") };
+            assert!(error.to_string().contains(text), "{error}");
+        }
     }
 }

@@ -1,8 +1,11 @@
-//! Reads the strings of a running Redis.
+//! Reads the keys of a running Redis.
 //!
 //! ```text
-//!   SCAN ─▶ keys ─▶ TYPE, STRLEN ─▶ strings ─▶ GET, PTTL ─▶ items
+//!   SCAN ─▶ keys ─▶ TYPE, STRLEN ─┬─▶ strings ─▶ GET, PTTL ─▶ items
+//!                                 └─▶ collections ─▶ MEMORY USAGE ─▶ PTTL, DUMP ─▶ parts
 //! ```
+//!
+//! DUMP has a whole collection as it was at one moment, also the groups of a stream.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,7 +13,9 @@ use std::io;
 use bytes::Bytes;
 
 use self::connection::{RedisConnection, add_command};
-use crate::item_file::{FileItem, ItemReader, Location, MAX_ITEM_BYTES, Position, ReadError};
+use crate::item_file::{
+    DumpReader, FileItem, ItemReader, Location, MAX_ITEM_BYTES, Position, ReadError, collection_type,
+};
 
 mod connection;
 
@@ -19,7 +24,7 @@ const SCAN_KEYS: &[u8] = b"1000";
 /// Values are requested together until they exceed this size.
 const VALUES_BYTES: usize = 4 << 20;
 
-/// A reader of the strings in a database of a running Redis.
+/// A reader of the keys in a database of a running Redis.
 pub struct RedisReader {
     connection: RedisConnection,
     /// The cursor of the next SCAN; `None` after the last one.
@@ -28,6 +33,12 @@ pub struct RedisReader {
     scanned: u64,
     /// Strings whose values have not been requested yet, and their lengths.
     strings: VecDeque<(Bytes, usize)>,
+    /// The same for collections, with their memory in the server.
+    collections: VecDeque<(Bytes, usize)>,
+    /// Collections whose replies have not been read yet.
+    requested: VecDeque<Bytes>,
+    /// The reply that is being read.
+    dump: Option<DumpReader>,
     /// Items and errors that have not been returned yet.
     found: VecDeque<Result<FileItem, ReadError>>,
 }
@@ -40,6 +51,9 @@ impl RedisReader {
             cursor: Some(Bytes::from_static(b"0")),
             scanned: 0,
             strings: VecDeque::new(),
+            collections: VecDeque::new(),
+            requested: VecDeque::new(),
+            dump: None,
             found: VecDeque::new(),
         })
     }
@@ -75,6 +89,7 @@ impl RedisReader {
             add_command(&mut commands, &[b"STRLEN", key]);
         }
         self.connection.send(&commands)?;
+        let mut collections = Vec::new();
         for key in keys {
             let name = self.connection.string()?;
             // This is an error for other types.
@@ -83,12 +98,67 @@ impl RedisReader {
                 // The key was deleted, or it has expired.
                 b"none" => {}
                 b"string" => self.strings.push_back((key, length?.unsigned_abs() as usize)),
+                name if collection_type(name).is_some() => collections.push(key),
                 name => {
                     let why = format!("of type {}", String::from_utf8_lossy(name));
                     self.found.push_back(Err(ReadError::LeftOut { key, why }));
                 }
             }
         }
+
+        commands.clear();
+        for key in &collections {
+            add_command(&mut commands, &[b"MEMORY", b"USAGE", key]);
+        }
+        self.connection.send(&commands)?;
+        for key in collections {
+            // Some hosted servers lack the command.
+            let bytes = self.connection.optional_integer()?;
+            self.collections
+                .push_back((key, bytes.map_or(VALUES_BYTES, |bytes| bytes.unsigned_abs() as usize)));
+        }
+        Ok(())
+    }
+
+    /// Requests the next collections. The server holds their dumps in memory until they are read.
+    fn request_dumps(&mut self) -> io::Result<()> {
+        let (mut commands, mut bytes) = (Vec::new(), 0);
+        while bytes < VALUES_BYTES
+            && let Some((key, size)) = self.collections.pop_front()
+        {
+            add_command(&mut commands, &[b"PTTL", &key]);
+            add_command(&mut commands, &[b"DUMP", &key]);
+            self.requested.push_back(key);
+            bytes += size;
+        }
+        self.connection.send(&commands)
+    }
+
+    /// Reads the TTL of a requested collection, and the beginning of its dump.
+    fn begin_dump(&mut self, key: Bytes) -> Result<(), ReadError> {
+        let ttl = self.connection.integer()?;
+        let Some(length) = self.connection.string_length()? else { return Ok(()) };
+        // The key was created between the two commands, so its TTL is unknown.
+        if ttl < -1 {
+            return Ok(self.connection.skip_string(length)?);
+        }
+        let begun = DumpReader::begin(self.connection.input(), length, key, u64::try_from(ttl).ok());
+        if matches!(begun, Err(ReadError::LeftOut { .. })) {
+            self.connection.skip_string(0)?;
+        }
+        self.dump = Some(begun?);
+        Ok(())
+    }
+
+    fn read_part(&mut self, mut dump: DumpReader) -> io::Result<()> {
+        let item = dump.next_part(self.connection.input())?;
+        if item.has_more() {
+            self.dump = Some(dump);
+        } else {
+            self.connection.skip_string(0)?;
+        }
+        let at = Location::ScannedKeys(self.scanned);
+        self.found.push_back(item.validated().map_err(|why| ReadError::Item { at, why }));
         Ok(())
     }
 
@@ -129,8 +199,14 @@ impl ItemReader for RedisReader {
             if let Some(found) = self.found.pop_front() {
                 return found.map(|item| Some((self.position(), item)));
             }
-            if !self.strings.is_empty() {
+            if let Some(dump) = self.dump.take() {
+                self.read_part(dump)?;
+            } else if let Some(key) = self.requested.pop_front() {
+                self.begin_dump(key)?;
+            } else if !self.strings.is_empty() {
                 self.read_values()?;
+            } else if !self.collections.is_empty() {
+                self.request_dumps()?;
             } else if let Some(cursor) = self.cursor.take() {
                 self.scan(&cursor)?;
             } else {

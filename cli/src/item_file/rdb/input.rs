@@ -80,6 +80,22 @@ impl<R: BufRead> RdbInput<R> {
         }))
     }
 
+    /// Reads a string in a collection.
+    pub fn word(&mut self) -> io::Result<Bytes> {
+        self.text()?.ok_or_else(|| invalid(format!("an element has more than {MAX_ITEM_BYTES} bytes")))
+    }
+
+    /// Reads a score of an old sorted set.
+    pub fn text_score(&mut self) -> io::Result<Bytes> {
+        let [length] = self.array()?;
+        Ok(match length {
+            253 => "nan".into(),
+            254 => "inf".into(),
+            255 => "-inf".into(),
+            _ => self.bytes(length.into())?.into(),
+        })
+    }
+
     /// Skips a value or record with this layout.
     pub fn skip(&mut self, layout: &[Part]) -> io::Result<()> {
         for part in layout {
@@ -91,13 +107,7 @@ impl<R: BufRead> RdbInput<R> {
                 }
                 Part::Text => self.skip_text()?,
                 Part::Bytes(count) => self.skip_bytes(*count)?,
-                Part::Score => {
-                    let [length] = self.array()?;
-                    // The codes from 253 on are infinity and not a number, without a text.
-                    if length < 253 {
-                        self.skip_bytes(length.into())?;
-                    }
-                }
+                Part::Score => drop(self.text_score()?),
                 Part::Repeated(parts) => {
                     for _ in 0..self.length()? {
                         self.skip(parts)?;

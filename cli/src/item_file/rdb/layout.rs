@@ -1,4 +1,5 @@
-//! The layouts of what an import skips: all values except strings, and records between the keys.
+//! The layouts of what an import skips: records between the keys, and the values of keys that it leaves out or
+//! has imported before.
 
 use self::Part::{Bytes, Module, Numbers, Repeated, Score, Text};
 
@@ -19,6 +20,8 @@ pub enum Part {
     Module,
 }
 
+/// Without their TTLs, the fields of such a hash would stay forever. So it is not imported.
+const FIELD_TTLS: &str = "hash with field TTLs";
 /// The entries of a stream, in blocks.
 const ENTRIES: Part = Repeated(&[Text, Text]);
 /// The entries of a consumer group that are not acknowledged: id, time and number of deliveries.
@@ -34,7 +37,7 @@ const GROUPS: Part = Repeated(&[Text, Numbers(3), PENDING, CONSUMERS]);
 /// Consumer groups, and the entries that their consumers have rejected.
 const REJECTING_GROUPS: Part = Repeated(&[Text, Numbers(3), PENDING, CONSUMERS, PENDING_IDS]);
 /// Producers with their names, and the entries that they have written.
-const PRODUCERS: Part = Repeated(&[Text, Repeated(&[Text, Numbers(2)])]);
+pub const PRODUCERS: Part = Repeated(&[Text, Repeated(&[Text, Numbers(2)])]);
 
 /// The layout of a record that does not belong to a key, or that has no effect on an import.
 pub fn record_layout(code: u8) -> Option<&'static [Part]> {
@@ -57,7 +60,7 @@ pub fn record_layout(code: u8) -> Option<&'static [Part]> {
     Some(parts)
 }
 
-/// The name of a value type other than string, as in the reply of TYPE, and its layout. Redis and
+/// The name of a value type other than string, and its layout. Redis and
 /// Valkey use the numbers from 22 on for different types.
 pub fn value_layout(value_type: u8, is_valkey: bool) -> Option<(&'static str, &'static [Part])> {
     let layout: (&str, &[Part]) = match (value_type, is_valkey) {
@@ -70,11 +73,11 @@ pub fn value_layout(value_type: u8, is_valkey: bool) -> Option<(&'static str, &'
         (5, _) => ("zset", &[Repeated(&[Text, Bytes(8)])]),
         (12 | 17, _) => ("zset", &[Text]),
         (4, _) => ("hash", &[Repeated(&[Text, Text])]),
-        (9 | 13 | 16, _) => ("hash", &[Text]),
-        // Hashes whose fields expire.
-        (22, true) => ("hash", &[Repeated(&[Text, Text, Bytes(8)])]),
-        (24, false) => ("hash", &[Bytes(8), Repeated(&[Numbers(1), Text, Text])]),
-        (25, false) => ("hash", &[Bytes(8), Text]),
+        (13 | 16, _) => ("hash", &[Text]),
+        (9, _) => ("hash in the encoding of Redis 2.4", &[Text]),
+        (22, true) => (FIELD_TTLS, &[Repeated(&[Text, Text, Bytes(8)])]),
+        (24, false) => (FIELD_TTLS, &[Bytes(8), Repeated(&[Numbers(1), Text, Text])]),
+        (25, false) => (FIELD_TTLS, &[Bytes(8), Text]),
         (7, _) => ("module", &[Module]),
         (15, _) => ("stream", &[ENTRIES, Numbers(3), Repeated(&[Text, Numbers(2), PENDING, SEEN_CONSUMERS])]),
         (19, _) => ("stream", &[ENTRIES, Numbers(8), Repeated(&[Text, Numbers(3), PENDING, SEEN_CONSUMERS])]),

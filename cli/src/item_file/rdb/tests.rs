@@ -2,11 +2,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proptest::prelude::*;
+use trilith_client::ContentKind;
 
 use super::*;
 
 /// Written by Redis 8.8, with almost every encoding.
 const FILE: &[u8] = include_bytes!("fixtures/redis-8.8.rdb");
+/// The same collections, written by `fixtures/write.sh`.
+const REDIS_6: &[u8] = include_bytes!("fixtures/redis-6.2.rdb");
+const REDIS_7: &[u8] = include_bytes!("fixtures/redis-7.0.rdb");
+const VALKEY: &[u8] = include_bytes!("fixtures/valkey-9.1.rdb");
 /// When the key `expired` in the file expires.
 const NOW: Duration = Duration::from_millis(4_102_444_800_000);
 
@@ -34,11 +39,129 @@ fn fatal_error(file: &[u8]) -> Option<String> {
     }
 }
 
+/// The collections of a file by their keys: the type, and the words of each element.
+fn collections(file: &[u8]) -> BTreeMap<String, String> {
+    let items = read(file, 0, None).into_iter().filter_map(Result::ok).map(|(_, item)| item);
+    let describe = |item: FileItem| {
+        let mut elements: Vec<_> =
+            item.part?.elements.iter().map(|element| describe_element(item.content, element)).collect();
+        // The order in a hash table is random.
+        if !matches!(item.content, ContentKind::List | ContentKind::Stream) {
+            elements.sort();
+        }
+        Some((
+            item.key.escape_ascii().to_string(),
+            format!("{}: {}", item.content.name(), elements.join(", ")),
+        ))
+    };
+    items.filter_map(describe).collect()
+}
+
+fn describe_element(content: ContentKind, element: &[Bytes]) -> String {
+    let text = |word: &Bytes| match word.len() {
+        64.. if word.iter().all(|byte| *byte == b'x') => format!("x*{}", word.len()),
+        _ => word.escape_ascii().to_string(),
+    };
+    let mut words: Vec<_> = element.iter().map(text).collect();
+    if content == ContentKind::SortedSet {
+        words[1] = words[1].parse::<f64>().unwrap().to_string();
+    } else if words[0] == "consumer" {
+        // The time at which the file was written.
+        assert_eq!(words.pop().unwrap().len(), 13);
+    }
+    words.join(" ")
+}
+
 #[test]
-fn strings_are_read_and_other_keys_are_left_out() {
+fn collections_are_read_in_the_encodings_of_each_version() {
+    const MAX: u64 = u64::MAX;
+    for file in [REDIS_6, REDIS_7, VALKEY] {
+        // Redis 6 has neither a highest deleted id nor counts.
+        let (ids, read, added) =
+            if file == REDIS_6 { ("0-0 3".to_owned(), -1, 0) } else { (format!("{MAX}-1 5"), 3, 1) };
+        let stream = format!(
+            "stream: entry 1-5 f a, entry 3-0 g c h 4, entry {MAX}-0 f d, ids {MAX}-1 {ids}, \
+             group group 3-0 {read}, consumer group ann, pending group 1-5 ann 1000 1, \
+             pending group 3-0 ann 1000 1, consumer group bob, pending group 2-0 bob 2000 7, \
+             group idle 3-0 -1, consumer idle eve"
+        );
+        let empty_stream = format!("stream: ids 7-7 0-0 {added}");
+        let list = "list: 0, 12, 13, 127, 128, -1, -128, -129, 4095, -4096, 4096, -32768, 32768, -8388608, \
+                    8388608, -2147483648, 2147483648, -9223372036854775808, 007, , \\xff\\x00, x*64, x*300, a, \
+                    x*5000, x*16378, z";
+        let expected = [
+            ("hash:large", "hash: a 1, b 2, c 3"),
+            ("hash:small", "hash: a \\xff, b 1"),
+            ("list", list),
+            ("set:16", "set: -1, 2"),
+            ("set:32", "set: -70000, 2"),
+            ("set:64", "set: -5000000000, 2"),
+            ("set:large", "set: a, x*65"),
+            ("set:small", "set: 1, a"),
+            ("stream", stream.as_str()),
+            ("stream:empty", empty_stream.as_str()),
+            ("zset:large", "sorted_set: a -inf, b 0.1, c 3, d inf"),
+            ("zset:small", "sorted_set: a -inf, b 0.1, c 3"),
+        ];
+        let mut found = collections(file);
+        // Only in Valkey, its field has a TTL.
+        assert_eq!(found.remove("expiring").is_none(), file == VALKEY);
+        assert_eq!(
+            found.iter().map(|(key, text)| (key.as_str(), text.as_str())).collect::<Vec<_>>(),
+            expected
+        );
+        assert_eq!(fatal_error(file), None);
+    }
+    let ttls = read(VALKEY, 0, None).into_iter().filter_map(|found| found.ok()?.1.ttl_ms);
+    assert_eq!(ttls.collect::<Vec<_>>(), [1_500]);
+}
+
+#[test]
+fn a_rejected_entry_of_redis_8_gets_a_consumer_without_a_name() {
+    let stream = &collections(FILE)["stream"];
+    assert!(stream.ends_with("consumer g c2, pending g 1-1  0 1"), "{stream}");
+}
+
+#[test]
+fn the_encodings_of_old_versions_are_read() {
+    let list = b"\x01\x01l\x02\x01b\x01a";
+    let ziplist = b"\x0a\x01p\x0e\x0e\0\0\0\x0a\0\0\0\x01\0\0\x01a\xff";
+    let scores = b"\x03\x01z\x02\x01a\x031.5\x01b\xff";
+    let found = collections(&[&b"REDIS0004"[..], list, ziplist, scores, b"\xff"].concat());
+    assert_eq!(
+        found.into_values().collect::<Vec<_>>(),
+        ["list: b, a", "list: a", "sorted_set: a 1.5, b -inf"]
+    );
+}
+
+#[test]
+fn all_parts_of_a_collection_have_its_position() {
+    let file = [&b"REDIS0004\x01\x01l\x47\xd1"[..], &b"\x01a".repeat(2_001), b"\xff"].concat();
+    let parts = read(&file, 0, None).into_iter().map(Result::unwrap);
+    let parts = parts.map(|(place, item)| (place.offset, item.has_more(), item.part.unwrap().elements.len()));
+    assert_eq!(parts.collect::<Vec<_>>(), [(9, true, 1_000), (9, true, 1_000), (9, false, 1)]);
+}
+
+#[test]
+fn a_dump_is_read_to_its_end() {
+    let read = |dump: &[u8]| {
+        let bytes = [dump, &[0; 10], b"next"].concat();
+        let mut input = &bytes[..];
+        let reader = DumpReader::begin(&mut input, dump.len() as u64 + 10, "k".into(), None);
+        let item = reader.and_then(|mut reader| reader.next_part(&mut input).map_err(ReadError::Io));
+        (item.map(|item| item.content).map_err(|error| error.to_string()), input == b"next")
+    };
+    assert_eq!(read(b"\x02\x01\x01a"), (Ok(ContentKind::Set), true));
+    assert_eq!(read(b"\x18data"), (Err("the key k: of type hash with field TTLs".to_owned()), true));
+    assert!(read(b"\x02\x01\x01amore").0.unwrap_err().contains("unknown format"));
+}
+
+#[test]
+fn strings_are_read_and_some_keys_are_left_out() {
     let (mut items, mut left_out) = (BTreeMap::new(), BTreeMap::<String, Vec<Bytes>>::new());
     for found in read(FILE, 0, None) {
         match found {
+            Ok((_, item)) if item.part.is_some() => {}
             Ok((_, item)) => drop(items.insert(item.key, (item.value, item.ttl_ms))),
             Err(ReadError::LeftOut { key, why }) => left_out.entry(why).or_default().push(key),
             Err(error) => panic!("{error}"),
@@ -58,15 +181,7 @@ fn strings_are_read_and_other_keys_are_left_out() {
     let items: Vec<_> = items.iter().map(|(key, (value, ttl))| (&key[..], &value[..], *ttl)).collect();
     assert_eq!(items, expected);
     let counts: Vec<_> = left_out.iter().map(|(why, keys)| (why.as_str(), keys.len())).collect();
-    let expected = [
-        ("in database 3", 1),
-        ("of type hash", 4),
-        ("of type list", 1),
-        ("of type set", 3),
-        ("of type stream", 1),
-        ("of type zset", 2),
-        ("with an expired TTL", 1),
-    ];
+    let expected = [("in database 3", 1), ("of type hash with field TTLs", 2), ("with an expired TTL", 1)];
     assert_eq!(counts, expected);
 }
 
@@ -121,5 +236,14 @@ proptest! {
         bytes in prop::collection::vec(any::<u8>(), 0..300),
     ) {
         read(&[&FILE[..start], &bytes].concat(), 0, None);
+    }
+
+    #[test]
+    fn changed_collections_do_not_panic(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+        for file in [REDIS_6, REDIS_7, VALKEY] {
+            let mut changed = file.to_vec();
+            changed[at.index(file.len())] = byte;
+            read(&changed, 0, None);
+        }
     }
 }

@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 
 use super::continuous::time_now;
 use super::{
-    BackupStore, admin, await_restorable, await_table, back_up, create_continuous_table, id_of, run, run_all,
+    BackupStore, admin, await_restorable, await_table, back_up, create_continuous_table, id_of, run_all,
 };
 
 const TABLE: &str = "orders";
@@ -64,7 +64,13 @@ async fn collections_are_restored_with_all_their_elements() -> anyhow::Result<()
         ensure!(different.is_none(), "the key {different:?} of {name} differs");
     }
     run_all(&cluster, &[&format!("backup test {backup}")]).await?;
-    run(&cluster, "export -t restored-0 -").await?.failed_with(1, "backup")?;
+
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("all.trilith").display().to_string();
+    let lines = [format!("export -t {TABLE} {file}"), format!("import {file}")];
+    run_all(&cluster, &lines.each_ref().map(String::as_str)).await?;
+    let imported = contents(&mut connect(&cluster, "default").await?).await?;
+    ensure!(imported == contents(&mut redis).await?, "an export and an import have changed the keys");
     cluster.finish()
 }
 

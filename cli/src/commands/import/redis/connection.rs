@@ -1,6 +1,6 @@
 //! A blocking connection to a Redis, which sends pipelines and reads their replies one by one.
 
-use std::io::{self, BufRead as _, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,6 +84,37 @@ impl RedisConnection {
             (b':', number) => parse(&number),
             line => Err(unexpected(&line)),
         }
+    }
+
+    /// Reads a reply that is an integer. Returns `None` for nil or an error.
+    pub fn optional_integer(&mut self) -> io::Result<Option<i64>> {
+        match self.line()? {
+            (b':', number) => parse(&number).map(Some),
+            (b'-', _) => Ok(None),
+            (b'$', length) if length == b"-1" => Ok(None),
+            line => Err(unexpected(&line)),
+        }
+    }
+
+    /// Reads the beginning of a reply that is a string or nil. The caller reads the bytes from [`Self::input`], and
+    /// ends with [`Self::skip_string`].
+    pub fn string_length(&mut self) -> io::Result<Option<u64>> {
+        match self.line()? {
+            (b'$', length) if length == b"-1" => Ok(None),
+            (b'$', length) => parse(&length).map(Some),
+            line => Err(unexpected(&line)),
+        }
+    }
+
+    /// The bytes that the server sends.
+    pub fn input(&mut self) -> &mut dyn BufRead {
+        &mut self.stream
+    }
+
+    /// Skips the remaining bytes of a string, and its line ending.
+    pub fn skip_string(&mut self, remaining: u64) -> io::Result<()> {
+        io::copy(&mut (&mut self.stream).take(remaining), &mut io::sink())?;
+        self.stream.read_exact(&mut [0; 2])
     }
 
     /// Reads the beginning of a reply that is an array, and returns the number of its elements.
