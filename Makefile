@@ -88,7 +88,7 @@ test-%: ## Run one part of the tests, for example: make test-kubernetes ARGS="2 
 	@scripts/test.sh $*
 
 # The parts whose tests have limits on real time, for example: make bench-limits PARTS=load ARGS=failover
-PARTS ?= benchmarks fast clients faults load backups redis programs console kubernetes torture
+PARTS ?= benchmarks fast clients faults load backups redis suites programs console kubernetes torture
 
 .PHONY: bench-limits
 bench-limits: ## Run scenarios one at a time, and enforce their limits on time; needs an idle machine
@@ -213,6 +213,14 @@ bench-clients: bench-prerequisites optimised ## Compare the clients in all langu
 	@scripts/test.sh --prepare redis
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' bench/clients/build.sh
 	@'$(OPTIMISED)/trilith-bench' clients $(ARGS)
+
+# The sections of the queue benchmark, for example: make bench-queues SECTIONS=speed ARGS="--rounds 1"
+SECTIONS ?= speed endurance failover
+
+.PHONY: bench-queues
+bench-queues: optimised ## Compare collections and job queues with Valkey, and update their page; the failover needs root
+	@scripts/prerequisites.sh $(if $(filter speed,$(SECTIONS)),node python) $(if $(filter failover,$(SECTIONS)),root ip)
+	@'$(OPTIMISED)/trilith-bench' queues $(SECTIONS) --page docs/internals/benchmarks/queues.md $(ARGS)
 
 .PHONY: bench-backups
 bench-backups: optimised ## Measure backups and restores beside cp, and their effect on puts

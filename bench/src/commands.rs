@@ -11,6 +11,7 @@ mod node;
 mod noop;
 mod overload;
 mod protocols;
+mod queues;
 mod quota_nodes;
 mod restart;
 mod scaling;
@@ -46,6 +47,8 @@ pub enum Command {
     Compare(compare::CompareArguments),
     /// Compare the Redis protocol and REST with Redis, using redis-benchmark and wrk.
     Protocols(protocols::ProtocolsArguments),
+    /// Compare collections and job queues with Valkey: speed, endurance and failover.
+    Queues(queues::QueuesArguments),
     /// Compare the clients in all languages with bare gRPC stubs and with Redis clients.
     Clients(clients::ClientsArguments),
     /// Measure one node with one copy of the data, by gRPC, the Redis protocol and REST.
@@ -81,6 +84,7 @@ impl Command {
             Self::Load(arguments) => load::run(arguments).await,
             Self::Compare(arguments) => compare::run(arguments).await,
             Self::Protocols(arguments) => protocols::run(arguments).await,
+            Self::Queues(arguments) => queues::run(arguments).await,
             Self::Clients(arguments) => clients::run(arguments).await,
             Self::Node(arguments) => node::run(arguments).await,
             Self::Idle(arguments) => idle::run(arguments).await,
