@@ -27,6 +27,7 @@ load
 backups     root go node versitygw azurite
 s3          root go versitygw
 redis       go java node python redis sidekiq netcat socat clients libraries
+suites      go python suites
 programs    go java node python redis netcat nginx chromium openssl grpcurl clients libraries
 api         python
 console     node chromium
@@ -63,6 +64,8 @@ run_part() {
         operator) build && suite operator scripts/e2e.sh 1 2 ;;
         # These tests use all cores.
         load | torture | benchmarks) max_jobs=1 rust_tests ;;
+        # Many of their tests have limits on real time.
+        suites) max_jobs=1 rust_tests ;;
         s3) E2E_BACKUP_STORE=s3 rust_tests ;;
         api) build && suite schemathesis scripts/schemathesis.sh "${filters[@]}" ;;
         console)
@@ -103,7 +106,7 @@ prepare() {
     local need program system=() downloads=()
     for need in $(for part in "$@"; do sed -n "s/^$part //p" <<<"$table"; done | xargs -rn 1 | sort -u); do
         case $need in
-            azurite | clients | docker | etcd | grpcurl | kubernetes | libraries | versitygw) downloads+=("$need") ;;
+            azurite | clients | docker | etcd | grpcurl | kubernetes | libraries | suites | versitygw) downloads+=("$need") ;;
             *) system+=("$need") ;;
         esac
     done
@@ -115,6 +118,10 @@ prepare() {
             docker) e2e/docker/engine.sh --prepare ;;
             etcd) bench/etcd.sh >/dev/null ;;
             kubernetes) e2e/cluster/cluster build ;;
+            suites)
+                bench/valkey.sh >/dev/null
+                e2e/clients/prepare.sh python-suites suites >/dev/null
+                ;;
             libraries) e2e/clients/prepare.sh >/dev/null ;;
             *)
                 program=$(e2e/cluster/cluster tool "$need")

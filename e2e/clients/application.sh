@@ -5,6 +5,8 @@
 #
 # The URLs name the same empty database, on different nodes if there are several. Producers use the first
 # one. Workers, or a second server of the application, use the second one.
+#
+# `asynq-kills` and `bullmq-kills` also take a number of jobs: see e2e/tests/processes/redis_jobs.rs.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -25,7 +27,9 @@ run_node() { prepare node && NODE_PATH=$folder/node_modules run node "$here/node
 
 case $name in
     asynq) prepare go && run "$folder/asynq" ;;
+    asynq-kills) prepare go && exec "$folder/asynq-kills" "${@:2}" ;;
     bullmq) run_node bullmq_jobs.js ;;
+    bullmq-kills) prepare node && NODE_PATH=$folder/node_modules exec node "$here/node/bullmq_kills.js" "${@:2}" ;;
     celery) run_python python-applications celery_jobs.py ;;
     django-cache) run_python python django_cache.py ;;
     django-channels) run_python python-applications django_channels.py ;;

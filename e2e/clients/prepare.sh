@@ -7,7 +7,8 @@
 # The versions are pinned, and a second run with the same versions does nothing. An interrupted
 # download is repeated.
 #
-# Without names, it downloads all but `azurite`. This emulator of Azure's storage is large.
+# Without names, it downloads all but `azurite`, a large emulator of Azure's storage, and what
+# suites/run.py needs.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -29,7 +30,7 @@ prepare() {
 
 prepare_python() {
     local folder
-    folder=$("$here/../../scripts/python.sh" "clients/$1" "$here/python/$2")
+    folder=$("$here/../../scripts/python.sh" "clients/$1" "$here/$2")
     echo "$1 $folder"
 }
 
@@ -46,6 +47,22 @@ install_kafka() { install_jars kafka "$1"; }
 # An older version of Go must not download another one.
 install_go() { (cd "$here/go" && GOTOOLCHAIN=local go build -o "$1" ./...); }
 
+# Only the source archives of the Python packages have their tests. The tests of asynq are built with
+# the versions in its own go.mod.
+install_suites() {
+    local python archive asynq
+    python=$(prepare_python python-suites suites/requirements.txt | cut -d ' ' -f 2-)
+    "$python/bin/pip" download --quiet --disable-pip-version-check --no-deps --no-binary redis,rq \
+        --requirement "$here/suites/sources.txt" --dest "$1"
+    for archive in "$1"/*.tar.gz; do
+        mkdir "${archive%-*}"
+        tar --extract --file "$archive" --directory "${archive%-*}" --strip-components 1
+    done
+    go -C "$here/go" mod download github.com/hibiken/asynq
+    asynq=$(go -C "$here/go" list -m -f '{{.Dir}}' github.com/hibiken/asynq)
+    GOTOOLCHAIN=local go -C "$asynq" test -c -vet=off -o "$1/" . ./internal/rdb
+}
+
 install_packages() {
     cp "$here/$1"/package*.json "$2"
     (cd "$2" && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error)
@@ -56,9 +73,11 @@ install_azurite() { install_packages azurite "$1"; }
 [ $# -gt 0 ] || set -- python python-applications jedis spring spring-session kafka go node
 for name in "$@"; do
     case $name in
-        python) prepare_python python requirements.txt ;;
-        python-applications) prepare_python python-applications applications.txt ;;
-        go) prepare go go.mod go.sum rounds.go asynq/main.go ;;
+        python) prepare_python python python/requirements.txt ;;
+        python-applications) prepare_python python-applications python/applications.txt ;;
+        python-suites) prepare_python python-suites suites/requirements.txt ;;
+        suites) prepare suites sources.txt ../go/go.mod ;;
+        go) prepare go go.mod go.sum rounds.go asynq/main.go asynq-kills/main.go ;;
         node | azurite) prepare "$name" package-lock.json ;;
         *) prepare "$name" pom.xml ;;
     esac

@@ -49,6 +49,12 @@ pub fn seed() -> anyhow::Result<u64> {
     }
 }
 
+/// The size of a scenario: the number in an environment variable, or the given default.
+pub fn size_or(variable: &str, default: u64) -> anyhow::Result<u64> {
+    let Ok(text) = std::env::var(variable) else { return Ok(default) };
+    text.parse().with_context(|| format!("{variable} is {text:?}, which is not a number"))
+}
+
 /// The duration of random faults or of an outage: `E2E_SECONDS`, or the given default.
 pub fn duration_or(default: u64) -> Duration {
     let configured = std::env::var("E2E_SECONDS").ok().and_then(|text| text.parse().ok());

@@ -18,6 +18,7 @@ const SHOWN_COMMANDS: usize = 20;
 pub struct Comparison {
     redis: SocketAddr,
     trilith: SocketAddr,
+    database: u8,
     seed: u64,
     connections: Vec<ConnectionPair>,
     command_count: u64,
@@ -44,10 +45,11 @@ struct ConnectionPair {
 
 impl Comparison {
     /// Empties both databases. The seed is only shown with differences.
-    pub async fn start(redis: SocketAddr, ours: SocketAddr, seed: u64) -> anyhow::Result<Self> {
+    pub async fn start(redis: SocketAddr, ours: SocketAddr, database: u8, seed: u64) -> anyhow::Result<Self> {
         let mut contest = Self {
             redis,
             trilith: ours,
+            database,
             seed,
             connections: Vec::new(),
             command_count: 0,
@@ -62,12 +64,14 @@ impl Comparison {
     pub async fn restart(&mut self) -> anyhow::Result<()> {
         self.recent_commands.clear();
         self.connections.clear();
+        let database = self.database;
+        let open = |address| Connection::open_database(address, database);
         for address in [self.redis, self.trilith] {
-            let done = Connection::open(address).await?.command(&["FLUSHDB"]).await?;
+            let done = open(address).await?.command(&["FLUSHDB"]).await?;
             anyhow::ensure!(done == Reply::Simple("OK".to_owned()), "FLUSHDB: {done}");
         }
         for _ in 0..Generator::CONNECTIONS {
-            let (redis, ours) = (Connection::open(self.redis).await?, Connection::open(self.trilith).await?);
+            let (redis, ours) = (open(self.redis).await?, open(self.trilith).await?);
             self.connections.push(ConnectionPair { redis, ours, queued: None });
         }
         Ok(())

@@ -27,6 +27,14 @@ impl Connection {
         Ok(Self { stream, received: Vec::new() })
     }
 
+    /// Connects, and selects a database.
+    pub async fn open_database(address: SocketAddr, database: u8) -> anyhow::Result<Self> {
+        let mut connection = Self::open(address).await?;
+        let reply = connection.command(&["SELECT", &database.to_string()]).await?;
+        ensure!(reply == Reply::Simple("OK".to_owned()), "SELECT {database}: {reply}");
+        Ok(connection)
+    }
+
     /// Sends arbitrary bytes.
     pub async fn send(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         Ok(self.stream.write_all(bytes).await?)

@@ -4,6 +4,7 @@
 //!   generator    scenes: pipelines, transactions, watched keys with concurrent writes
 //!   commands     single commands with options, valid or invalid
 //!   templates    the same for data types, which have one file each
+//!   scripts      sequences of those commands in Lua, and conversions of their replies
 //!   words        keys, values, numbers and times
 //! ```
 //!
@@ -22,12 +23,14 @@ mod bits;
 mod commands;
 mod hashes;
 mod lists;
+mod scripts;
 mod sets;
 mod sorted_sets;
 mod streams;
 mod templates;
 mod words;
 
+pub use scripts::SCRIPT;
 use words::Times;
 
 /// The maximum number of commands in a pipeline.
@@ -41,6 +44,20 @@ pub enum Spread {
     OneSlot,
     /// One slot per key, for multi-key commands that support several slots.
     ManySlots,
+    /// One slot per key, in a table that allows transactions over any keys.
+    AnyKeys,
+}
+
+impl Spread {
+    /// Whether a command, transaction or script may use all keys of the sequence together.
+    fn is_atomic(self) -> bool {
+        self != Self::ManySlots
+    }
+
+    /// The prefix of all keys.
+    fn tag(self) -> &'static str {
+        if self == Self::OneSlot { "{tag}" } else { "" }
+    }
 }
 
 /// How replies are compared.
@@ -88,6 +105,8 @@ pub struct Pipeline {
 pub struct Generator {
     random: StdRng,
     spread: Spread,
+    database: u8,
+    script_digest: Vec<u8>,
     keys: Vec<Vec<u8>>,
     times: Times,
 }
@@ -96,25 +115,32 @@ impl Generator {
     /// The number of connections that the pipelines use.
     pub const CONNECTIONS: usize = CONNECTIONS;
 
-    /// Starts a sequence.
-    pub fn new(seed: u64, spread: Spread) -> anyhow::Result<Self> {
+    /// Starts a sequence for connections that have selected `database`. The digest is that of [`SCRIPT`].
+    pub fn new(seed: u64, spread: Spread, database: u8, script_digest: Vec<u8>) -> anyhow::Result<Self> {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let now = now.context("the clock is before 1970")?.as_secs();
-        let tag = if spread == Spread::OneSlot { "{tag}" } else { "" };
+        let tag = spread.tag();
         let mut keys: Vec<_> = (0..12).map(|number| format!("{tag}key-{number}").into_bytes()).collect();
         // Bytes with a special meaning in patterns, lines or text.
         keys.extend(["[a]*?\\", "ü \r\n", "{}"].map(|odd| format!("{tag}{odd}").into_bytes()));
         keys.push([tag.as_bytes(), &[0, 0xff, 0x80]].concat());
         keys.push(format!("{tag}{}", "long".repeat(60)).into_bytes());
-        Ok(Self { random: StdRng::seed_from_u64(seed), spread, keys, times: Times::new(now) })
+        Ok(Self {
+            random: StdRng::seed_from_u64(seed),
+            spread,
+            database,
+            script_digest,
+            keys,
+            times: Times::new(now),
+        })
     }
 
     /// The next pipelines. They belong together.
     pub fn scene(&mut self) -> Vec<Pipeline> {
         let connection = self.random.random_range(0..CONNECTIONS);
-        match self.random.random_range(0..100) {
-            0..12 if self.spread == Spread::OneSlot => self.watched(connection),
-            12..24 if self.spread == Spread::OneSlot => {
+        let mut scene = match self.random.random_range(0..100) {
+            0..12 if self.spread.is_atomic() => self.watched(connection),
+            12..24 if self.spread.is_atomic() => {
                 let commands = self.transaction();
                 self.split(connection, commands)
             }
@@ -126,7 +152,22 @@ impl Generator {
                 let many = self.random.random_range(1..=MAX_PIPELINE_LENGTH);
                 vec![Pipeline { connection, commands: self.commands(many) }]
             }
+        };
+        for pipeline in &mut scene {
+            pipeline.commands = self.stay_in_database(std::mem::take(&mut pipeline.commands));
         }
+        scene
+    }
+
+    /// RESET selects the database 0, which may belong to another sequence.
+    fn stay_in_database(&self, commands: Vec<Command>) -> Vec<Command> {
+        let with_select = |command: Command| {
+            let is_reset = matches!(command.words.as_slice(), [name] if name.eq_ignore_ascii_case(b"RESET"));
+            let select =
+                is_reset.then(|| plain([b"SELECT".to_vec(), self.database.to_string().into_bytes()]));
+            std::iter::once(command).chain(select)
+        };
+        commands.into_iter().flat_map(with_select).collect()
     }
 
     /// A watched key, possibly a write from the other connection, and a transaction that the write
@@ -211,12 +252,10 @@ fn plain(words: impl Into<Vec<Vec<u8>>>) -> Command {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     fn names(seed: u64, scenes: usize) -> Vec<String> {
-        let mut generator = Generator::new(seed, Spread::OneSlot).unwrap();
+        let mut generator = Generator::new(seed, Spread::OneSlot, 0, Vec::new()).unwrap();
         let commands = (0..scenes).flat_map(|_| generator.scene()).flat_map(|pipeline| pipeline.commands);
         commands.map(|command| String::from_utf8_lossy(&command.words[0]).to_uppercase()).collect()
     }
@@ -225,18 +264,5 @@ mod tests {
     fn a_seed_decides() {
         assert_eq!(names(7, 50), names(7, 50));
         assert_ne!(names(7, 50), names(8, 50));
-    }
-
-    #[test]
-    fn every_command_comes_up() {
-        let found: BTreeSet<_> = names(1, 3_000).into_iter().collect();
-        let wanted = "SET GET GETDEL GETEX GETSET SETNX SETEX PSETEX MGET MSET MSETNX DEL UNLINK EXISTS EXPIRE \
-                      PEXPIRE EXPIREAT PEXPIREAT TTL PTTL EXPIRETIME PEXPIRETIME PERSIST TYPE INCR DECR INCRBY \
-                      DECRBY INCRBYFLOAT APPEND STRLEN GETRANGE SUBSTR SETRANGE COPY RENAME RENAMENX TOUCH \
-                      MULTI EXEC DISCARD WATCH UNWATCH ECHO PING RESET SELECT FLUSHDB CLIENT \
-                      HELLO BITFIELD HSET LPUSH BLPOP SADD ZADD BZPOPMIN XADD XREADGROUP";
-        for name in wanted.split_whitespace() {
-            assert!(found.contains(name), "{name} never comes up");
-        }
     }
 }

@@ -54,8 +54,13 @@ type Keys = BTreeSet<Vec<u8>>;
 
 /// Checks that both servers hold the same keys with the same values and TTLs, and that Trilith
 /// lists them correctly in every way. Returns the number of keys.
-pub async fn check_same_contents(redis: SocketAddr, trilith: SocketAddr) -> anyhow::Result<usize> {
-    let (mut redis, mut ours) = (Connection::open(redis).await?, Connection::open(trilith).await?);
+pub async fn check_same_contents(
+    redis: SocketAddr,
+    trilith: SocketAddr,
+    database: u8,
+) -> anyhow::Result<usize> {
+    let mut redis = Connection::open_database(redis, database).await?;
+    let mut ours = Connection::open_database(trilith, database).await?;
     let all = keys(&mut redis, "*").await?;
     for pattern in PATTERNS {
         let (expected, actual) = (keys(&mut redis, pattern).await?, keys(&mut ours, pattern).await?);

@@ -7,12 +7,14 @@
 //!   arguments    invalid calls, and passwords in endpoints
 //!   failures     scripted nodes that fail, and the requests that they receive
 //!   comparison   random calls on a real cluster, with the same results in all languages
+//!   commands     Redis commands, their replies, and collections in scans and watches
 //!   faults       a killed and a paused node under load, and cancelled calls
 //!   examples     the example program of each language
 //!   security     TLS and users
 //! ```
 
 mod arguments;
+mod commands;
 mod comparison;
 mod examples;
 mod failures;
@@ -68,6 +70,8 @@ async fn clients_work_with_a_real_cluster() -> anyhow::Result<()> {
     try_join_all(languages.iter().map(|language| examples::check(language, &endpoints))).await?;
     scenario.log("the examples work");
     comparison::run(&scenario, &cluster, &languages).await?;
+    try_join_all(languages.iter().map(|language| commands::check(&cluster, language))).await?;
+    scenario.log("all clients return the replies of commands");
     faults::run(&scenario, &mut cluster, &languages).await?;
     try_join_all(languages.iter().map(|language| forked_processes_write(language, &endpoints))).await?;
     cluster.finish()

@@ -7,6 +7,7 @@
 //!   scripts        clients and frameworks of other languages, with the programs in e2e/clients
 //!   loss           each client while a node is killed
 //!   applications   job queues, sessions, caches, rate limits and locks with their default settings
+//!   suites         the test suites of redis-py, RQ and asynq
 //! ```
 //!
 //! Every test also runs against a real Redis, to verify the test itself.
@@ -17,6 +18,7 @@ mod crates;
 mod listeners;
 mod loss;
 pub mod scripts;
+mod suites;
 
 use std::pin::Pin;
 

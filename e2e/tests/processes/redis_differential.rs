@@ -1,20 +1,27 @@
 //! Runs the same commands on a real Redis and on Trilith, and compares the replies byte by byte.
 //!
-//! `TRILITH_DIFFERENTIAL_STEPS` is the total number of commands (100,000).
-//! `TRILITH_DIFFERENTIAL_SEEDS` is a comma-separated list of seeds, one per sequence (by default
-//! four that depend on the scenario's seed). All intended differences are in
-//! [`INTENDED_DIFFERENCES`].
+//! `TRILITH_DIFFERENTIAL_STEPS` is the total number of commands (100,000). A script counts as one.
+//! `TRILITH_DIFFERENTIAL_SEEDS` is a comma-separated list of seeds (by default four that depend on the
+//! scenario's seed). Each seed has one sequence for each of the [`SPREADS`]. Sequences run in parallel,
+//! each in its own database. All intended differences are in [`INTENDED_DIFFERENCES`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use anyhow::{Context as _, ensure};
+use e2e::redis::generator::SCRIPT;
 use e2e::redis::{Comparison, Connection, Generator, RedisServer, Spread, inspection};
+use e2e::scenario::size_or;
 use e2e::{Cluster, ClusterOptions, Scenario};
+use futures::future::{join_all, try_join_all};
 use rand::RngExt as _;
 
 const STEPS: u64 = 100_000;
-const SEEDS: usize = 4;
+/// The default number of seeds, and the number of those that run at a time.
+const SEEDS: u8 = 4;
+/// The kinds of sequence, the first of their databases, and their share of the commands in percent.
+const SPREADS: [(Spread, u8, u64); 3] =
+    [(Spread::OneSlot, 0, 40), (Spread::ManySlots, SEEDS, 15), (Spread::AnyKeys, 2 * SEEDS, 45)];
 /// The number of commands between two comparisons of the complete contents.
 const INSPECTION_INTERVAL: u64 = 5_000;
 
@@ -69,6 +76,37 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
         redis: "OK",
         ours: "CROSSSLOT",
     },
+    IntendedDifference {
+        why: "a blocking command in a script returns at once, as in a transaction",
+        commands: || vec![words(&["EVAL", "return redis.call('BLPOP', KEYS[1], 0)", "1", "a"])],
+        redis: "ERR This Redis command is not allowed from script",
+        ours: "(nil)",
+    },
+    IntendedDifference {
+        why: "scripts do not know the commands on a connection",
+        commands: || vec![words(&["EVAL", "return redis.call('UNWATCH')", "0"])],
+        redis: "ERR This Redis command is not allowed from script",
+        ours: "ERR Unknown Redis command called from script",
+    },
+];
+
+/// The commands of the server that no sequence has, after the reason.
+const NOT_GENERATED: &[(&str, &str)] = &[
+    ("the replies depend on the server, so `inspection` checks them", "dbsize keys randomkey scan"),
+    (
+        "the replies describe the server, its clock or its storage",
+        "command config info memory object role time wait",
+    ),
+    ("they concern the cluster or its users", "acl asking auth cluster readonly readwrite"),
+    ("Trilith rejects them", "debug flushall"),
+    ("the suite of redis-py tests them", "lcs sort sort_ro"),
+    ("Redis does not have them", "exportpart importpart update"),
+    ("it ends the connection", "quit"),
+    ("all sequences share the cache of scripts", "script"),
+    (
+        "messages are no replies, so `redis_pub_sub` tests them",
+        "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
+    ),
 ];
 
 fn words(words: &[&str]) -> Vec<Vec<u8>> {
@@ -82,9 +120,12 @@ async fn trilith_replies_like_redis() -> anyhow::Result<()> {
     let redis = RedisServer::start(&[]).await?;
     let cluster = Cluster::form(ClusterOptions::default()).await?;
     let (theirs, ours) = (redis.address(), cluster.redis_address(0)?);
+    // These get the rule of one slot, like `default`. SELECT creates the others, which allow any keys.
+    let tables: Vec<_> = (1..2 * SEEDS).map(|database| database.to_string()).collect();
+    try_join_all(tables.iter().map(|table| cluster.create_table(table, 8))).await?;
 
     let seeds = seeds(&scenario)?;
-    let steps = steps()? / seeds.len() as u64;
+    let steps = steps()?.div_ceil(seeds.len() as u64);
     // Run all sequences, even if one fails.
     let mut failed = Vec::new();
     let mut record = |description: String, outcome: anyhow::Result<()>| {
@@ -95,10 +136,19 @@ async fn trilith_replies_like_redis() -> anyhow::Result<()> {
         );
         failed.extend(outcome.err().map(|_| description));
     };
-    for seed in seeds {
-        for (spread, steps) in [(Spread::OneSlot, steps * 4 / 5), (Spread::ManySlots, steps / 5)] {
-            let outcome = run_sequence(theirs, ours, seed, spread, steps).await;
-            record(format!("seed {seed}, {steps} commands, {spread:?}"), outcome.map(|_| ()));
+    for seeds in seeds.chunks(SEEDS.into()) {
+        let mut sequences = Vec::new();
+        for (spread, first_database, percent) in SPREADS {
+            for (&seed, database) in seeds.iter().zip(first_database..) {
+                let steps = (steps * percent).div_ceil(100);
+                sequences.push(async move {
+                    let outcome = run_sequence(theirs, ours, database, seed, spread, steps).await;
+                    (format!("seed {seed}, {steps} commands, {spread:?}"), outcome.map(|_| ()))
+                });
+            }
+        }
+        for (description, outcome) in join_all(sequences).await {
+            record(description, outcome);
         }
     }
     record("keys expire".to_owned(), inspection::check_expiry(ours).await);
@@ -117,6 +167,27 @@ async fn trilith_replies_like_redis() -> anyhow::Result<()> {
     cluster.finish()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn every_command_is_generated_or_has_a_reason() -> anyhow::Result<()> {
+    let cluster =
+        Cluster::form(ClusterOptions { nodes: 1, partitions: 1, ..ClusterOptions::default() }).await?;
+    let mut connection = Connection::open(cluster.redis_address(0)?).await?;
+    let name = |word: &[u8]| String::from_utf8_lossy(word).to_lowercase();
+    let mut missing = BTreeSet::new();
+    for command in connection.command(&["COMMAND", "LIST"]).await?.array_items()? {
+        missing.insert(name(command.bytes()?));
+    }
+    let mut generator = Generator::new(1, Spread::AnyKeys, 0, Vec::new())?;
+    for command in (0..3_000).flat_map(|_| generator.scene()).flat_map(|pipeline| pipeline.commands) {
+        missing.remove(&name(command.words.first().context("an empty command")?));
+    }
+    for command in NOT_GENERATED.iter().flat_map(|(_, commands)| commands.split(' ')) {
+        ensure!(missing.remove(command), "{command} is generated or unknown: remove it from NOT_GENERATED");
+    }
+    ensure!(missing.is_empty(), "generate {missing:?}, or add them to NOT_GENERATED");
+    cluster.finish()
+}
+
 /// Verifies the generator: the replies of two Redis servers must be equal, so they do not depend on
 /// timing or on the server.
 #[tokio::test(flavor = "multi_thread")]
@@ -126,10 +197,11 @@ async fn two_redis_servers_reply_alike() -> anyhow::Result<()> {
     let (one, other) = (RedisServer::start(&[]).await?, RedisServer::start(&[]).await?);
     let steps = steps()? / 5;
     for seed in seeds(&scenario)? {
-        for spread in [Spread::OneSlot, Spread::ManySlots] {
-            let keys = run_sequence(one.address(), other.address(), seed, spread, steps).await?;
-            scenario.log(format_args!("seed {seed}: {steps} commands, {spread:?}, {keys} keys at the end"));
-        }
+        let run = |(spread, database, _)| {
+            run_sequence(one.address(), other.address(), database, seed, spread, steps)
+        };
+        let keys = try_join_all(SPREADS.map(run)).await?;
+        scenario.log(format_args!("seed {seed}: {steps} commands of each kind, {keys:?} keys at the end"));
     }
     inspection::check_expiry(one.address()).await?;
     inspection::check_scan_guarantee(one.address()).await?;
@@ -168,7 +240,7 @@ async fn wrong_replies_are_found() -> anyhow::Result<()> {
     ];
     for (description, arguments) in wrong {
         let wrong = RedisServer::start(arguments).await?;
-        let outcome = run_sequence(right.address(), wrong.address(), 1, Spread::OneSlot, 20_000).await;
+        let outcome = run_sequence(right.address(), wrong.address(), 0, 1, Spread::OneSlot, 20_000).await;
         let message = outcome.err().with_context(|| format!("not found: {description}"))?.to_string();
         for part in ["seed 1", "step ", "Redis: ", "ours: "] {
             ensure!(message.contains(part), "{part:?} is missing: {message}");
@@ -177,7 +249,7 @@ async fn wrong_replies_are_found() -> anyhow::Result<()> {
     }
     let wrong = RedisServer::start(&[]).await?;
     Connection::open(wrong.address()).await?.command(&["SET", "more", "1"]).await?;
-    let message = inspection::check_same_contents(right.address(), wrong.address()).await;
+    let message = inspection::check_same_contents(right.address(), wrong.address(), 0).await;
     let message = message.err().context("an additional key is not found")?.to_string();
     ensure!(message.contains("unexpected [\"more\"]"), "{message}");
     Ok(())
@@ -188,12 +260,15 @@ async fn wrong_replies_are_found() -> anyhow::Result<()> {
 async fn run_sequence(
     redis: SocketAddr,
     ours: SocketAddr,
+    database: u8,
     seed: u64,
     spread: Spread,
     steps: u64,
 ) -> anyhow::Result<usize> {
-    let mut generator = Generator::new(seed, spread)?;
-    let mut comparison = Comparison::start(redis, ours, seed).await?;
+    let digest = load_script(redis).await?;
+    ensure!(load_script(ours).await? == digest, "the digests of the script differ");
+    let mut generator = Generator::new(seed, spread, database, digest)?;
+    let mut comparison = Comparison::start(redis, ours, database, seed).await?;
     let mut differences = BTreeMap::new();
     let (mut inspected, mut keys) = (0, 0);
     while comparison.command_count() < steps && differences.len() < MAX_DIFFERENCES {
@@ -208,7 +283,7 @@ async fn run_sequence(
             || comparison.command_count() >= steps
         {
             inspected = comparison.command_count();
-            match inspection::check_same_contents(redis, ours).await {
+            match inspection::check_same_contents(redis, ours, database).await {
                 Ok(found) => keys = found,
                 Err(error) => {
                     let message = format!("seed {seed}, after step {inspected}: {error:#}");
@@ -221,6 +296,11 @@ async fn run_sequence(
     let messages: Vec<_> = differences.values().map(String::as_str).collect();
     ensure!(messages.is_empty(), "{} kinds of difference\n\n{}", messages.len(), messages.join("\n\n"));
     Ok(keys)
+}
+
+async fn load_script(server: SocketAddr) -> anyhow::Result<Vec<u8>> {
+    let digest = Connection::open(server).await?.command(&["SCRIPT", "LOAD", SCRIPT]).await?;
+    Ok(digest.bytes()?.to_vec())
 }
 
 async fn check(intended: &IntendedDifference, redis: SocketAddr, ours: SocketAddr) -> anyhow::Result<()> {
@@ -239,10 +319,7 @@ async fn check(intended: &IntendedDifference, redis: SocketAddr, ours: SocketAdd
 }
 
 fn steps() -> anyhow::Result<u64> {
-    match std::env::var("TRILITH_DIFFERENTIAL_STEPS") {
-        Ok(text) => text.parse().with_context(|| format!("TRILITH_DIFFERENTIAL_STEPS is {text:?}")),
-        Err(_) => Ok(STEPS),
-    }
+    size_or("TRILITH_DIFFERENTIAL_STEPS", STEPS)
 }
 
 fn seeds(scenario: &Scenario) -> anyhow::Result<Vec<u64>> {

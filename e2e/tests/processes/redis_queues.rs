@@ -1,19 +1,26 @@
 //! Tests queues on the Redis protocol: blocking commands, scripts, and failovers without errors.
+//!
+//! `TRILITH_JOBS` is the minimum number of jobs. More jobs also have more faults.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use e2e::redis::{Connection, Reply};
-use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
+use e2e::scenario::size_or;
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, limit, until};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 /// Jobs have this size, so that the list has pages, and the responses are larger than those of other writes.
 const JOB_BYTES: usize = 1_500;
-const JOBS_BETWEEN_FAULTS: u64 = 50;
-const PUSH: &str = "redis.call('RPUSH', 'jobs', ARGV[1]) return redis.call('HINCRBY', 'counts', 'pushed', 1)";
+const JOBS: u64 = 300;
+const FAULTS: [&str; 3] = ["kill", "pause", "stop"];
+/// Each round has all faults.
+const JOBS_PER_ROUND: u64 = 10_000;
+const PUSH: &str = "redis.call('LPUSH', 'jobs', ARGV[1]) return redis.call('HINCRBY', 'counts', 'pushed', 1)";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_loses_and_repeats_nothing_while_the_node_of_its_clients_lives() -> anyhow::Result<()> {
@@ -21,17 +28,26 @@ async fn a_queue_loses_and_repeats_nothing_while_the_node_of_its_clients_lives()
     let mut cluster = Cluster::form(ClusterOptions { partitions: 1, ..ClusterOptions::default() }).await?;
     let partition = cluster.partition_of("default", b"jobs").await?;
     a_client_that_has_left_pops_nothing(&cluster).await?;
+    let leader = cluster.leader_of(partition).await?;
+    let term = async || anyhow::Ok(cluster.group_at(leader, partition).await?.context("no replica")?.term);
+    let before = term().await?;
     scripts_stay_within_their_limits(&cluster).await?;
+    // An overloaded machine can cause an election too.
+    ensure!(term().await? == before || !limit::is_enforced(), "the scripts have caused an election");
     scenario.log("a client that has left pops nothing, and scripts stay within their limits");
 
-    for fault in ["kill", "pause", "stop"] {
+    let jobs = size_or("TRILITH_JOBS", JOBS)?.max(JOBS);
+    let faults = FAULTS.repeat(jobs.div_ceil(JOBS_PER_ROUND) as usize);
+    // Half of the jobs come before their fault.
+    let jobs_between_faults = jobs.div_ceil(2 * faults.len() as u64);
+    for fault in faults {
         let leader = cluster.leader_of(partition).await?;
         let address = cluster.redis_address((leader + 1) % 3)?;
         let (popped, is_done) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
         let producer = tokio::spawn(produce(address, Arc::clone(&is_done)));
         let consumer = tokio::spawn(consume(address, Arc::clone(&popped)));
         let progress = async |from: u64| {
-            let has_progress = || popped.load(Ordering::Relaxed) >= from + JOBS_BETWEEN_FAULTS;
+            let has_progress = || popped.load(Ordering::Relaxed) >= from + jobs_between_faults;
             until("jobs are done", async || {
                 ensure!(has_progress() || producer.is_finished() || consumer.is_finished());
                 Ok(())
@@ -71,14 +87,14 @@ async fn produce(address: SocketAddr, is_done: Arc<AtomicBool>) -> anyhow::Resul
         let count = connection.command(&["EVALSHA", &digest, "0", &format!("{pushed:0JOB_BYTES$}")]).await?;
         ensure!(count == Reply::Integer(pushed), "job {pushed}: {count}");
     }
-    connection.command(&["RPUSH", "jobs", ""]).await?.integer()?;
+    connection.command(&["LPUSH", "jobs", ""]).await?.integer()?;
     Ok(pushed as u64)
 }
 
 async fn consume(address: SocketAddr, popped: Arc<AtomicU64>) -> anyhow::Result<()> {
     let mut connection = Connection::open(address).await?;
     loop {
-        let reply = connection.command(&["BLPOP", "other", "jobs", "0"]).await?.array_items()?;
+        let reply = connection.command(&["BRPOP", "other", "jobs", "0"]).await?.array_items()?;
         let job = str::from_utf8(reply.last().context("an empty reply")?.bytes()?)?;
         if job.is_empty() {
             return Ok(());
@@ -110,17 +126,23 @@ async fn scripts_stay_within_their_limits(cluster: &Cluster) -> anyhow::Result<(
     let user = cluster.create_user("worker", &["--grant", "default:own:=read,write"]).await?;
     let mut connection = Connection::open(cluster.redis_address(1)?).await?;
     connection.command(&["AUTH", &user.name, &user.secret]).await?;
+    let additions = format!("local s, x = string.rep('1', 3e7) {}", "x = s + 0 ".repeat(10_000));
     for script in [
         "while true do pcall(function() while true do end end) end",
+        &additions,
+        "local s, all = string.rep('1', 3e7), {} for i = 1, 5e3 do all[i] = s end math.max(unpack(all))",
+        "string.find(string.rep('a', 200), string.rep('a*', 20) .. 'b')",
         "local all = {} for i = 1, 1e9 do all[i] = string.rep('x', 1e6) .. i end",
         "for i = 1, 1e3 do pcall(redis.call, 'RPUSH', 'own:list', string.rep('x', 1e6)) end",
     ] {
         let script = format!("redis.call('SET', 'own:mark', 1) {script}");
+        let began = Instant::now();
         let reply = connection.command(&["EVAL", &script, "0"]).await?;
-        ensure!(matches!(reply, Reply::Error(_)), "{script}: {reply}");
+        limit::check(format_args!("{script:.200}"), began.elapsed(), Duration::from_secs(2))?;
+        ensure!(matches!(reply, Reply::Error(_)), "{script:.200}: {reply}");
         ensure!(
             connection.command(&["EXISTS", "own:mark", "own:list"]).await? == Reply::Integer(0),
-            "{script}"
+            "{script:.200}"
         );
     }
     for call in ["'LLEN', 'waiting'", "'SET', 'other', 1", "'PUBLISH', 'other', 1"] {

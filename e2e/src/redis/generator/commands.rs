@@ -4,7 +4,7 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::words::pick;
-use super::{Command, Generator, ReplyComparison, Spread};
+use super::{Command, Generator, ReplyComparison};
 
 /// The arguments of a command.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +30,7 @@ enum Arguments {
     Copy,
     Message,
     MaybeMessage,
+    Database,
     Words(&'static [&'static str]),
 }
 
@@ -76,7 +77,7 @@ const COMMANDS: &[(u32, &str, Arguments, ReplyComparison)] = &[
     (2, "DISCARD", Arguments::Nothing, ReplyComparison::Bytes),
     (2, "UNWATCH", Arguments::Nothing, ReplyComparison::Bytes),
     (1, "RESET", Arguments::Nothing, ReplyComparison::Bytes),
-    (1, "SELECT", Arguments::Words(&["0"]), ReplyComparison::Bytes),
+    (1, "SELECT", Arguments::Database, ReplyComparison::Bytes),
     (1, "CLIENT", Arguments::Words(&["SETNAME", "client-1"]), ReplyComparison::Bytes),
     (1, "CLIENT", Arguments::Words(&["SETNAME", "client 1"]), ReplyComparison::Bytes),
     (1, "CLIENT", Arguments::Words(&["GETNAME"]), ReplyComparison::Bytes),
@@ -84,8 +85,8 @@ const COMMANDS: &[(u32, &str, Arguments, ReplyComparison)] = &[
     (1, "FLUSHDB", Arguments::Nothing, ReplyComparison::Bytes),
 ];
 
-/// Commands whose keys must be in one slot.
-const ONE_SLOT: &[(u32, &str, Arguments, ReplyComparison)] = &[
+/// Commands that cannot be split by key.
+const ATOMIC: &[(u32, &str, Arguments, ReplyComparison)] = &[
     (8, "MSETNX", Arguments::KeysValues, ReplyComparison::Bytes),
     (8, "COPY", Arguments::Copy, ReplyComparison::Bytes),
     (8, "RENAME", Arguments::TwoKeys, ReplyComparison::Bytes),
@@ -99,9 +100,16 @@ const UNKNOWN_NAMES: &[&str] = &["NONSENSE", "GETT", "set-", "lpish", "two\r\nli
 const TRANSACTION_ENDS: &[&str] = &["EXEC", "DISCARD", "RESET"];
 
 impl Generator {
-    /// The next command.
+    /// The next command or script.
     pub(super) fn command(&mut self, is_queued: bool) -> Command {
-        if self.spread == Spread::OneSlot
+        if self.spread.is_atomic() && self.random.random_bool(0.05) {
+            return self.script();
+        }
+        self.single_command(is_queued)
+    }
+
+    pub(super) fn single_command(&mut self, is_queued: bool) -> Command {
+        if self.spread.is_atomic()
             && self.random.random_bool(0.6)
             && let Some(mut command) = self.typed_command(is_queued)
         {
@@ -115,8 +123,8 @@ impl Generator {
         if self.random.random_bool(0.01) {
             return self.unknown();
         }
-        let one_slot = if self.spread == Spread::OneSlot { ONE_SLOT } else { &[] };
-        let all: Vec<_> = COMMANDS.iter().chain(one_slot).collect();
+        let atomic = if self.spread.is_atomic() { ATOMIC } else { &[] };
+        let all: Vec<_> = COMMANDS.iter().chain(atomic).collect();
         let Ok((_, name, takes, answer)) = all.choose_weighted(&mut self.random, |command| command.0) else {
             return self.unknown();
         };
@@ -219,6 +227,7 @@ impl Generator {
                     Vec::new()
                 }
             }
+            Arguments::Database => vec![self.database.to_string().into_bytes()],
             Arguments::Words(words) => words.iter().map(|word| word.as_bytes().to_vec()).collect(),
         }
     }

@@ -60,6 +60,7 @@ pub(super) const SORTED_SETS: DataType = DataType {
 
 fn placeholder(generator: &mut Generator, name: &str) -> Option<Vec<u8>> {
     let is_odd = generator.random.random_bool(0.04);
+    let tag = generator.spread.tag().as_bytes();
     let random = &mut generator.random;
     Some(match name {
         "score" | "bound" if is_odd => pick(random, &["inf", "-inf", "+inf", "nan", "", "x", "1e3", "1 "]),
@@ -68,9 +69,9 @@ fn placeholder(generator: &mut Generator, name: &str) -> Option<Vec<u8>> {
         "bound" => [pick(random, &["", "("]), placeholder(generator, "valid-score")?].concat(),
         "weight" => pick(random, &["1", "1", "2", "3", "inf", "x"]),
         "aggregate" => pick(random, &["SUM", "MIN", "max", "MEAN"]),
-        "input" => pick(random, &["{tag}zset-0", "{tag}zset-1", "{tag}set-0", "{tag}set-1"]),
+        "input" => [tag.to_vec(), pick(random, &["zset-0", "zset-1", "set-0", "set-1"])].concat(),
         // Ranges of members are only defined if all scores are equal, so no other command gets these keys.
-        "lex-key" => pick(random, &["{tag}lex-0", "{tag}lex-1"]),
+        "lex-key" => [tag.to_vec(), pick(random, &["lex-0", "lex-1"])].concat(),
         "lex-bound" if is_odd => pick(random, &["", "member", "+1", "[", "("]),
         "lex-bound" if random.random_bool(0.3) => pick(random, &["-", "+"]),
         "lex-bound" => [pick(random, &["[", "("]), generator.member()].concat(),

@@ -30,7 +30,7 @@ pub(super) struct DataType {
 }
 
 impl Generator {
-    /// A command of any data type. Its keys are in one slot.
+    /// A command of any data type.
     pub(super) fn typed_command(&mut self, is_queued: bool) -> Option<Command> {
         let data_type = DATA_TYPES.choose(&mut self.random)?;
         let (_, template, comparison) =
@@ -65,7 +65,7 @@ impl Generator {
     }
 
     fn key_named(&mut self, name: &str) -> Vec<u8> {
-        format!("{{tag}}{name}-{}", self.random.random_range(0..KEYS_PER_TYPE)).into_bytes()
+        format!("{}{name}-{}", self.spread.tag(), self.random.random_range(0..KEYS_PER_TYPE)).into_bytes()
     }
 
     fn fill_in(&mut self, data_type: &DataType, word: &str, words: &mut Vec<Vec<u8>>) {

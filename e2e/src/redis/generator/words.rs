@@ -6,7 +6,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use super::{Generator, Spread};
+use super::Generator;
 
 /// The minimum distance between two times of a sequence. A whole sequence takes less time.
 const MIN_DISTANCE_SECONDS: u64 = 1_000;
@@ -106,7 +106,7 @@ impl Times {
 
 impl Generator {
     pub(super) fn key(&mut self) -> Vec<u8> {
-        if self.spread == Spread::OneSlot && self.random.random_bool(0.05) {
+        if self.spread.is_atomic() && self.random.random_bool(0.05) {
             return self.typed_key();
         }
         // Some keys are used more often, so that commands find the results of earlier ones.

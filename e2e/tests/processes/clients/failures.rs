@@ -66,6 +66,7 @@ async fn requests(language: &Language) -> anyhow::Result<Vec<OperationKind>> {
         json!({ "op": "batch", "operations": operations }),
         json!({ "op": "batch", "operations": operations, "atomic": true }),
         json!({ "op": "txn", "if": conditions, "then": operations, "else": otherwise }),
+        json!({ "op": "command", "arguments": ["ZADD", { "hex": "ff00" }, 1.5, "", -2, "ü"] }),
     ];
     for mut call in calls {
         call["table"] = "t".into();
@@ -93,6 +94,7 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
     let client = Client { name: &language.name, driver: language.start(&node.address(), &without_timeouts)? };
     let lost = [Step::DisconnectAfter, Step::DisconnectAfter];
     client.writes_once("a lost response", &cluster, lost, &[0, 1, 2]).await?;
+    client.runs_command_once(&cluster).await?;
     let stale = Step::refuse(Code::FailedPrecondition, Detail::WrongEpoch(WrongEpoch::default()));
     client.writes_once("a stale partition map", &cluster, [stale], &[0, 0]).await?;
     let unknown = || Step::refuse(Code::NotFound, Detail::UnknownTable(UnknownTable { table: "t".into() }));
@@ -135,6 +137,8 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
     // A later rejection does not say whether the first attempt was applied.
     node.script([Step::DisconnectAfter]);
     client.fails_with("put", &["OutcomeUnknown"]).await?;
+    node.script([Step::DisconnectAfter]);
+    client.fails_with("command", &["OutcomeUnknown"]).await?;
     client.driver.finish().await?;
 
     let client = Client { name: &language.name, driver: language.start(NO_NODE, &environment)? };
@@ -187,6 +191,19 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
+    /// Checks that a command is sent again after a lost response, and that it is applied once.
+    async fn runs_command_once(&self, cluster: &Cluster) -> anyhow::Result<()> {
+        let node = &cluster.nodes[0];
+        let (sent, applied) = (node.retries().len(), cluster.store.applied());
+        node.script([Step::DisconnectAfter]);
+        self.driver.call(call("command")).await??;
+        let attempts: Vec<_> = node.retries().iter().skip(sent).map(|retry| retry.attempt).collect();
+        ensure!(attempts == [0, 1], "{}: the attempts at a command are {attempts:?}", self.name);
+        let applied = cluster.store.applied() - applied;
+        ensure!(applied == 1, "{}: a command was applied {applied} times", self.name);
+        Ok(())
+    }
+
     /// Checks that a write and a read fail with one of these errors.
     async fn fails(&self, write: &[&str], read: &[&str]) -> anyhow::Result<()> {
         tokio::try_join!(self.fails_with("put", write), self.fails_with("get", read))?;
@@ -205,5 +222,5 @@ impl<'a> Client<'a> {
 }
 
 fn call(op: &str) -> Value {
-    json!({ "op": op, "table": "t", "key": "k", "value": "v" })
+    json!({ "op": op, "table": "t", "key": "k", "value": "v", "arguments": ["LPUSH", "k", "v"] })
 }

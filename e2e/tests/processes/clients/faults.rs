@@ -108,7 +108,7 @@ async fn all_count(counters: &[Arc<Counter>]) -> anyhow::Result<()> {
     .await
 }
 
-/// A key that one client counts up, one call after the other.
+/// A key that one client counts up, with additions and the command INCR in turn.
 #[derive(Debug)]
 struct Counter {
     key: String,
@@ -122,9 +122,15 @@ impl Counter {
     }
 
     async fn run(self: Arc<Self>, driver: Arc<Driver>, stop: Arc<AtomicBool>) -> anyhow::Result<()> {
-        while !stop.load(Ordering::Acquire) {
-            let add = json!({ "op": "add", "table": COUNTERS, "key": self.key, "by": 1 });
-            match driver.call(add).await? {
+        let calls = [
+            json!({ "op": "add", "table": COUNTERS, "key": self.key, "by": 1 }),
+            json!({ "op": "command", "table": COUNTERS, "arguments": ["INCR", self.key] }),
+        ];
+        for call in calls.iter().cycle() {
+            if stop.load(Ordering::Acquire) {
+                break;
+            }
+            match driver.call(call.clone()).await? {
                 Ok(_) => self.added.fetch_add(1, Ordering::AcqRel),
                 Err(error) if error.name == "OutcomeUnknown" => self.unknown.fetch_add(1, Ordering::AcqRel),
                 Err(_) => 0,

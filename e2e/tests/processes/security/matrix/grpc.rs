@@ -44,6 +44,7 @@ pub(super) fn expectations() -> anyhow::Result<Vec<Expectation<Call>>> {
     let operations = || vec![get().into(), put().into()];
     let append = Some(modify_request::Change::Append("1".into()));
     let watch = watch_request();
+    let arguments = ["HSET", "h", "a", "1"].map(Bytes::from).to_vec();
     let spare = || "spare".to_owned();
     // All requests for a node have the same encoding.
     let node = || DrainNodeRequest { node: "missing".to_owned() };
@@ -71,6 +72,7 @@ pub(super) fn expectations() -> anyhow::Result<Vec<Expectation<Call>>> {
         ("KV/Batch", Level::Write, encoded(&BatchRequest { operations: operations(), ..Default::default() })),
         ("KV/Txn", Level::Write, encoded(&TxnRequest { then: operations(), ..Default::default() })),
         ("KV/Stream", Level::Write, encoded(&StreamRequest { operations: vec![put().into()] })),
+        ("KV/Command", Level::Write, encoded(&proto::v1::CommandRequest { arguments, ..Default::default() })),
         ("KV/Delete", Level::Write, encoded(&DeleteRequest { key: key(), ..Default::default() })),
         ("Admin/Status", Level::Inspect, encoded(&StatusRequest::default())),
         ("Admin/Map", Level::Inspect, encoded(&MapRequest::default())),

@@ -62,6 +62,7 @@ const RIGHTS: &[(&str, Level, &str)] = &[
     ("PATCH /api/v1/kv/{key}", Level::Write, r#"{"x":2}"#),
     ("DELETE /api/v1/kv/{key}", Level::Write, ""),
     ("POST /api/v1/kv/batch", Level::Write, r#"{"k":1}"#),
+    ("POST /api/v1/command", Level::Write, r#"{"command":["HSET","h","a",1]}"#),
     ("POST /api/v1/tables", Level::Alter, r#"{"name":"spare"}"#),
     ("PATCH /api/v1/tables/{table}", Level::Alter, r#"{"replicas":1}"#),
     ("DELETE /api/v1/tables/{table}", Level::Alter, ""),
@@ -101,6 +102,7 @@ pub(super) async fn expectations(
     }
     covering(served, |name| {
         let of_default = name.replace("/tables/{table}/kv", "/kv").replace("/tables/{table}/watch", "/watch");
+        let of_default = of_default.replace("/tables/{table}/command", "/command");
         let (_, needs, body) = RIGHTS.iter().find(|(route, ..)| *route == of_default)?;
         let table = if *needs == Level::Alter { "spare" } else { "default" };
         let mut line = name.replace("{table}", table).replace("{key}", "k").replace("{id}", "1000");
