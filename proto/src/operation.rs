@@ -41,7 +41,7 @@ macro_rules! operations {
         $(
             impl From<$request> for OperationKind {
                 fn from(request: $request) -> Self {
-                    Self::$kind(request)
+                    Self::$kind(request.into())
                 }
             }
 
@@ -196,8 +196,8 @@ impl OperationKind {
             | Self::Batch(BatchRequest { retry, .. })
             | Self::Txn(TxnRequest { retry, .. })
             | Self::Modify(ModifyRequest { retry, .. })
-            | Self::Execute(ExecuteRequest { retry, .. })
             | Self::Copy(CopyRequest { retry, .. }) => retry.as_ref(),
+            Self::Execute(execute) => execute.retry.as_ref(),
             Self::Get(_) | Self::Exists(_) | Self::Clear(_) => None,
         }
     }
@@ -210,8 +210,8 @@ impl OperationKind {
             | Self::Batch(BatchRequest { retry, .. })
             | Self::Txn(TxnRequest { retry, .. })
             | Self::Modify(ModifyRequest { retry, .. })
-            | Self::Execute(ExecuteRequest { retry, .. })
             | Self::Copy(CopyRequest { retry, .. }) => Some(retry),
+            Self::Execute(execute) => Some(&mut execute.retry),
             Self::Get(_) | Self::Exists(_) | Self::Clear(_) => None,
         }
     }

@@ -43,6 +43,8 @@ fn trilith() -> Result {
     let grpc = "#[cfg(feature = \"grpc\")]";
     let builder = tonic_prost_build::configure()
         .bytes(".trilith.v1")
+        // It is much larger than the other operations, which are moved many times.
+        .boxed(".trilith.v1.Operation.operation.execute")
         // Its hashes must not be logged.
         .skip_debug([".trilith.v1.Credential"])
         .type_attribute(".trilith.v1.IndexPosition", "#[derive(PartialOrd, Ord)]")

@@ -783,7 +783,7 @@ pub mod operation {
         #[prost(message, tag = "9")]
         Clear(super::ClearRequest),
         #[prost(message, tag = "10")]
-        Execute(super::ExecuteRequest),
+        Execute(::prost::alloc::boxed::Box<super::ExecuteRequest>),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9451,6 +9451,9 @@ pub struct ItemWrite {
     pub item: ::prost::bytes::Bytes,
     #[prost(message, repeated, tag = "4")]
     pub pages: ::prost::alloc::vec::Vec<PageWrite>,
+    /// The page count of the item that it replaces, if the leader has read that. Replicas then need not read it.
+    #[prost(uint64, optional, tag = "5")]
+    pub replaced_page_count: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PageWrite {

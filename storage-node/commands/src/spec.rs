@@ -2,11 +2,11 @@
 //!
 //! The node uses it for routing and rights before a command runs, and for the reply to COMMAND.
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rustc_hash::FxHashMap;
 
 use crate::arguments::{integer, is};
 use crate::{Context, Error, Reply, Result};
@@ -80,7 +80,7 @@ pub enum Merge {
 }
 
 /// Finds commands by name.
-pub struct Index<H: 'static>(HashMap<&'static [u8], &'static Spec<H>>);
+pub struct Index<H: 'static>(FxHashMap<&'static [u8], &'static Spec<H>>);
 
 impl Keys {
     /// The second word.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use proto::failure;
-use proto::v1::{ExecuteRequest, Failure, Operation};
+use proto::v1::{Failure, Operation};
 use proto::{OperationKind, ResultKind};
 use tokio::time::Instant;
 
@@ -48,7 +48,9 @@ impl Router {
     ) -> Result<RejectedOperations, Failure> {
         let space = self.check_disk_space(group, kind).and_then(|()| self.check_storage_quota(group, kind));
         let Err(failure) = space else { return Ok(RejectedOperations::new()) };
-        if let OperationKind::Execute(ExecuteRequest { environment: Some(environment), .. }) = kind {
+        if let OperationKind::Execute(execute) = kind
+            && let Some(environment) = &mut execute.environment
+        {
             // Redis has the first code at its `maxmemory`, and the second when it cannot write to its disk.
             let code = if failure.reason().is_none() { "OOM" } else { "MISCONF" };
             environment.no_space = format!("{code} {}", failure.message);

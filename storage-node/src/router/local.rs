@@ -20,6 +20,7 @@ use crate::raft::{Group, GroupError};
 mod commands;
 pub mod pages;
 pub mod reads;
+mod single_key;
 
 /// Why an operation did not succeed on this replica. Except for `Failed`, nothing was done.
 #[derive(Debug)]

@@ -7,6 +7,10 @@
 //! the same shard is not cached. Written items are not cached either: most of them are never read,
 //! and all three replicas would spend memory on them.
 //!
+//! The pages of collections are cached like items. A range deletion of only pages leaves them in the
+//! cache, because clearing it would cost all tables. Nothing refers to them any more, and a page is
+//! written before its number is used again.
+//!
 //! All writes pass through here, so the [`OrderCache`] of scans is kept current here as well.
 
 use std::collections::HashMap;
@@ -88,6 +92,10 @@ impl Generation {
         self.items.clear();
         self.bytes = 0;
     }
+}
+
+fn is_cacheable(key: &[u8]) -> bool {
+    keys::is_item(key) || keys::is_page(key)
 }
 
 fn size(key: &Bytes, value: &Bytes) -> usize {
@@ -178,7 +186,7 @@ fn end(shards: Vec<&Mutex<Shard>>) {
 
 impl StateView for ReadCache {
     fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
-        if !keys::is_item(key) {
+        if !is_cacheable(key) {
             return self.engine.get(key);
         }
         let shard = self.shard(key);
@@ -213,7 +221,7 @@ impl StateEngine for ReadCache {
         let mut begun = Vec::new();
         for change in &changes.changes {
             match change {
-                Change::Put(key, _) | Change::Delete(key) if keys::is_item(key) => {
+                Change::Put(key, _) | Change::Delete(key) if is_cacheable(key) => {
                     let shard = self.shard(key);
                     shard.lock().begin(Some(key));
                     begun.push(shard);

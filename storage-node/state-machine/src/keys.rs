@@ -196,10 +196,20 @@ pub fn page(table: TableId, bucket: Bucket, key: &[u8], number: u64) -> Bytes {
     out.freeze()
 }
 
+/// Whether it is the key of a page.
+pub fn is_page(key: &[u8]) -> bool {
+    key.get(PREFIX_BYTES - 1) == Some(&PAGE)
+}
+
+/// The key of the item that a page belongs to.
+pub fn item_of_page(page: &[u8]) -> Option<Vec<u8>> {
+    Some([page.get(..PREFIX_BYTES - 1)?, &[ITEM], parse_page(page)?.0].concat())
+}
+
 /// The user's key and the number in the key of a page.
 pub fn parse_page(page: &[u8]) -> Option<(&[u8], u64)> {
     let (key, number) = page.get(PREFIX_BYTES + 4..)?.split_last_chunk()?;
-    (page.get(PREFIX_BYTES - 1) == Some(&PAGE)).then_some((key, u64::from_be_bytes(*number)))
+    is_page(page).then_some((key, u64::from_be_bytes(*number)))
 }
 
 /// The pages of a collection whose numbers are above `kept` and at most `last`.

@@ -225,10 +225,15 @@ fn put_varint(out: &mut BytesMut, mut number: u64) {
 
 /// Reads at most 49 bits, so that sums of counts cannot overflow.
 fn take_varint(bytes: &mut Bytes) -> Option<u64> {
-    let length = bytes.iter().take(7).position(|byte| *byte < 0x80)? + 1;
-    let number = bytes.iter().take(length).rev().fold(0, |number, byte| number << 7 | u64::from(byte & 0x7F));
-    bytes.advance(length);
-    Some(number)
+    let mut number = 0;
+    for (at, &byte) in bytes.iter().take(7).enumerate() {
+        number |= u64::from(byte & 0x7F) << (7 * at);
+        if byte < 0x80 {
+            bytes.advance(at + 1);
+            return Some(number);
+        }
+    }
+    None
 }
 
 /// Writes bytes behind their length.

@@ -129,30 +129,18 @@ impl CommandBatch {
     /// Sends the next commands to their partitions. At least the first one gets its reply. Returns what scripts
     /// have published: a channel and a message in turn.
     pub async fn run_round(&mut self, target: Target<'_>) -> Vec<Bytes> {
-        let groups = self.next_by_partition(target);
-        let reply_bytes = (MAX_ROUND_REPLY_BYTES / groups.len().max(1)) as u64;
-        let responses = groups.iter().map(|positions| {
-            let lines = positions.iter().filter_map(|position| self.lines.get(*position));
-            let commands = lines.map(|line| CommandLine { words: line.words.clone() }).collect();
-            let must_advance = positions.first() == Some(&self.answered);
-            target.execute(ExecuteRequest {
-                commands,
-                reply_bytes,
-                must_advance,
-                ..ExecuteRequest::default()
-            })
-        });
-        let responses = join_all(responses.collect::<Vec<_>>()).await;
         let mut published = Vec::new();
-        for (positions, response) in groups.into_iter().zip(responses) {
-            let mut response = response.unwrap_or_else(|failure| {
-                let replies = vec![errors::from_failure(&failure).encode(target.version); positions.len()];
-                ExecuteResponse { replies, ..ExecuteResponse::default() }
-            });
-            published.append(&mut response.published);
-            self.watched.append(&mut response.watched);
-            for (position, reply) in positions.into_iter().zip(response.replies) {
-                self.answer(position, reply);
+        if self.lines.len() == self.answered + 1 {
+            // Most clients send one command at a time, which needs no grouping.
+            let positions = [self.answered];
+            let response = target.execute(self.request(&positions, 1)).await;
+            self.receive(&positions, response, target.version, &mut published);
+        } else {
+            let groups = self.next_by_partition(target);
+            let requests = groups.iter().map(|positions| self.request(positions, groups.len()));
+            let responses: Vec<_> = requests.map(|request| target.execute(request)).collect();
+            for (positions, response) in groups.iter().zip(join_all(responses).await) {
+                self.receive(positions, response, target.version, &mut published);
             }
         }
         self.give_up_large_reply(target.version);
@@ -201,6 +189,35 @@ impl CommandBatch {
         self.lines.push_back(Line { words, key, reply: None });
     }
 
+    /// The request for the commands of one of several partitions.
+    fn request(&self, positions: &[usize], partitions: usize) -> ExecuteRequest {
+        let lines = positions.iter().filter_map(|position| self.lines.get(*position));
+        let mut commands = Vec::with_capacity(positions.len());
+        commands.extend(lines.map(|line| CommandLine { words: line.words.clone() }));
+        ExecuteRequest {
+            commands,
+            reply_bytes: (MAX_ROUND_REPLY_BYTES / partitions) as u64,
+            must_advance: positions.first() == Some(&self.answered),
+            ..ExecuteRequest::default()
+        }
+    }
+
+    fn receive(
+        &mut self,
+        positions: &[usize],
+        response: Result<ExecuteResponse, Failure>,
+        version: Version,
+        published: &mut Vec<Bytes>,
+    ) {
+        let mut response = response.unwrap_or_else(|failure| {
+            let replies = vec![errors::from_failure(&failure).encode(version); positions.len()];
+            ExecuteResponse { replies, ..ExecuteResponse::default() }
+        });
+        published.append(&mut response.published);
+        self.watched.append(&mut response.watched);
+        positions.iter().zip(response.replies).for_each(|(position, reply)| self.answer(*position, reply));
+    }
+
     fn answer(&mut self, position: usize, reply: Bytes) {
         if let Some(line) = self.lines.get_mut(position) {
             self.reply_bytes += reply.len();
@@ -210,7 +227,7 @@ impl CommandBatch {
 
     /// The positions of the commands for the next round.
     fn next_by_partition(&self, target: Target<'_>) -> Vec<Vec<usize>> {
-        let member = target.operations.member().ok().filter(|_| self.lines.len() > self.answered + 1);
+        let member = target.operations.member().ok();
         let routing = member
             .and_then(|member| Some((member.router.map(), member.router.find_table(target.table).ok()?)));
         let (mut groups, mut bytes) = (BTreeMap::<Option<PartitionId>, Vec<usize>>::new(), 0);

@@ -8,16 +8,15 @@
 //! ```
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use prost::Message;
 use proto::v1::{ExecuteRequest, Operation, Tick, command::Command};
-use proto::{ResultKind, failure};
-use state_machine::engine::{PinnedState, StateEngine, StateError, StateIterator, StateResult, StateView};
-use state_machine::keys::{self, KeyRange};
+use proto::{OperationKind, ResultKind, failure};
+use state_machine::engine::{PinnedState, StateEngine, StateError, StateResult, StateView};
+use state_machine::keys;
 use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::execution::{self, Host, Interruption, ReadView};
 use state_machine::partition::read::Clocks;
@@ -25,6 +24,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::reads::while_owned;
+use super::single_key::SingleKey;
 use super::{LocalError, PendingResult, write_result};
 use crate::raft::{Group, ReadOutcome};
 use crate::router::Router;
@@ -51,17 +51,11 @@ struct Snapshot {
     revision: u64,
 }
 
-/// The latest state with its read cache, for a command that needs only one record.
-struct SingleRead<'a> {
-    engine: &'a dyn StateEngine,
-    is_used: AtomicBool,
-}
-
 /// Begins a request. The connection of its client sends no further one until it has the response.
 pub(super) fn begin(
     router: &Router,
     group: &Arc<Group>,
-    request: ExecuteRequest,
+    request: Box<ExecuteRequest>,
     deadline: Instant,
 ) -> PendingResult {
     let fail = |error| std::future::ready(Err(error)).boxed();
@@ -77,7 +71,7 @@ pub(super) fn begin(
     let (group, scripts, turn) =
         (Arc::clone(group), Arc::clone(router.scripts()), router.read_memory.item_reader());
     async move {
-        let (awaited_keys, request) = (awaited_keys(&request), Arc::new(request));
+        let awaited_keys = awaited_keys(&request);
         let waiters = group.applied().waiters();
         let waiter =
             (!awaited_keys.is_empty()).then(|| waiters.register(&awaited_keys, request.blocked_since_ms));
@@ -102,7 +96,7 @@ pub(super) fn begin(
                     }
                 }
                 group.operations.count_commands(&owned, &request.commands, request.encoded_len());
-                let command = Command::Operation(Operation::from(Arc::unwrap_or_clone(request)));
+                let command = Command::Operation(Operation::from(OperationKind::Execute(request)));
                 let response =
                     group.propose_with_scripts(command, Some(Box::new(reserved)), scripts.engine());
                 match write_result(response, deadline).await {
@@ -162,7 +156,7 @@ fn wake_next(group: &Group, owned: &Descriptor, keys: &[Bytes]) {
 /// A linearizable read. None: the first command must write.
 async fn read(
     group: &Arc<Group>,
-    request: &Arc<ExecuteRequest>,
+    request: &ExecuteRequest,
     turn: impl Future<Output = Option<OwnedSemaphorePermit>>,
 ) -> Result<Option<ResultKind>, LocalError> {
     let read =
@@ -172,7 +166,7 @@ async fn read(
         Read::NeedsWrite => return Ok(None),
         Read::WouldBlock(snapshot) => snapshot,
     };
-    let (turn, shared, removals) = (turn.await, Arc::clone(request), group.applied().removals());
+    let (turn, copy, removals) = (turn.await, request.clone(), group.applied().removals());
     let response = threads::blocking(move || {
         // The turn lasts until the thread is done, also if the request is cancelled.
         let (_turn, began) = (turn, clock::now());
@@ -192,7 +186,7 @@ async fn read(
             revision: *revision,
             must_not_block: false,
         };
-        execution::read(&shared, host, |run| run(view))
+        execution::read(&copy, host, |run| run(view))
     });
     match response.await {
         Ok(response) => Ok(Some(counted(group, request, response.into()))),
@@ -207,7 +201,7 @@ async fn read(
     }
 }
 
-/// Each command reads one record of the latest state, or else a snapshot without the disk.
+/// Each command reads one key of the latest state, or else a snapshot without the disk.
 fn try_read(
     group: &Group,
     request: &ExecuteRequest,
@@ -231,7 +225,7 @@ fn try_read(
                 };
                 // Later commands must not see an earlier state than this one.
                 if pinned.is_none() {
-                    match run_on(&SingleRead { engine, is_used: AtomicBool::new(false) }) {
+                    match run_on(&SingleKey::new(engine)) {
                         Err(Interruption::State(StateError::WouldBlock)) => {}
                         result => return result,
                     }
@@ -267,19 +261,4 @@ fn counted(group: &Group, request: &ExecuteRequest, outcome: ResultKind) -> Resu
         group.count_reads(lines.len().max(1));
     }
     outcome
-}
-
-impl StateView for SingleRead<'_> {
-    fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
-        if self.is_used.swap(true, Ordering::Relaxed)
-            || self.engine.has_slow_reads() && !self.engine.is_cached(key)
-        {
-            return Err(StateError::WouldBlock);
-        }
-        self.engine.get(key)
-    }
-
-    fn iterate<'a>(&'a self, _range: &KeyRange, _reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
-        Err(StateError::WouldBlock)
-    }
 }

@@ -71,7 +71,7 @@ impl PartitionState {
 impl Evaluation<'_> {
     /// Returns why an index rejects the write.
     fn apply_write(&mut self, write: ItemWrite, item: Option<StoredItem>) -> StateResult<Option<Failure>> {
-        let ItemWrite { key, revision, pages, .. } = write;
+        let ItemWrite { key, revision, pages, replaced_page_count, .. } = write;
         match item {
             Some(item) if item.version != revision => {
                 // A renewal takes the next revision, if it needs one.
@@ -83,7 +83,7 @@ impl Evaluation<'_> {
             item => {
                 self.progress.counter = revision;
                 let pages = pages.into_iter().map(|page| (page.number, page.content));
-                self.set_with_pages(key, item, pages.collect())?;
+                self.set_with_pages(key, item, pages.collect(), replaced_page_count)?;
             }
         }
         Ok(self.rejection.take())

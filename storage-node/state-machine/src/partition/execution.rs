@@ -225,7 +225,11 @@ impl<'a> Unit<'a> {
         store.commit();
         (partial.reply_bytes, partial.effect_bytes) = (reply_bytes, effect_bytes);
         let response = &mut partial.response;
-        response.replies.append(&mut added.replies);
+        if is_first {
+            response.replies = added.replies;
+        } else {
+            response.replies.append(&mut added.replies);
+        }
         response.watched.append(&mut added.watched);
         response.published.append(&mut added.published);
         (response.aborted, response.blocked) = (added.aborted, added.blocked);

@@ -215,20 +215,22 @@ impl Evaluation<'_> {
     /// an index rejects the item, nothing is set, and the caller rolls back the rest of the
     /// operation.
     pub(super) fn set(&mut self, key: Bytes, item: Option<StoredItem>) -> StateResult<()> {
-        self.set_with_pages(key, item, Vec::new())
+        self.set_with_pages(key, item, Vec::new(), None)
     }
 
-    /// The same for a collection whose pages change too.
+    /// The same for a collection whose pages change too. `old_count` is the page count of the stored item, if it is
+    /// known.
     pub(super) fn set_with_pages(
         &mut self,
         key: Bytes,
         item: Option<StoredItem>,
         pages: Vec<PageChange>,
+        old_count: Option<u64>,
     ) -> StateResult<()> {
         // Ownership was checked before the operation began.
         let bucket = self.descriptor.bucket_of(&key).unwrap_or(Bucket(0));
-        let found = match self.indexes.has_active() || self.history.keeps_before() || self.progress.has_pages
-        {
+        let may_drop_pages = self.progress.has_pages && old_count.is_none();
+        let found = match self.indexes.has_active() || self.history.keeps_before() || may_drop_pages {
             true => self.overlay.get(&key, bucket, self.descriptor.table, self.state)?,
             false => None,
         };
@@ -241,7 +243,8 @@ impl Evaluation<'_> {
         self.progress.has_pages |= new_count > 0;
         if self.progress.has_pages {
             let owner = PagesOf { table: self.descriptor.table, bucket, key: &key };
-            owner.truncate(found.as_ref().map_or(0, StoredItem::page_count), new_count, self.overlay.pages());
+            let old_count = old_count.or(found.as_ref().map(StoredItem::page_count));
+            owner.truncate(old_count.unwrap_or(0), new_count, self.overlay.pages());
             pages.iter().for_each(|page| owner.change(page.clone(), self.overlay.pages()));
         }
         if self.history.is_on() {

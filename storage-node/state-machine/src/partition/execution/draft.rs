@@ -80,6 +80,8 @@ struct Write {
     item: Option<StoredItem>,
     /// The size of a stored value that replicas copy for this write.
     copied_bytes: usize,
+    /// The page count of the item that it replaces, if that was read.
+    replaced_page_count: Option<u64>,
 }
 
 impl Draft {
@@ -180,6 +182,7 @@ impl Draft {
         key: &Bytes,
         bucket: Bucket,
         item: Option<StoredItem>,
+        replaced_page_count: Option<u64>,
         view: ReadView<'_>,
     ) -> StateResult<Result<(), Failure>> {
         let checked = match &item {
@@ -207,7 +210,8 @@ impl Draft {
         }
         self.counter = revision;
         self.overlay.set(key.clone(), bucket, item.clone());
-        self.current.add(Write { key: key.clone(), revision, item, copied_bytes }, self.keeps);
+        let write = Write { key: key.clone(), revision, item, copied_bytes, replaced_page_count };
+        self.current.add(write, self.keeps);
         Ok(Ok(()))
     }
 
@@ -219,7 +223,8 @@ impl Draft {
         // Replicas have the value.
         let copied_bytes = item.value.len();
         let item = Some(StoredItem { value: Bytes::new(), ..item });
-        self.current.add(Write { key: key.clone(), revision, item, copied_bytes }, self.keeps);
+        let write = Write { key: key.clone(), revision, item, copied_bytes, replaced_page_count: None };
+        self.current.add(write, self.keeps);
     }
 
     pub fn write_page(&mut self, key: &Bytes, number: u64, content: Option<Bytes>) {
@@ -230,14 +235,14 @@ impl Draft {
     pub fn take_entry(&mut self) -> Vec<ItemWrite> {
         let Writes { items, last, pages, bytes } = std::mem::take(&mut self.entry);
         let writes = items.into_iter().enumerate().filter_map(|(position, write)| {
-            let Write { key, revision, item, .. } = write?;
+            let Write { key, revision, item, replaced_page_count, .. } = write?;
             let page_count =
                 item.as_ref().filter(|_| last.get(&key) == Some(&position)).map_or(0, StoredItem::page_count);
             let changed = pages.range((key.clone(), 0)..=(key.clone(), page_count));
             let pages =
                 changed.map(|((_, number), content)| PageWrite { number: *number, content: content.clone() });
             let item = item.as_ref().map(StoredItem::encode).unwrap_or_default();
-            Some(ItemWrite { pages: pages.collect(), key, revision, item })
+            Some(ItemWrite { pages: pages.collect(), key, revision, item, replaced_page_count })
         });
         let writes = writes.collect();
         self.pages_in_flight.extend(pages);
@@ -247,7 +252,7 @@ impl Draft {
 }
 
 impl Writes {
-    fn add(&mut self, write: Write, keeps: Keep) {
+    fn add(&mut self, mut write: Write, keeps: Keep) {
         self.bytes += write.bytes();
         // A renewal needs the write before it, which also keeps the pages.
         if !write.is_renewal()
@@ -256,6 +261,7 @@ impl Writes {
                 self.items.get_mut(previous).and_then(|slot| slot.take_if(|write| !write.is_kept(keeps)))
         {
             self.bytes -= replaced.bytes();
+            write.replaced_page_count = replaced.replaced_page_count;
         }
         self.items.push(Some(write));
     }

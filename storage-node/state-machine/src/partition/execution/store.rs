@@ -33,6 +33,8 @@ pub(super) struct PartitionStore<'a> {
     draft: Option<&'a mut Draft>,
     /// The only slot that may be used.
     slot: Option<Slot>,
+    /// The key that was last read for a write, and the page count of its item.
+    last_read: Option<(Bytes, u64)>,
     work_bytes: usize,
     interruption: Option<Interruption>,
 }
@@ -40,7 +42,7 @@ pub(super) struct PartitionStore<'a> {
 impl<'a> PartitionStore<'a> {
     pub fn for_read(view: ReadView<'a>, unit: Unit<'a>) -> std::result::Result<Self, Interruption> {
         let (environment, slot) = (unit.environment, unit.slot(view.descriptor)?);
-        Ok(Self { view, environment, draft: None, slot, work_bytes: 0, interruption: None })
+        Ok(Self { view, environment, draft: None, slot, last_read: None, work_bytes: 0, interruption: None })
     }
 
     pub fn for_write(
@@ -121,13 +123,16 @@ impl<'a> PartitionStore<'a> {
     }
 
     /// The item of a key, even if it has expired.
-    fn stored_item(&mut self, key: &[u8]) -> Result<Option<StoredItem>> {
+    fn stored_item(&mut self, key: &Bytes) -> Result<Option<StoredItem>> {
         let (table, bucket, state) = (self.view.descriptor.table, self.bucket_of(key)?, self.view.state);
         let item = match &self.draft {
             Some(draft) => draft.overlay().get(key, bucket, table, state),
             None => read_item(state, table, bucket, key),
         };
         let item = self.checked(item)?;
+        if self.draft.is_some() {
+            self.last_read = Some((key.clone(), item.as_ref().map_or(0, StoredItem::page_count)));
+        }
         // One large value is no reason to read it again on another thread.
         let is_exempt = self.view.must_not_block && self.work_bytes < LOOKUP_BYTES;
         let value_bytes = item.as_ref().filter(|_| !is_exempt).map_or(0, |item| item.value.len());
@@ -135,7 +140,7 @@ impl<'a> PartitionStore<'a> {
         Ok(item)
     }
 
-    fn live_item(&mut self, key: &[u8]) -> Result<Option<StoredItem>> {
+    fn live_item(&mut self, key: &Bytes) -> Result<Option<StoredItem>> {
         let Some(item) = self.stored_item(key)? else { return Ok(None) };
         Ok(self.is_live(item.expires_at_ms)?.then_some(item))
     }
@@ -178,7 +183,8 @@ impl Store for PartitionStore<'_> {
         let (bucket, view) = (self.bucket_of(key)?, self.view);
         self.charge(LOOKUP_BYTES + item.as_ref().map_or(0, |item| item.value.len()))?;
         let item = item.map(stored_item_of).filter(|item| !item.is_due(view.clocks.leader_ms));
-        let written = self.draft()?.write(key, bucket, item, view);
+        let replaced_page_count = self.last_read.take_if(|(read, _)| read == key).map(|(_, count)| count);
+        let written = self.draft()?.write(key, bucket, item, replaced_page_count, view);
         self.checked(written)?.map_err(|failure| self.rejection(failure))?;
         self.check_effects()
     }

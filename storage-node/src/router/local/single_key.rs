@@ -1,0 +1,76 @@
+//! Reads one key without a snapshot, so that the read cache can serve it.
+
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+use state_machine::engine::{StateEngine, StateError, StateIterator, StateResult, StateView};
+use state_machine::keys::{self, KeyRange};
+
+/// The latest state, for a command that needs only one item and its pages. Everything else fails with `WouldBlock`.
+///
+/// Pages change atomically with the version of their item. So a page belongs to the item that was read if that is
+/// unchanged afterwards.
+pub struct SingleKey<'a> {
+    engine: &'a dyn StateEngine,
+    /// The result of the first read.
+    item: OnceLock<Option<Bytes>>,
+}
+
+impl<'a> SingleKey<'a> {
+    pub fn new(engine: &'a dyn StateEngine) -> Self {
+        Self { engine, item: OnceLock::new() }
+    }
+
+    fn read(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        if self.engine.has_slow_reads() && !self.engine.is_cached(key) {
+            return Err(StateError::WouldBlock);
+        }
+        self.engine.get(key)
+    }
+}
+
+impl StateView for SingleKey<'_> {
+    fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        let Some(item) = self.item.get() else {
+            let found = self.read(key)?;
+            return Ok(self.item.get_or_init(|| found).clone());
+        };
+        let item_key = keys::item_of_page(key).ok_or(StateError::WouldBlock)?;
+        let page = self.read(key)?;
+        if self.read(&item_key)? == *item { Ok(page) } else { Err(StateError::WouldBlock) }
+    }
+
+    fn iterate<'a>(&'a self, _range: &KeyRange, _reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
+        Err(StateError::WouldBlock)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use placement::{Bucket, TableId};
+    use state_machine::engine::Changes;
+    use state_machine::memory::MemoryState;
+
+    use super::*;
+    use crate::storage::ReadCache;
+
+    #[test]
+    fn a_page_is_returned_only_with_the_item_that_was_written_with_it() {
+        let cache = ReadCache::of(MemoryState::new(), 1 << 20);
+        let [item, other] = [b"a", b"b"].map(|key| keys::item(TableId(1), Bucket(2), key));
+        let page = keys::page(TableId(1), Bucket(2), b"a", 1);
+        let write = |version: &'static str| {
+            let mut changes = Changes::default();
+            [&item, &page].into_iter().for_each(|key| changes.put(key.clone(), Bytes::from(version)));
+            cache.write(changes).unwrap();
+        };
+        write("1");
+        for (version, next) in [("1", "2"), ("2", "3")] {
+            let view = SingleKey::new(&*cache);
+            assert_eq!([&item, &page].map(|key| view.get(key).unwrap().unwrap()), [version; 2]);
+            assert!(matches!(view.get(&other), Err(StateError::WouldBlock)));
+            write(next);
+            assert!(matches!(view.get(&page), Err(StateError::WouldBlock)));
+        }
+    }
+}
