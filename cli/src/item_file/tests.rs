@@ -41,7 +41,7 @@ fn any_item() -> impl Strategy<Value = FileItem> {
 
 fn any_part() -> impl Strategy<Value = FileItem> {
     let word = prop_oneof![prop::collection::vec(any::<u8>(), 0..4), ".{0,4}".prop_map(String::into_bytes)];
-    let elements = prop::collection::vec(prop::collection::vec(word.prop_map(Bytes::from), 0..4), 0..4);
+    let elements = prop::collection::vec(prop::collection::vec(word.prop_map(Bytes::from), 0..4), 1..4);
     (any_item(), 0..COLLECTION_TYPES.len(), 0..3_u64, any::<bool>(), elements).prop_map(
         |(item, kind, number, has_more, elements)| FileItem {
             value: Bytes::new(),

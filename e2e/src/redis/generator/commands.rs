@@ -169,6 +169,11 @@ impl Generator {
             0 if words.len() > 1 => drop(words.pop()),
             1 => words.truncate(1),
             _ => {
+                // Otherwise the timeout would become a key, in another slot.
+                let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
+                if ["BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"].iter().any(|one| one.as_bytes() == name) {
+                    words.pop();
+                }
                 // Redis cuts words at zero bytes when it repeats them in an error.
                 let word = self.key();
                 words.push(if word.contains(&0) { b"{tag}too much".to_vec() } else { word });
