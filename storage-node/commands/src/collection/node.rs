@@ -1,5 +1,7 @@
 //! The nodes of a tree: their encoding, and how they are loaded, split, merged and saved.
 
+use std::cmp::Ordering;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::Entry;
@@ -47,11 +49,19 @@ pub(super) struct Pages {
     pub count: u64,
     /// Stored pages that are no longer used.
     pub freed: Vec<u64>,
+    /// The number of searches by key so far.
+    pub searches: usize,
+}
+
+/// Where a search goes on from a page.
+enum Step {
+    Page(u64),
+    End(Option<Bytes>),
 }
 
 impl Pages {
     pub fn new(key: &Bytes, count: u64) -> Self {
-        Self { key: key.clone(), count, freed: Vec::new() }
+        Self { key: key.clone(), count, freed: Vec::new(), searches: 0 }
     }
 
     /// Reads the node of a child. Its height is checked, so that damage cannot cause an endless descent.
@@ -61,6 +71,25 @@ impl Pages {
         let node = node.ok_or_else(|| store.damaged(&self.key))?;
         store.charge(node.width() * ELEMENT_OVERHEAD_BYTES)?;
         Ok(node)
+    }
+
+    /// The rank and the value of a key in the subtree of a child. No page is decoded or kept.
+    pub fn search(
+        &self,
+        child: &Child,
+        parent_height: u8,
+        key: &[u8],
+        store: &mut dyn Store,
+    ) -> Result<(u64, Option<Bytes>)> {
+        let (mut number, mut height, mut rank) = (child.page, parent_height, 0);
+        loop {
+            height -= 1;
+            let step = search_page(&store.page(&self.key, number)?, height, key, &mut rank);
+            match step.ok_or_else(|| store.damaged(&self.key))? {
+                Step::Page(next) => number = next,
+                Step::End(value) => return Ok((rank, value)),
+            }
+        }
     }
 
     /// Frees all pages of a subtree. Leaves are not read.
@@ -209,6 +238,28 @@ impl Node {
     }
 }
 
+/// Searches an encoded page, and adds the number of entries before the key to `rank`. None: it is damaged.
+fn search_page(page: &Bytes, height: u8, key: &[u8], rank: &mut u64) -> Option<Step> {
+    let mut rest = page.strip_prefix(&[height])?;
+    // The entry count and the page of the last child that may have the key.
+    let mut child = None;
+    while !rest.is_empty() {
+        let other = take_slice(&mut rest)?;
+        if height == 0 {
+            let value = take_slice(&mut rest)?;
+            match other.cmp(key) {
+                Ordering::Less => *rank = rank.checked_add(1)?,
+                order => return Some(Step::End(order.is_eq().then(|| page.slice_ref(value)))),
+            }
+        } else if child.is_some() && other > key {
+            break;
+        } else if let Some((len, _)) = child.replace((take_varint(&mut rest)?, take_varint(&mut rest)?)) {
+            *rank = rank.checked_add(len)?;
+        }
+    }
+    if height == 0 { Some(Step::End(None)) } else { child.map(|(_, number)| Step::Page(number)) }
+}
+
 /// The shortest prefix of `after` that is greater than `before`.
 fn shortest_separator(before: &[u8], after: &Bytes) -> Bytes {
     let common = before.iter().zip(after).take_while(|(one, other)| one == other).count();
@@ -224,9 +275,9 @@ fn put_varint(out: &mut BytesMut, mut number: u64) {
 }
 
 /// Reads at most 49 bits, so that sums of counts cannot overflow.
-fn take_varint(bytes: &mut Bytes) -> Option<u64> {
+fn take_varint(bytes: &mut impl Buf) -> Option<u64> {
     let mut number = 0;
-    for (at, &byte) in bytes.iter().take(7).enumerate() {
+    for (at, &byte) in bytes.chunk().iter().take(7).enumerate() {
         number |= u64::from(byte & 0x7F) << (7 * at);
         if byte < 0x80 {
             bytes.advance(at + 1);
@@ -240,6 +291,11 @@ fn take_varint(bytes: &mut Bytes) -> Option<u64> {
 pub(crate) fn put_block(out: &mut BytesMut, block: &[u8]) {
     put_varint(out, block.len() as u64);
     out.extend_from_slice(block);
+}
+
+fn take_slice<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(take_varint(bytes)?).ok()?;
+    bytes.split_off(..length)
 }
 
 /// Reads what [`put_block`] has written.

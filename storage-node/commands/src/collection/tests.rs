@@ -141,6 +141,13 @@ proptest! {
                 }
             }));
             check_entries(&mut store, &model.clone().into_iter().collect::<Vec<_>>());
+            for key in (0..2400).step_by(7).map(|number| key_of(number, prefix)) {
+                let mut context = context_of(&mut store);
+                context.only_reads = true;
+                let mut collection = Collection::open(&mut context, &KEY, Kind::Set).unwrap();
+                let found = collection.tree(&mut context, 0).search(&key).unwrap();
+                assert_eq!(found, (model.range(..key.clone()).count() as u64, model.get(&key).cloned()));
+            }
         }
     }
 
@@ -223,8 +230,14 @@ fn damage_causes_no_panic() {
     let fields: Vec<_> = (0..12).map(|number| format!("{number} {}", "v".repeat(400))).collect();
     intact.run_line(&format!("HSET k {}", fields.join(" ")));
     let run = |mut store: MemoryStore| {
-        let lines =
-            ["HGETALL k", "HRANDFIELD k -3", "COPY k copy", "HSET k a b 3 c", "HDEL k 0 1 2 3 4 5 6 7 8"];
+        let lines = [
+            "HGETALL k",
+            "HGET k 7",
+            "HRANDFIELD k -3",
+            "COPY k copy",
+            "HSET k a b 3 c",
+            "HDEL k 0 1 2 3 4 5 6 7 8",
+        ];
         lines.map(|line| store.run(MemoryStore::environment(None), &words_of(line)))
     };
     let damaged = |bytes: &Bytes| {

@@ -8,6 +8,9 @@ use super::Entry;
 use super::node::{Child, MIN_PAGE_BYTES, Node, PAGE_BYTES, Pages};
 use crate::{Context, Error, Result, Store};
 
+/// The first searches of a read leave the pages encoded. Decoding costs more, and pays only if they are used again.
+const MAX_DIRECT_SEARCHES: usize = 2;
+
 /// A tree of a collection. It is ordered either by its keys, or only by rank: then all keys are empty.
 pub struct Tree<'t, 'c> {
     pub(super) root: &'t mut Node,
@@ -48,10 +51,17 @@ impl<'c> Tree<'_, 'c> {
 
     /// The rank and the value of a key.
     pub fn search(&mut self, key: &[u8]) -> Result<(u64, Option<Bytes>)> {
+        self.pages.searches += 1;
+        let keeps_pages = !self.context.only_reads || self.pages.searches > MAX_DIRECT_SEARCHES;
         let (mut node, mut rank) = (&mut *self.root, 0);
         while !node.is_leaf() {
             let at = child_with_key(node, key);
             rank += node.children.iter().take(at).map(|child| child.len).sum::<u64>();
+            if !keeps_pages && node.children[at].node.is_none() {
+                let (within, value) =
+                    self.pages.search(&node.children[at], node.height, key, self.context.store)?;
+                return Ok((rank.saturating_add(within), value));
+            }
             node = node.children[at].load(self.pages, node.height, self.context.store)?;
         }
         let at = node.entries.partition_point(|(other, _)| other[..] < *key);
