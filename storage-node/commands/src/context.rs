@@ -35,6 +35,16 @@ pub struct Environment<'a> {
     pub scripts: Option<&'a dyn ScriptEngine>,
 }
 
+impl Environment<'_> {
+    pub(crate) fn may_read(&self, name: &[u8]) -> bool {
+        self.readable.iter().any(|prefix| name.starts_with(prefix))
+    }
+
+    pub(crate) fn may_write(&self, name: &[u8]) -> bool {
+        self.writable.iter().any(|prefix| name.starts_with(prefix))
+    }
+}
+
 /// The state of a command, a transaction or a script that runs.
 pub struct Context<'a> {
     pub store: &'a mut dyn Store,

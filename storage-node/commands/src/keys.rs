@@ -237,7 +237,7 @@ fn matching_keys(context: &mut Context<'_>, pattern: &[u8], kind: Option<&Bytes>
     let prefix = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
     for key in context.store.keys(prefix)? {
         context.store.charge(glob::max_steps(pattern, &key))?;
-        let mut is_match = has_any_prefix(&key, context.environment.readable) && glob::matches(pattern, &key);
+        let mut is_match = context.environment.may_read(&key) && glob::matches(pattern, &key);
         if is_match && let Some(kind) = kind {
             is_match = context.store.get(&key)?.is_some_and(|item| is(kind, item.kind.name()));
         }
@@ -265,16 +265,12 @@ fn time(context: &mut Context<'_>, _: &[Bytes]) -> Result<Reply> {
 
 /// The message is delivered after the commit, so the number of its receivers is not known.
 fn publish(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    if !has_any_prefix(word(words, 1), context.environment.writable) {
+    if !context.environment.may_write(word(words, 1)) {
         let message = "NOPERM this user has no permissions to access one of the channels used as arguments";
         return Err(Error::with_code(message));
     }
     context.publish(word(words, 1), word(words, 2))?;
     Ok(Reply::Integer(0))
-}
-
-fn has_any_prefix(name: &[u8], prefixes: &[Bytes]) -> bool {
-    prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
 #[cfg(test)]

@@ -106,13 +106,8 @@ fn call(context: &mut Context<'_>, words: &[Bytes], is_read_only: bool) -> Resul
         check_read_only(name)?;
     }
     let (reads, writes) = command.rights(words);
-    let (readable, writable) = (context.environment.readable, context.environment.writable);
-    let is_allowed = |key: &Bytes, prefixes: &[Bytes]| prefixes.iter().any(|prefix| key.starts_with(prefix));
-    if command
-        .keys
-        .of(words)
-        .any(|key| reads && !is_allowed(key, readable) || writes && !is_allowed(key, writable))
-    {
+    let caller = context.environment;
+    if command.keys.of(words).any(|key| reads && !caller.may_read(key) || writes && !caller.may_write(key)) {
         return Err(Error::with_code(
             "NOPERM this user has no permissions to access one of the keys of the script",
         ));

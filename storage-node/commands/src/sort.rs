@@ -55,7 +55,7 @@ impl<'w> Options<'w> {
 fn sort(context: &mut Context<'_>, words: &[Bytes], may_store: bool) -> Result<Reply> {
     let options = Options::parse(rest(words, 2), may_store)?;
     if let Some(target) = options.target {
-        check_right(target, context.environment.writable)?;
+        check_right(context.environment.may_write(target))?;
     }
     let mut elements = elements_of(context, word(words, 1))?;
     // A pattern without `*` is the way to ask for the stored order.
@@ -147,7 +147,7 @@ fn look_up(context: &mut Context<'_>, pattern: &[u8], element: &Bytes) -> Result
 
 /// A string, or a field of a hash. A key of another type counts as absent.
 fn read(context: &mut Context<'_>, key: &Bytes, field: Option<&[u8]>) -> Result<Option<Bytes>> {
-    check_right(key, context.environment.readable)?;
+    check_right(context.environment.may_read(key))?;
     if key.is_empty() {
         return Ok(None);
     }
@@ -162,8 +162,8 @@ fn read(context: &mut Context<'_>, key: &Bytes, field: Option<&[u8]>) -> Result<
     }
 }
 
-fn check_right(key: &[u8], prefixes: &[Bytes]) -> Result<()> {
-    if prefixes.iter().any(|prefix| key.starts_with(prefix)) {
+fn check_right(is_allowed: bool) -> Result<()> {
+    if is_allowed {
         return Ok(());
     }
     Err(Error::with_code("NOPERM this user has no permissions to access one of the keys used as arguments"))
