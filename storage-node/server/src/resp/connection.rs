@@ -1,12 +1,16 @@
 //! One client connection. Received requests are parsed and executed, and their replies are sent
 //! before the next requests are executed. A client that does not read its replies is no longer read
 //! from after a while.
+//!
+//! A connection yields after it has received requests, and before it sends replies. So the connections of a thread
+//! take each step together. Its code stays in the caches of the processor, and clients are woken less often.
 
 use std::time::Duration;
 
 use bytes::BytesMut;
 use storage_node::fair_share::MIN_SHARED_BYTES;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::yield_now;
 use tokio_util::sync::CancellationToken;
 
 use super::RespServer;
@@ -94,6 +98,7 @@ async fn execute_requests(
         out.flush_if_large(0).await?;
     }
     session.execute_batch(out).await?;
+    yield_now().await;
     out.flush(0).await
 }
 
@@ -124,6 +129,7 @@ impl Connection {
                     turn = stop.run_until_cancelled(await_share(node, table.as_bytes(), bytes)).await;
                 }
                 self.wait_for_input(stop).await?;
+                yield_now().await;
                 continue;
             }
             // More requests may have arrived while the replies were sent, so parse again before
