@@ -33,6 +33,16 @@ pub async fn publish(
     Ok(member.broadcast.publish(PublishedMessage { channel: Some(channel), payload }).await)
 }
 
+/// Delivers the messages of scripts, whose effects are committed: a channel and a message in turn.
+pub async fn publish_for_scripts(operations: &Operations, table: &str, published: &[Bytes]) {
+    for [name, message] in published.as_chunks().0 {
+        let channel = PubSubChannel { table: table.to_owned(), name: name.clone(), ..Default::default() };
+        if let Err(error) = publish(operations, channel, message.clone()).await {
+            tracing::debug!(?error, "the message of a script was not published");
+        }
+    }
+}
+
 /// Checks the lengths of channels or patterns, waits until this node knows the rights of the caller, and
 /// counts one operation of the user.
 pub async fn admit(operations: &Operations, names: &[Bytes]) -> Result<Arc<Member>, Failure> {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use commands::Spec;
 use commands::spec::{Access, Keys};
 use placement::{Slot, TableName};
-use proto::v1::{CommandLine, CommandRequest, ExecuteRequest, Failure, PubSubChannel};
+use proto::v1::{CommandLine, CommandRequest, ExecuteRequest, Failure};
 use proto::{Reply, failure};
 use storage_node::router::Context;
 use storage_node::security::access::Caller;
@@ -59,12 +59,7 @@ pub async fn run(
         ..ExecuteRequest::default()
     };
     let mut response = operations.member()?.router.execute(context, request).await?;
-    for [name, message] in response.published.as_chunks().0 {
-        let channel = PubSubChannel { table: table.to_owned(), name: name.clone(), ..Default::default() };
-        if let Err(error) = channels::publish(operations, channel, message.clone()).await {
-            tracing::debug!(?error, "the message of a script was not published");
-        }
-    }
+    channels::publish_for_scripts(operations, table, &response.published).await;
     let mut parser = ReplyParser::new(response.replies.pop().unwrap_or_default());
     let memory = parser.needed_bytes();
     if memory > OPERATION_BYTES && reserve(memory).is_err() {

@@ -11,11 +11,11 @@ use proto::v1::{CommandLine, ExecuteRequest};
 use storage_node::seams::clock;
 
 use super::{ReplyMode, Session};
+use crate::channels::publish_for_scripts;
 use crate::redis_commands::{self, MAX_REQUEST_BYTES, require_any_keys, size_of_words};
 use crate::resp::command_batch::{OPERATION_TIMEOUT, Target};
 use crate::resp::parse::Request;
 use crate::resp::reply_writer::{ReplyWriter, SendError};
-use crate::resp::subscriptions::SubscriptionKind;
 use crate::resp::{RespServer, cluster, errors};
 
 /// A blocked command is sent again after this time. So it follows its partition, and notices a shutdown.
@@ -61,19 +61,10 @@ impl Session {
             let target =
                 Target { operations: &self.server.operations, table: &self.table, version: self.version };
             let published = self.batch.run_round(target).await;
-            self.publish_all(published).await;
+            publish_for_scripts(target.operations, target.table, &published).await;
             self.batch.write_replies(self.version, out).await?;
         }
         Ok(())
-    }
-
-    /// Delivers the messages of scripts, whose effects are committed: a channel and a message in turn.
-    pub(super) async fn publish_all(&mut self, published: Vec<Bytes>) {
-        for [channel, message] in published.as_chunks().0 {
-            if let Err(error) = self.publish(channel, message, SubscriptionKind::Channel).await {
-                tracing::debug!(?error, "the message of a script was not published");
-            }
-        }
     }
 
     pub(super) fn target(&self) -> Target<'_> {

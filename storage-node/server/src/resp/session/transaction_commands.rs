@@ -9,6 +9,7 @@ use state_machine::partition::execution::{WATCH, keys_of};
 
 use super::Session;
 use super::key_commands::check_slots;
+use crate::channels::publish_for_scripts;
 use crate::redis_commands::MAX_REQUEST_BYTES;
 use crate::resp::command_batch::CommandBatch;
 use crate::resp::command_table::{ConnectionCommand, Found};
@@ -145,7 +146,7 @@ impl Session {
         if !response.aborted.is_empty() {
             return Ok(Reply::Encoded(response.aborted));
         }
-        self.publish_all(response.published).await;
+        publish_for_scripts(&self.server.operations, &self.table, &response.published).await;
         let mut key_replies = response.replies.into_iter();
         let mut replies = Vec::with_capacity(queued.len());
         let mut memory = self.memory.empty_reservation();
