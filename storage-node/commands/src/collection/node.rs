@@ -55,7 +55,8 @@ pub(super) struct Pages {
 
 /// Where a search goes on from a page.
 enum Step {
-    Page(u64),
+    /// The number of a page, and of the entries under it.
+    Page(u64, u64),
     End(Option<Bytes>),
 }
 
@@ -81,12 +82,12 @@ impl Pages {
         key: &[u8],
         store: &mut dyn Store,
     ) -> Result<(u64, Option<Bytes>)> {
-        let (mut number, mut height, mut rank) = (child.page, parent_height, 0);
+        let (mut number, mut len, mut height, mut rank) = (child.page, child.len, parent_height, 0);
         loop {
             height -= 1;
-            let step = search_page(&store.page(&self.key, number)?, height, key, &mut rank);
+            let step = search_page(&store.page(&self.key, number)?, height, len, key, &mut rank);
             match step.ok_or_else(|| store.damaged(&self.key))? {
-                Step::Page(next) => number = next,
+                Step::Page(next, next_len) => (number, len) = (next, next_len),
                 Step::End(value) => return Ok((rank, value)),
             }
         }
@@ -238,26 +239,34 @@ impl Node {
     }
 }
 
-/// Searches an encoded page, and adds the number of entries before the key to `rank`. None: it is damaged.
-fn search_page(page: &Bytes, height: u8, key: &[u8], rank: &mut u64) -> Option<Step> {
+/// Searches an encoded page with `len` entries under it, and adds the number of those before the key to `rank`.
+/// None: it is damaged.
+fn search_page(page: &Bytes, height: u8, len: u64, key: &[u8], rank: &mut u64) -> Option<Step> {
     let mut rest = page.strip_prefix(&[height])?;
-    // The entry count and the page of the last child that may have the key.
-    let mut child = None;
+    let (mut step, mut before, mut total, mut is_past_key) = (Step::End(None), 0, 0_u64, false);
     while !rest.is_empty() {
         let other = take_slice(&mut rest)?;
+        let order = if is_past_key { Ordering::Greater } else { other.cmp(key) };
         if height == 0 {
             let value = take_slice(&mut rest)?;
-            match other.cmp(key) {
-                Ordering::Less => *rank = rank.checked_add(1)?,
-                order => return Some(Step::End(order.is_eq().then(|| page.slice_ref(value)))),
+            total += 1;
+            match order {
+                Ordering::Less => before = total,
+                Ordering::Equal => (step, is_past_key) = (Step::End(Some(page.slice_ref(value))), true),
+                Ordering::Greater => is_past_key = true,
             }
-        } else if child.is_some() && other > key {
-            break;
-        } else if let Some((len, _)) = child.replace((take_varint(&mut rest)?, take_varint(&mut rest)?)) {
-            *rank = rank.checked_add(len)?;
+        } else {
+            let (child_len, number) = (take_varint(&mut rest)?, take_varint(&mut rest)?);
+            // The first child has all keys before the second one.
+            is_past_key = order.is_gt() && matches!(step, Step::Page(..));
+            if !is_past_key {
+                (step, before) = (Step::Page(number, child_len), total);
+            }
+            total = total.checked_add(child_len)?;
         }
     }
-    if height == 0 { Some(Step::End(None)) } else { child.map(|(_, number)| Step::Page(number)) }
+    *rank = rank.checked_add(before)?;
+    (total == len && (height == 0 || matches!(step, Step::Page(..)))).then_some(step)
 }
 
 /// The shortest prefix of `after` that is greater than `before`.

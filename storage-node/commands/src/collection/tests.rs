@@ -225,6 +225,20 @@ fn scattered_removals_merge_pages() {
 }
 
 #[test]
+fn a_search_notices_a_page_that_has_lost_entries() {
+    let mut intact = MemoryStore::default();
+    let fields: Vec<_> = (0..12).map(|number| format!("{number} {}", "v".repeat(400))).collect();
+    intact.run_line(&format!("HSET k {}", fields.join(" ")));
+    for (number, page) in &intact.pages {
+        let mut store = intact.clone();
+        // Only the height is left.
+        store.pages.insert(number.clone(), page.slice(..1));
+        let get = |field| store.run(MemoryStore::environment(None), &words_of(&format!("HGET k {field}")));
+        assert!((0..12).map(get).any(|reply| reply == Err(Error::Interrupted)));
+    }
+}
+
+#[test]
 fn damage_causes_no_panic() {
     let mut intact = MemoryStore::default();
     let fields: Vec<_> = (0..12).map(|number| format!("{number} {}", "v".repeat(400))).collect();
