@@ -37,12 +37,17 @@ pub struct Environment<'a> {
 
 impl Environment<'_> {
     pub(crate) fn may_read(&self, name: &[u8]) -> bool {
-        self.readable.iter().any(|prefix| name.starts_with(prefix))
+        has_prefix(name, self.readable)
     }
 
     pub(crate) fn may_write(&self, name: &[u8]) -> bool {
-        self.writable.iter().any(|prefix| name.starts_with(prefix))
+        has_prefix(name, self.writable)
     }
+}
+
+/// Whether a key or a channel begins with one of the prefixes.
+pub fn has_prefix(name: &[u8], prefixes: &[Bytes]) -> bool {
+    prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The state of a command, a transaction or a script that runs.

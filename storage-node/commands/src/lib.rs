@@ -40,7 +40,7 @@ mod strings;
 mod transcript;
 mod transfer;
 
-pub use context::{Context, Environment};
+pub use context::{Context, Environment, has_prefix};
 pub use error::{Error, Result};
 pub use reply::Reply;
 pub use spec::{Command, Spec};

@@ -297,16 +297,20 @@ fn environment_of<'a>(
     no_space: Option<&'a Reply>,
     host: Host<'a>,
 ) -> Environment<'a> {
-    let or_all = |prefixes: &'a [Bytes]| if given.user.is_empty() { &ALL_KEYS[..] } else { prefixes };
     Environment {
         max_value_bytes: given.max_value_bytes as usize,
         default_ttl_ms: given.default_ttl_ms,
         no_space,
         user: &given.user,
-        readable: or_all(&given.readable),
-        writable: or_all(&given.writable),
+        readable: granted(given, &given.readable),
+        writable: granted(given, &given.writable),
         scripts: host.scripts,
     }
+}
+
+/// The prefixes that the caller may use. One without a name may use all keys.
+fn granted<'a>(environment: &ExecuteEnvironment, prefixes: &'a [Bytes]) -> &'a [Bytes] {
+    if environment.user.is_empty() { &ALL_KEYS[..] } else { prefixes }
 }
 
 fn too_large() -> Error {

@@ -155,10 +155,9 @@ impl<'a> PartitionStore<'a> {
 
     /// The error for a write that the table rejects. It names no key that the caller may not read.
     fn rejection(&self, failure: Failure) -> Error {
-        let ExecuteEnvironment { user, readable, .. } = self.environment;
-        let may_read = |key: &Bytes| user.is_empty() || readable.iter().any(|prefix| key.starts_with(prefix));
+        let readable = super::granted(self.environment, &self.environment.readable);
         Error::Aborted(Reply::err(match failure.reason() {
-            Some(Detail::UniqueViolation(violation)) if !may_read(&violation.key) => {
+            Some(Detail::UniqueViolation(violation)) if !commands::has_prefix(&violation.key, readable) => {
                 failure::unique_violation(&violation.index, Bytes::new()).message
             }
             _ => failure.message,
