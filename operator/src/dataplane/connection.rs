@@ -202,17 +202,25 @@ impl Connection {
 
     /// Starts to drain a node.
     pub async fn drain(&self, node: NodeId) -> Result<(), Error> {
-        self.admin().drain_node(v1::DrainNodeRequest { node: node.to_string() }).await.map(drop)
+        self.member_admin().await?.drain_node(v1::DrainNodeRequest { node: node.to_string() }).await.map(drop)
     }
 
     /// Cancels the drain of a node.
     pub async fn undrain(&self, node: NodeId) -> Result<(), Error> {
-        self.admin().undrain_node(v1::UndrainNodeRequest { node: node.to_string() }).await.map(drop)
+        self.member_admin()
+            .await?
+            .undrain_node(v1::UndrainNodeRequest { node: node.to_string() })
+            .await
+            .map(drop)
     }
 
     /// Removes a drained node from the cluster.
     pub async fn remove(&self, node: NodeId) -> Result<(), Error> {
-        self.admin().remove_node(v1::RemoveNodeRequest { node: node.to_string() }).await.map(drop)
+        self.member_admin()
+            .await?
+            .remove_node(v1::RemoveNodeRequest { node: node.to_string() })
+            .await
+            .map(drop)
     }
 
     /// Whether a node may restart now. With `single_replica`, groups with one replica may become
@@ -279,16 +287,20 @@ impl Connection {
     pub async fn start_moves(&self, orders: &[Move], revision: u64) -> Result<(), Error> {
         let request =
             v1::StartMovesRequest { moves: orders.iter().map(Into::into).collect(), map_revision: revision };
-        self.admin().start_moves(request).await.map(drop)
+        self.member_admin().await?.start_moves(request).await.map(drop)
     }
 
     pub async fn cancel_move(&self, id: u64) -> Result<(), Error> {
-        self.admin().cancel_move(v1::CancelMoveRequest { id }).await.map(drop)
+        self.member_admin().await?.cancel_move(v1::CancelMoveRequest { id }).await.map(drop)
     }
 
     /// Raises the cluster version. It can never be lowered.
     pub async fn raise_version(&self, version: u32) -> Result<(), Error> {
-        self.admin().set_cluster_version(v1::SetClusterVersionRequest { version }).await.map(drop)
+        self.member_admin()
+            .await?
+            .set_cluster_version(v1::SetClusterVersionRequest { version })
+            .await
+            .map(drop)
     }
 
     /// Sets all settings that a resource declares. They cannot be changed elsewhere.
@@ -307,7 +319,12 @@ impl Connection {
             declared_in: declared_in.to_owned(),
             expected_version: None,
         };
-        self.admin().change_settings(request).await.map(drop)
+        self.member_admin().await?.change_settings(request).await.map(drop)
+    }
+
+    /// For orders. Any other address may be that of a pod that has not joined yet, and would reject them.
+    async fn member_admin(&self) -> Result<Admin, Error> {
+        Ok(self.member().await?.admin)
     }
 
     pub(super) fn admin(&self) -> Admin {
@@ -374,7 +391,7 @@ fn node_view(status: &v1::NodeStatus) -> Result<NodeView, Error> {
         supports_version: entry.supports_version,
         state: NodeState::from(entry.state()),
         alive: status.alive,
-        unreachable_seconds: status.last_heartbeat_ms_ago / 1000,
+        unreachable_seconds: status.silence_ms / 1000,
         zone: entry.zone.clone(),
         host: entry.host.clone(),
         leaders: load.leaders,
@@ -501,6 +518,23 @@ mod tests {
         let (found, refused) = tokio::join!(connection.member(), another.member());
         assert!(found.is_ok(), "{found:?}");
         assert!(matches!(refused, Err(Error::WrongCluster(_))), "{refused:?}");
+    }
+
+    #[tokio::test]
+    async fn an_order_is_not_sent_to_a_pod_that_has_not_joined() {
+        let (ip, cluster) = (address(), ClusterId(Uuid::from_u128(1)));
+        let (outsider, member) = (FakeAdmin::default(), FakeAdmin::default());
+        member.script.lock().status.cluster = cluster.to_bytes().to_vec().into();
+        outsider.serve(SocketAddr::from((ip, 7400))).await;
+        member.serve(SocketAddr::from((ip, 7401))).await;
+        let endpoints = vec![format!("{ip}:7400"), format!("{ip}:7401")];
+        let connection = Connection::new(cluster, endpoints, None).unwrap();
+        let settings = BTreeMap::from([("rebalance".to_owned(), "manual".to_owned())]);
+        for _ in 0..10 {
+            connection.declare_settings("shop/kv", &settings).await.unwrap();
+        }
+        assert!(outsider.script.lock().settings.is_empty());
+        assert_eq!(member.script.lock().settings.len(), 1);
     }
 
     #[test]

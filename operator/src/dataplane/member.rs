@@ -18,7 +18,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that has just confirmed that it belongs to the cluster. It is for immediate use only.
 #[derive(Debug, Clone)]
 pub struct Member {
-    admin: Admin,
+    pub(super) admin: Admin,
     nodes: Vec<v1::NodeStatus>,
     job: Option<v1::JobStatus>,
 }
