@@ -50,6 +50,7 @@ macro_rules! admin_calls {
                 |call| (Administer, idempotent_if(!call.cluster.is_empty(), cluster()));
             join(JoinRequest) -> JoinResponse: |call| (Administer, Idempotent(call.address.clone()));
             status(StatusRequest) -> StatusResponse: |_| (Inspect, ReadOnly);
+            list_events(ListEventsRequest) -> ListEventsResponse: |_| (Inspect, ReadOnly);
             current_user(CurrentUserRequest) -> CurrentUserResponse: |_| (Inspect, ReadOnly);
             list_slow_operations(ListSlowOperationsRequest) -> ListSlowOperationsResponse:
                 |_| (Inspect, ReadOnly);
@@ -62,7 +63,6 @@ macro_rules! admin_calls {
                 |call| (Administer, NotIdempotent(list(call.lost.iter().flat_map(|id| convert::node_id(id)))));
         }
         cluster {
-            list_events(ListEventsRequest) -> ListEventsResponse: |_| (Inspect, ReadOnly);
             set_cluster_version(SetClusterVersionRequest) -> SetClusterVersionResponse:
                 |call| (Administer, Idempotent(call.version.to_string()));
         }

@@ -115,6 +115,7 @@ macro_rules! dispatch {
             $($($group.$method($request))*)*
             // The called node needs the metadata leader for a part of these.
             cluster.status(StatusRequest)
+            cluster.list_events(ListEventsRequest)
             tables.create_table(CreateTableRequest)
             tables.describe_table(DescribeTableRequest)
             cluster.record_events(RecordEvents)

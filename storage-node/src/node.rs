@@ -347,6 +347,7 @@ impl Node {
             lost_nodes: BTreeSet::new(),
             default_table,
             replacement: None,
+            cluster_version: 0,
         };
         self.folder.write_identity(&identity).map_err(folder_failed)?;
         Ok(identity)

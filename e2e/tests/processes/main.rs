@@ -14,6 +14,7 @@ mod events;
 mod examples;
 mod faults;
 mod first_node;
+mod health;
 mod json;
 mod kafka;
 mod kills;

@@ -137,7 +137,7 @@ async fn all_nodes_that_handle_an_operation_add_spans_to_the_callers_trace() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_history_survives_a_crash_and_a_missing_node_is_a_gap() -> anyhow::Result<()> {
+async fn the_history_survives_a_crash_and_stays_while_another_node_is_missing() -> anyhow::Result<()> {
     const WRITES: f64 = 50.0;
     let scenario = Scenario::start("metrics-history")?;
     let mut cluster = Cluster::form(ClusterOptions::default()).await?;
@@ -172,6 +172,18 @@ async fn the_history_survives_a_crash_and_a_missing_node_is_a_gap() -> anyhow::R
     cluster.start(1).await?;
     until("the history is as before", &has_all).await?;
     scenario.log("the writes are in the history again after a crash");
+
+    cluster.pause(2)?;
+    until("the history of the other nodes stays", async || {
+        let found = writes().await?;
+        ensure!(found == (WRITES, "[\"node-3\"]".to_owned()), "{found:?}");
+        Ok(())
+    })
+    .await?;
+    let axis = curl(&[&url]).await?.json(200)?["axis"].take();
+    ensure!(axis["incomplete"][0] == true, "{axis}");
+    cluster.resume(2)?;
+    scenario.log("they stay while another node hangs, and are marked as incomplete");
     cluster.finish()
 }
 

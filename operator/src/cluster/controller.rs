@@ -327,10 +327,7 @@ async fn publish_past_problems(
     let Some(known) = known else { return };
     for event in events.iter().rev().filter(is_past).filter(|event| event.ended_ms > known) {
         let seconds = event.ended_ms.saturating_sub(event.began_ms).div_ceil(1_000);
-        let note = match event.count {
-            0 | 1 => format!("{} (ended after {seconds} s)", event.message),
-            count => format!("{} (ended; {count} times within {seconds} s)", event.message),
-        };
+        let note = format!("{} (ended after {seconds} s)", event.message);
         context.events.publish_normal(&resource.object_ref(&()), "ProblemEnded", &note).await;
     }
 }

@@ -3035,6 +3035,14 @@ pub struct ListBackupsResponse {
     /// The running or last restore test. Absent: there was none.
     #[prost(message, optional, tag = "11")]
     pub test: ::core::option::Option<JobStatus>,
+    /// The URL of the store.
+    #[prost(string, tag = "12")]
+    pub store: ::prost::alloc::string::String,
+    /// When backups start, and when restore tests do. Empty: they are not scheduled.
+    #[prost(string, tag = "13")]
+    pub schedule: ::prost::alloc::string::String,
+    #[prost(string, tag = "14")]
+    pub test_schedule: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BackupSummary {
@@ -3605,6 +3613,7 @@ pub struct NodeStatus {
     /// The node has reported within the last heartbeat intervals.
     #[prost(bool, tag = "3")]
     pub alive: bool,
+    /// For a node that is not alive, the duration of its outage, also across changes of the metadata leader.
     #[prost(uint64, tag = "4")]
     pub last_heartbeat_ms_ago: u64,
     #[prost(bool, tag = "5")]
@@ -3625,6 +3634,12 @@ pub struct NodeStatus {
     /// Absent: the node has found no damage recently.
     #[prost(message, optional, tag = "16")]
     pub damage: ::core::option::Option<DamageReport>,
+    /// The number of its replicas in the partition map. Unlike `load`, this is known without a report.
+    #[prost(uint64, tag = "17")]
+    pub assigned_replicas: u64,
+    /// For how long it has been silent while it could have reported to this metadata leader. Repairs depend on it.
+    #[prost(uint64, tag = "18")]
+    pub silence_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusRequest {
@@ -3689,6 +3704,58 @@ pub struct StatusResponse {
     /// are none.
     #[prost(string, tag = "20")]
     pub idle_nodes: ::prost::alloc::string::String,
+    /// The state of the whole cluster. The summary has the reason.
+    #[prost(enumeration = "status_response::Health", tag = "21")]
+    pub health: i32,
+}
+/// Nested message and enum types in `StatusResponse`.
+pub mod status_response {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Health {
+        /// The node belongs to no cluster, or the reader does not know the state yet.
+        Unknown = 0,
+        /// All nodes are alive, and nothing needs attention.
+        Healthy = 1,
+        /// A node or a replica is missing, some operations fail, or there is a warning.
+        Degraded = 2,
+        /// A partition has no majority, or there is a critical problem.
+        Critical = 3,
+    }
+    impl Health {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unknown => "UNKNOWN",
+                Self::Healthy => "HEALTHY",
+                Self::Degraded => "DEGRADED",
+                Self::Critical => "CRITICAL",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNKNOWN" => Some(Self::Unknown),
+                "HEALTHY" => Some(Self::Healthy),
+                "DEGRADED" => Some(Self::Degraded),
+                "CRITICAL" => Some(Self::Critical),
+                _ => None,
+            }
+        }
+    }
 }
 /// A problem, with all nodes or partitions that have it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3935,7 +4002,7 @@ pub struct ClusterEvent {
     /// 0: it continues.
     #[prost(uint64, tag = "6")]
     pub ended_ms: u64,
-    /// How often it happened. For a drain, the number of moves that are done.
+    /// How often a change happened; 1 for a problem. For a drain, the number of moves that are done.
     #[prost(uint64, tag = "7")]
     pub count: u64,
     /// The problem that the event is about. UNKNOWN: the event is a change, not a problem.
@@ -4042,12 +4109,19 @@ pub struct ListEventsRequest {
     /// The maximum number of events. 0: no limit.
     #[prost(uint32, tag = "3")]
     pub limit: u32,
+    /// With ANY_NODE, a node that has lost the metadata leader already responds immediately.
+    #[prost(enumeration = "StatusSource", tag = "4")]
+    pub source: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListEventsResponse {
-    /// Newest first.
+    /// Newest first, by their start.
     #[prost(message, repeated, tag = "1")]
     pub events: ::prost::alloc::vec::Vec<ClusterEvent>,
+    /// The called node provides the events itself: those in its metadata replica, if it has one, and
+    /// what it has observed without a metadata leader. Recent events may be missing.
+    #[prost(bool, tag = "2")]
+    pub local: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MapRequest {
@@ -4735,7 +4809,7 @@ impl NodeState {
         }
     }
 }
-/// The node that provides the status.
+/// The node that provides the status or the events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum StatusSource {

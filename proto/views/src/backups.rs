@@ -11,7 +11,17 @@ use crate::{all, id, non_empty, seconds};
 
 /// The backups of the cluster.
 #[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Backups {
+    /// The URL of the store.
+    pub store: String,
+    /// When backups start, in the format of cron; null if they are not scheduled.
+    pub schedule: Option<String>,
+    /// When restore tests start; null if they are not scheduled.
+    pub test_schedule: Option<String>,
+    /// The newest time that can be restored, in milliseconds since 1970; null if there is no usable backup.
+    /// Tables without continuous backup have only the state in a backup.
+    pub restorable_until: Option<u64>,
     /// The complete backups, newest first.
     pub backups: Vec<BackupView>,
     /// The running or last backup or restore of the cluster; null if there was none.
@@ -226,7 +236,16 @@ impl From<RestoreProgress> for RestoreView {
 
 impl From<ListBackupsResponse> for Backups {
     fn from(listed: ListBackupsResponse) -> Self {
+        // After damage, only the time until which the changes are intact is known to be restorable.
+        let times = listed.backups.iter().map(|backup| match backup.damage.is_empty() {
+            true => backup.moment_ms.max(backup.restorable_until_ms),
+            false => backup.restorable_until_ms,
+        });
         Self {
+            restorable_until: times.max().filter(|until_ms| *until_ms > 0),
+            store: listed.store,
+            schedule: non_empty(listed.schedule),
+            test_schedule: non_empty(listed.test_schedule),
             job: listed.job.map(Into::into),
             test: listed.test.map(Into::into),
             backups: all(listed.backups),

@@ -1,5 +1,6 @@
 //! The status of the cluster, its events and its slow operations.
 
+use proto::v1::status_response::Health;
 use proto::v1::{
     self, ClusterEvent, ListEventsResponse, ListSlowOperationsResponse, SlowOperation, StatusResponse,
 };
@@ -15,7 +16,9 @@ use crate::{NodeName, NodeNames, NodeView, all, id, key_members, non_empty, seco
 pub struct StatusView {
     /// The UUID of the cluster; null if this node has not joined one yet.
     pub cluster: Option<String>,
-    /// The state of the cluster in one sentence.
+    /// The health of the cluster.
+    pub health: HealthView,
+    /// The state of the cluster in one sentence, with the reason if it is not healthy.
     pub summary: String,
     /// The problems of the cluster, most severe first. There is at most one for each kind and
     /// severity.
@@ -55,6 +58,21 @@ pub struct StatusView {
     /// majority of its replicas. The load of nodes, moves and balance are unknown, and shown as 0
     /// or false.
     pub local: bool,
+}
+
+/// The health of the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[schema(as = Health)]
+pub enum HealthView {
+    /// All nodes are alive, and nothing needs attention.
+    Healthy,
+    /// A node or a replica is missing, some operations fail, or there is a warning.
+    Degraded,
+    /// A partition has no majority, or there is a critical problem.
+    Critical,
+    /// The node belongs to no cluster.
+    Unknown,
 }
 
 /// A problem of the cluster, with all nodes, tables or partitions that have it.
@@ -100,9 +118,13 @@ pub enum SeverityView {
 pub struct EventsView {
     /// The events, newest first.
     pub events: Vec<EventView>,
+    /// Whether the metadata leader is unreachable, so that this node responds with the events in its
+    /// metadata replica, and with what it observes itself. Recent events may be missing.
+    pub local: bool,
 }
 
-/// Something that happened to the cluster. Repetitions within ten minutes are one event.
+/// Something that happened to the cluster. Each occurrence of a problem is an event of its own. Repetitions
+/// of a change within ten minutes are one event.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = ClusterEvent)]
@@ -120,7 +142,7 @@ pub struct EventView {
     pub began: u64,
     /// When it ended, in milliseconds since 1970; null if it continues.
     pub ended: Option<u64>,
-    /// How often it happened. For a drain, the number of moves that are done.
+    /// How often a change happened; 1 for a problem. For a drain, the number of moves that are done.
     pub count: u64,
     /// The kind of the problem that the event is about; null if it is a change.
     pub problem: Option<String>,
@@ -239,6 +261,12 @@ impl From<StatusResponse> for StatusView {
         let names = NodeNames::new(status.nodes.iter().flat_map(|node| &node.entry));
         Self {
             cluster: non_empty(id(&status.cluster)),
+            health: match status.health() {
+                Health::Healthy => HealthView::Healthy,
+                Health::Degraded => HealthView::Degraded,
+                Health::Critical => HealthView::Critical,
+                Health::Unknown => HealthView::Unknown,
+            },
             summary: status.summary,
             problems: status.problems.into_iter().map(ClusterProblemView::from).collect(),
             version: status.version,
@@ -262,7 +290,7 @@ impl From<StatusResponse> for StatusView {
 
 impl From<ListEventsResponse> for EventsView {
     fn from(listed: ListEventsResponse) -> Self {
-        Self { events: all(listed.events) }
+        Self { events: all(listed.events), local: listed.local }
     }
 }
 

@@ -30,6 +30,9 @@ pub struct NodeView {
     pub state: LifecycleState,
     /// Whether recent heartbeats of the node arrived.
     pub alive: bool,
+    /// Whether a report of the node is known. Otherwise its leaders, disk, memory and uptime are
+    /// unknown, and shown as 0. For a node that is not alive, they are the last known values.
+    pub has_report: bool,
     /// Seconds since the last heartbeat.
     pub last_heartbeat_seconds_ago: f64,
     /// Whether the node has a replica of the cluster's metadata.
@@ -44,7 +47,7 @@ pub struct NodeView {
     pub replicas: u64,
     /// The number of replicas that the node's memory allows; null if there is no limit.
     pub max_replicas: Option<u32>,
-    /// The number of partitions whose leader is on the node.
+    /// The number of partitions whose leader is on the node; 0 if it is not alive.
     pub leaders: u64,
     /// The replication lag: log entries that the node's replicas still have to receive, in total.
     pub entries_behind: u64,
@@ -164,6 +167,7 @@ impl From<NodeStatus> for NodeView {
             name: entry.name,
             state: LifecycleState::of(entry.state),
             alive: status.alive,
+            has_report: status.load.is_some(),
             last_heartbeat_seconds_ago: seconds(status.last_heartbeat_ms_ago),
             has_meta_replica: status.has_meta_replica,
             zone: entry.zone,
@@ -176,9 +180,9 @@ impl From<NodeStatus> for NodeView {
                 redis_cluster: non_empty(addresses.redis_cluster),
                 text: non_empty(addresses.text),
             },
-            replicas: load.replicas,
+            replicas: status.load.map_or(status.assigned_replicas, |load| load.replicas),
             max_replicas: (entry.max_replicas > 0).then_some(entry.max_replicas),
-            leaders: load.leaders,
+            leaders: if status.alive { load.leaders } else { 0 },
             entries_behind: status.entries_behind,
             disk_used_bytes: load.disk_used_bytes,
             disk_free_bytes: load.disk_free_bytes,

@@ -1,6 +1,7 @@
 //! The admin calls for the cluster as a whole: its status, events and version.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use placement::NodeId;
 use proto::convert;
@@ -14,6 +15,11 @@ use state_machine::meta::status::{self, Responder};
 use crate::backup::Backups;
 use crate::control::meta_leader::{MetaLeader, not_leader};
 use crate::control::planner::Planner;
+use crate::seams::clock;
+
+/// How long the status of a new metadata leader waits for reports, so that it does not show running nodes as
+/// unreachable.
+const FIRST_REPORTS_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 pub struct Cluster {
     pub meta: Arc<MetaLeader>,
@@ -25,6 +31,7 @@ pub struct Cluster {
 impl Cluster {
     pub async fn status(&self, _: StatusRequest) -> Result<StatusResponse, Failure> {
         let state = self.meta.state().await?;
+        self.meta.wait_for_responsive_nodes(&state, clock::now() + FIRST_REPORTS_TIMEOUT).await;
         let responder = Responder { node: self.node, version: env!("CARGO_PKG_VERSION").to_owned() };
         // While moves are active, the cluster is not balanced, and each step would need a new plan.
         let is_moving = state.active_moves().next().is_some();
@@ -38,7 +45,7 @@ impl Cluster {
     }
 
     pub async fn list_events(&self, request: ListEventsRequest) -> Result<ListEventsResponse, Failure> {
-        Ok(ListEventsResponse { events: self.meta.state().await?.events().list(&request) })
+        Ok(ListEventsResponse { events: self.meta.state().await?.events().list(&request), local: false })
     }
 
     pub async fn record_events(&self, request: RecordEvents) -> Result<(), Failure> {

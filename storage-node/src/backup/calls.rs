@@ -86,11 +86,15 @@ impl Backups {
             backup.tables.retain(|_| is_single);
             backups.push(BackupSummary { source: Some(catalog.source(store.clone(), &id)), ..backup });
         }
-        self.with_jobs(backups).await
+        self.with_jobs(backups, store).await
     }
 
-    /// Adds the jobs of the cluster, and the last restore test of each backup.
-    async fn with_jobs(&self, mut backups: Vec<BackupSummary>) -> Result<ListBackupsResponse, Failure> {
+    /// Adds the jobs and schedules of the cluster, and the last restore test of each backup.
+    async fn with_jobs(
+        &self,
+        mut backups: Vec<BackupSummary>,
+        store: String,
+    ) -> Result<ListBackupsResponse, Failure> {
         let state = self.meta.state().await?;
         for backup in &mut backups {
             let mut tests = state.restore_tests().iter();
@@ -98,7 +102,10 @@ impl Backups {
         }
         let progress = |job: Option<&BackupJob>| job.map(|job| self.progress.of(job.clone()));
         let (job, test) = (progress(state.job()), progress(state.restore_tests().first()));
-        Ok(ListBackupsResponse { backups, job, test })
+        let config = self.stores.config();
+        let schedule = config.backup_schedule.as_ref().map(ToString::to_string).unwrap_or_default();
+        let test_schedule = config.backup_test_schedule.as_ref().map(ToString::to_string).unwrap_or_default();
+        Ok(ListBackupsResponse { backups, job, test, store, schedule, test_schedule })
     }
 
     pub async fn verify_backup(&self, request: VerifyBackupRequest) -> Result<VerifyBackupResponse, Failure> {

@@ -4,10 +4,10 @@
 //! ```text
 //! DIR/
 //!   identity.yaml    format, node id, cluster id (once it belongs to one), addresses of other nodes,
-//!                    lost nodes, and what is left to do for `--create`
+//!                    lost nodes, cluster version, and what is left to do for `--create`
 //!   settings.yaml    a copy of the cluster settings
 //!   data-key         the key of the databases, encrypted with the key of the user
-//!   lock             locked while the node runs
+//!   lock             locked while the node runs; contains the last time at which it ran
 //!   *.sock           sockets for clients on this machine
 //!   raft/ state/     the databases
 //!   scratch/         Raft snapshots in transfer; emptied at each start
@@ -21,7 +21,9 @@
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{
+    DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
+};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
@@ -34,6 +36,7 @@ use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::SUPPORTED_CLUSTER_VERSION;
 use crate::config::cluster_settings::{CachedSettings, FILE_NAME as SETTINGS};
 use crate::config::{ADMIN_SOCKET, REDIS_SOCKET};
 use crate::seams::{runtime, threads};
@@ -71,6 +74,14 @@ pub enum FolderError {
         path: PathBuf,
         /// Its format.
         found: u64,
+    },
+    /// The cluster version was raised above the one that this release supports.
+    #[error("the data folder {path} needs cluster version {found}, but this release supports only {SUPPORTED_CLUSTER_VERSION}: run a newer release", path = path.display())]
+    NewerClusterVersion {
+        /// The folder.
+        path: PathBuf,
+        /// Its cluster version.
+        found: u32,
     },
     /// There is data but no identity file.
     #[error("the data folder {path} has data but no {IDENTITY}: restore the file, or use an empty folder", path = .0.display())]
@@ -126,6 +137,9 @@ pub struct Identity {
     pub default_table: Option<DefaultTable>,
     /// The change to a new id, because the log is damaged.
     pub replacement: Option<Replacement>,
+    /// The highest cluster version that the node has seen; 0: none yet. A release that does not support it
+    /// must not open the databases.
+    pub cluster_version: u32,
 }
 
 /// The stage of the change to a new id.
@@ -176,6 +190,8 @@ struct IdentityFile {
     default_table: Option<DefaultTable>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replacement: Option<Replacement>,
+    #[serde(default)]
+    cluster_version: u32,
 }
 
 /// Checks that a node can start with `--create`: the folder belongs to a node already, or is empty.
@@ -202,7 +218,7 @@ pub fn check_before_creation(path: &Path) -> Result<(), FolderError> {
 #[derive(Debug)]
 pub struct DataFolder {
     path: PathBuf,
-    _lock: File,
+    lock: File,
     /// Serializes changes of the identity file.
     writing: Mutex<()>,
 }
@@ -223,6 +239,7 @@ impl DataFolder {
         // In an existing folder, another user may have replaced this file by a symbolic link to a
         // file with contents.
         let lock = OpenOptions::new()
+            .read(true)
             .write(true)
             .create(true)
             .truncate(false)
@@ -230,7 +247,7 @@ impl DataFolder {
             .open(&file)
             .map_err(|source| FolderError::Io { path: file, source })?;
         match FileExt::try_lock_exclusive(&lock) {
-            Ok(true) => Ok(Self { path: path.to_owned(), _lock: lock, writing: Mutex::default() }),
+            Ok(true) => Ok(Self { path: path.to_owned(), lock, writing: Mutex::default() }),
             Ok(false) => Err(FolderError::InUse(path.to_owned())),
             Err(source) => Err(failed(source)),
         }
@@ -238,6 +255,19 @@ impl DataFolder {
 
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Stores that the node runs at this time. It is not flushed, because it only dates an event.
+    pub fn store_last_run(&self, now_ms: u64) -> io::Result<()> {
+        self.lock.write_all_at(&now_ms.to_le_bytes(), 0)
+    }
+
+    /// The last time at which the node ran, in milliseconds since 1970. None: it is not known.
+    pub fn last_run_ms(&self) -> Option<u64> {
+        let mut bytes = [0; 8];
+        self.lock.read_exact_at(&mut bytes, 0).ok()?;
+        // After a power loss, the file may contain zeros.
+        Some(u64::from_le_bytes(bytes)).filter(|time_ms| *time_ms > 0)
     }
 
     /// The folder of the Raft log.
@@ -308,6 +338,10 @@ impl DataFolder {
         }
         let stored: IdentityFile =
             serde_yaml::from_value(value).map_err(|error| damaged(error.to_string()))?;
+        if stored.cluster_version > SUPPORTED_CLUSTER_VERSION {
+            let (path, found) = (self.path.clone(), stored.cluster_version);
+            return Err(FolderError::NewerClusterVersion { path, found });
+        }
         Ok(Some(Identity {
             node: NodeId(stored.node),
             cluster: stored.cluster.map(ClusterId),
@@ -317,6 +351,7 @@ impl DataFolder {
             lost_nodes: stored.lost_nodes.into_iter().map(NodeId).collect(),
             default_table: stored.default_table,
             replacement: stored.replacement,
+            cluster_version: stored.cluster_version,
         }))
     }
 
@@ -345,6 +380,7 @@ impl DataFolder {
             lost_nodes: identity.lost_nodes.iter().map(|node| node.0).collect(),
             default_table: identity.default_table,
             replacement: identity.replacement,
+            cluster_version: identity.cluster_version,
         };
         self.replace(IDENTITY, serde_yaml::to_string(&stored))
     }
@@ -466,6 +502,7 @@ mod tests {
             lost_nodes: BTreeSet::from([NodeId(Uuid::from_u128(4))]),
             default_table: Some(DefaultTable::SingleReplica),
             replacement: Some(Replacement::Requested { successor: Uuid::from_u128(5) }),
+            cluster_version: SUPPORTED_CLUSTER_VERSION,
         }
     }
 
@@ -481,6 +518,25 @@ mod tests {
         drop(folder);
         let founded = Identity { is_creating_cluster: false, ..identity() };
         assert_eq!(DataFolder::open(temp.path()).unwrap().identity().unwrap(), Some(founded));
+    }
+
+    #[test]
+    fn the_time_of_the_last_run_outlasts_the_process() {
+        let temp = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(temp.path()).unwrap();
+        assert_eq!(folder.last_run_ms(), None);
+        folder.store_last_run(7_000).unwrap();
+        drop(folder);
+        assert_eq!(DataFolder::open(temp.path()).unwrap().last_run_ms(), Some(7_000));
+    }
+
+    #[test]
+    fn a_folder_with_a_newer_cluster_version_is_refused() {
+        let temp = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(temp.path()).unwrap();
+        folder.write_identity(&identity()).unwrap();
+        folder.change_identity(|identity| identity.cluster_version += 1).unwrap();
+        assert!(matches!(folder.identity(), Err(FolderError::NewerClusterVersion { .. })));
     }
 
     #[test]

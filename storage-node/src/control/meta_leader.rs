@@ -8,15 +8,16 @@ use parking_lot::Mutex;
 use placement::{Leaders, NodeId, NodeState, PartitionId};
 use prost::Message;
 use proto::failure;
+use proto::v1::status_response::Health;
 use proto::v1::{
     ClusterEvent, DamageReport, Failure, LeaderHint, MetaCommand, MetaResult, Problem, QuotaUsage,
     ReportRequest, ReportResponse, command, meta_result::Outcome,
 };
-use state_machine::meta::events;
+use state_machine::meta::events::{self, EventLog};
 use state_machine::meta::leader_log::LeaderLog;
 use state_machine::meta::problems::{ProblemList, ReportedProblems};
 use state_machine::meta::reports::{BackupAge, ObservedReports};
-use state_machine::meta::{MetaState, Reports};
+use state_machine::meta::{MetaState, Reports, health};
 use state_machine::partition::CommandResult;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -28,6 +29,8 @@ use crate::seams::clock;
 pub const ALIVE_TIMEOUT: Duration = Duration::from_millis(3_000);
 /// How long an admin call waits for reports, which come every second. A forwarded call is repeated after 3 s.
 pub const REPORT_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// The leader reports to itself every second. Without any report for this long, it was paused or had no quorum.
+const MAX_REPORT_GAP_MS: u64 = 2_000;
 /// The timeout for a command of the meta group. It may still be committed afterwards.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A replica that lags by more entries has not caught up.
@@ -42,6 +45,10 @@ pub struct MetaLeader {
     reported: Mutex<(Vec<Problem>, Instant)>,
     /// The load and the recent operations in this node's last report.
     own_report: Mutex<ReportRequest>,
+    /// The last reading of the wall clock, and when it was taken. Events have such times.
+    wall_clock: Mutex<Option<(u64, Instant)>>,
+    /// What this node has observed while it had no metadata leader.
+    pub observed_events: Mutex<EventLog>,
     /// Notified when a report was received.
     pub report_received: Notify,
     /// Notified when the scheduler has new work.
@@ -54,6 +61,8 @@ struct TermReports {
     problems: ProblemList,
     quota_usage: Vec<QuotaUsage>,
     leaders: LeaderLog,
+    /// When the last report of any node was received, or else when the term began.
+    received_at_ms: u64,
     term: u64,
 }
 
@@ -106,6 +115,8 @@ impl MetaLeader {
             reports: Mutex::default(),
             reported: Mutex::new((Vec::new(), clock::now())),
             own_report: Mutex::default(),
+            wall_clock: Mutex::default(),
+            observed_events: Mutex::default(),
             report_received: Notify::new(),
             work_available: Notify::new(),
         })
@@ -146,12 +157,18 @@ impl MetaLeader {
         self.group()?.applied().meta().borrow().clone()
     }
 
+    /// The state of this node's replica of the meta group, whether it leads or not. It may be outdated.
+    pub fn local_state(&self) -> Option<Arc<MetaState>> {
+        self.groups.get(PartitionId::META)?.applied().meta().borrow().clone()
+    }
+
     /// The current reports.
     pub fn view(&self) -> ClusterView {
         // Leadership need not be confirmed here: if a quorum responds again in the same term, the
         // reports are still valid.
         let leading = self.groups.get(PartitionId::META).and_then(|group| group.leading_term());
         let term = leading.unwrap_or_default();
+        let state = leading.and_then(|_| self.local_state());
         let now_ms = self.now_ms();
         let mut current = self.reports.lock();
         if current.term != term {
@@ -161,10 +178,39 @@ impl MetaLeader {
                 problems: ProblemList::continuing(self.reported_problems(), now_ms),
                 quota_usage: Vec::new(),
                 leaders: LeaderLog::for_term(term),
+                received_at_ms: now_ms,
                 term,
             };
         }
+        if now_ms.saturating_sub(current.received_at_ms) > MAX_REPORT_GAP_MS {
+            current.reports.resume(now_ms);
+        }
+        let nodes = state.iter().flat_map(|state| state.map().nodes.values());
+        for node in nodes.filter(|node| node.state != NodeState::Removed) {
+            if current.reports.last_report(node.id).is_none() {
+                let silence = self.is_unresponsive(node.id).then(|| self.time_since_pong(node.id));
+                let recorded_ms =
+                    state.as_ref().map_or(0, |state| self.recorded_outage_ms(state, &node.name));
+                let outage_ms = silence.map_or(0, units::milliseconds).max(recorded_ms);
+                current.reports.expect_report(node.id, outage_ms, now_ms);
+            }
+        }
         ClusterView { reports: current.reports.clone(), now_ms, term }
+    }
+
+    /// For how long a node has been unreachable according to the events. They outlast leaders and processes.
+    pub fn recorded_outage_ms(&self, state: &MetaState, name: &str) -> u64 {
+        let Some((wall_ms, read_at)) = *self.wall_clock.lock() else { return 0 };
+        state.events().outage_ms(name, wall_ms.saturating_add(units::milliseconds(read_at.elapsed())))
+    }
+
+    /// Whether the latest ping of a node has failed.
+    fn is_unresponsive(&self, node: NodeId) -> bool {
+        self.groups.peers().liveness().is_unresponsive(node, Duration::ZERO)
+    }
+
+    fn time_since_pong(&self, node: NodeId) -> Duration {
+        self.groups.peers().liveness().time_since_response(node).unwrap_or_default()
     }
 
     /// Updates the list of problems, and returns it. This must happen regularly, because the list
@@ -174,7 +220,7 @@ impl MetaLeader {
         let view = self.view();
         let mut current = self.reports.lock();
         // Without the reports of all nodes, tables seem smaller than they are.
-        if !current.problems.awaits_reports(&state, &view.observed()) {
+        if view.observed().awaited(state.map()).is_empty() {
             current.quota_usage = state_machine::meta::quotas::usage(&state, &view.observed());
         }
         Some(current.problems.update(&state, &view.observed()).to_vec())
@@ -183,10 +229,24 @@ impl MetaLeader {
     /// The events that the metadata leader must record now. `now_ms` is the time since 1970. None: this node
     /// is not the metadata leader.
     pub fn new_events(&self, now_ms: u64) -> Option<Vec<ClusterEvent>> {
+        *self.wall_clock.lock() = Some((now_ms, clock::now()));
         let state = self.applied_state()?;
         let view = self.view();
-        let problems = self.reports.lock().problems.problems().to_vec();
+        let problems = {
+            let current = self.reports.lock();
+            // An earlier list would end events that continue.
+            if !current.problems.is_current() {
+                return Some(Vec::new());
+            }
+            current.problems.problems().to_vec()
+        };
         Some(events::observe(&state, &view.observed(), &problems, now_ms))
+    }
+
+    /// The health of the cluster with these problems. None: this node is not the metadata leader.
+    pub fn health(&self, problems: &[Problem]) -> Option<Health> {
+        let state = self.applied_state()?;
+        Some(health::according_to_leader(&state, &self.view().observed(), problems))
     }
 
     /// Records the load and the recent operations of this node, for its own view of the cluster.
@@ -274,6 +334,14 @@ impl MetaLeader {
         .await;
     }
 
+    /// Waits for the reports that are about to arrive: those of awaited nodes that respond to pings.
+    pub async fn wait_for_responsive_nodes(&self, state: &MetaState, deadline: Instant) {
+        self.wait_until(deadline, |view| {
+            view.observed().awaited(state.map()).into_iter().all(|node| self.is_unresponsive(node))
+        })
+        .await;
+    }
+
     /// Waits until every partition with a reachable majority has a known leader, or until the deadline.
     /// While partitions are new or elect leaders, nodes would otherwise seem to have fewer leaders
     /// than they will have, and get more.
@@ -328,7 +396,9 @@ impl MetaLeader {
             quota_usage: current.quota_usage.clone(),
             ..ReportResponse::default()
         };
-        current.reports.record(node, report, self.now_ms());
+        let now_ms = self.now_ms();
+        current.reports.record(node, report, now_ms);
+        current.received_at_ms = now_ms;
         self.report_received.notify_waiters();
         response
     }

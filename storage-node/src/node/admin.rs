@@ -113,6 +113,10 @@ impl CalledNode<'_> {
         }
     }
 
+    async fn list_events(self, call: v1::ListEventsRequest) -> Result<v1::ListEventsResponse, Failure> {
+        self.member?.list_events(self.context, &call).await
+    }
+
     fn current_user(self, _: v1::CurrentUserRequest) -> Ready<Result<v1::CurrentUserResponse, Failure>> {
         let user = match &self.context.caller {
             Caller::User(login) => self.node.access.policy().users.get(&login.name).cloned(),

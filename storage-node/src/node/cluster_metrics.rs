@@ -18,6 +18,8 @@ use crate::security::access::Action;
 
 /// The timeout for the response of a node.
 const NODE_TIMEOUT: Duration = Duration::from_millis(800);
+/// A node whose pings have failed for this long is not asked.
+const MAX_PING_SILENCE: Duration = Duration::from_secs(1);
 /// The number of nodes that are asked at the same time. This limits the memory for their responses.
 const MAX_PARALLEL_CALLS: usize = 4;
 
@@ -40,8 +42,15 @@ impl Member {
             // It was never reachable since this process started.
             silence.unwrap_or_else(|| self.started_at.elapsed())
         };
-        self.ask_nodes(nodes, request)
-            .map(move |(node, response)| (node, response.ok_or_else(|| silence_of(node))))
+        // A node that hangs would delay each chart for the whole timeout.
+        let liveness = self.router.peers().liveness();
+        let (unresponsive, asked): (Vec<_>, Vec<_>) =
+            nodes.into_iter().partition(|node| liveness.is_unresponsive(*node, MAX_PING_SILENCE));
+        stream::iter(unresponsive).map(|node| (node, None)).chain(self.ask_nodes(asked, request)).map(
+            move |(node, response): (NodeId, Option<MetricsResponse>)| {
+                (node, response.ok_or_else(|| silence_of(node)))
+            },
+        )
     }
 
     /// The last slow operations of the cluster, newest first. The keys are missing that the caller may not

@@ -1,46 +1,163 @@
-//! Records what happens to the cluster. While no metadata leader responds, the node remembers it.
+//! Records and lists what happens to the cluster. While no metadata leader responds, the node remembers it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::v1::{ClusterEvent, RecordEvents};
-use state_machine::meta::events::EventLog;
+use proto::v1::problem::Kind;
+use proto::v1::{
+    ClusterEvent, Failure, ListEventsRequest, ListEventsResponse, Problem, RecordEvents, StatusSource,
+};
+use state_machine::meta::events::{self, EventLog};
+use tokio::sync::mpsc;
 
 use super::Member;
 use super::status::LEADER_TIMEOUT;
-use crate::seams::clock;
+use crate::control::identity::DataFolder;
+use crate::router::Context;
+use crate::seams::{clock, threads};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+/// After a longer interval between two checks, this process was paused. All other nodes seem to be silent
+/// then, until they have responded to the next pings.
+const MAX_CHECK_GAP: Duration = Duration::from_millis(2_500);
+/// How long this node observes nothing after such a pause.
+const RESUME_DELAY: Duration = Duration::from_secs(2);
+/// How often the node stores that it runs. The start of a downtime is at most this much too early.
+const LAST_RUN_INTERVAL: Duration = Duration::from_secs(3);
+/// Further pauses are not recorded while this many wait for a metadata leader.
+const MAX_PENDING_PAUSES: usize = 16;
 
 impl Member {
+    /// The events from the source that the request selects.
+    pub(super) async fn list_events(
+        &self,
+        context: &Context,
+        request: &ListEventsRequest,
+    ) -> Result<ListEventsResponse, Failure> {
+        match request.source() {
+            StatusSource::MetadataLeader => self.admin.call(request, context.deadline).await,
+            StatusSource::AnyNode if self.meta.has_recent_response(LEADER_TIMEOUT) => {
+                let timeout = context.remaining().min(LEADER_TIMEOUT);
+                match tokio::time::timeout(timeout, self.admin.call(request, context.deadline)).await {
+                    Ok(Ok(listed)) => Ok(listed),
+                    Ok(Err(_)) | Err(_) => Ok(self.local_events(request)),
+                }
+            }
+            StatusSource::AnyNode | StatusSource::AskedNode => Ok(self.local_events(request)),
+        }
+    }
+
+    /// Records that this process has started with the data of an earlier one, and the downtime since that ran.
+    pub(super) async fn record_restart(self: Arc<Self>, name: String, last_run_ms: Option<u64>) {
+        let now_ms = self.clocks.wall_ms();
+        let started_ms = now_ms.saturating_sub(units::milliseconds(self.started_at.elapsed()));
+        let downtime = last_run_ms.and_then(|began_ms| events::downtime(&name, began_ms, now_ms));
+        self.record_eventually(downtime.into_iter().chain([events::restart(&name, started_ms)]).collect())
+            .await;
+    }
+
+    /// Stores regularly that this node runs, so that the next process knows when its downtime began.
+    pub(super) async fn store_last_run(self: Arc<Self>, folder: Arc<DataFolder>) {
+        loop {
+            let (folder, now_ms) = (Arc::clone(&folder), self.clocks.wall_ms());
+            if let Err(error) = threads::blocking(move || folder.store_last_run(now_ms)).await {
+                tracing::debug!(%error, "cannot store the time of the last run");
+            }
+            tokio::time::sleep(LAST_RUN_INTERVAL).await;
+        }
+    }
+
+    /// Records the pauses of this process. The monotonic clock measures them, so a jump of the wall clock is none.
+    pub(super) async fn record_pauses(self: Arc<Self>, name: String) {
+        let (sender, mut pauses) = mpsc::channel::<ClusterEvent>(MAX_PENDING_PAUSES);
+        let mut checked_at = clock::now();
+        let mut check = || {
+            let gap = std::mem::replace(&mut checked_at, clock::now()).elapsed();
+            let now_ms = self.clocks.wall_ms();
+            events::downtime(&name, now_ms.saturating_sub(units::milliseconds(gap)), now_ms)
+        };
+        let detect = async {
+            while !sender.is_closed() {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                if let Some(pause) = check() {
+                    let _ = sender.try_send(pause);
+                }
+            }
+        };
+        // The wait for a metadata leader must not look like a pause, or hide one.
+        let record = async {
+            while let Some(pause) = pauses.recv().await {
+                self.record_eventually(vec![pause]).await;
+            }
+        };
+        futures::future::join(detect, record).await;
+    }
+
+    /// Records events as soon as there is a metadata leader.
+    async fn record_eventually(&self, events: Vec<ClusterEvent>) {
+        while !self.record(events.clone()).await {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
     /// Compares the problems of the cluster with its events once per second. The metadata leader adds events
     /// for all nodes. Every other node adds what it saw while it had no metadata leader.
     pub(super) async fn record_events(self: Arc<Self>) {
-        let mut seen = EventLog::default();
+        let (mut checked_at, mut observes_from) = (clock::now(), clock::now());
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
+            if checked_at.elapsed() > MAX_CHECK_GAP {
+                observes_from = clock::now() + RESUME_DELAY;
+            }
+            checked_at = clock::now();
             let now_ms = self.clocks.wall_ms();
             let as_leader = self.meta.new_events(now_ms);
-            let has_leader = as_leader.is_some() || self.meta.has_recent_response(LEADER_TIMEOUT);
-            let problems = if has_leader { Vec::new() } else { self.local_status().problems };
-            for event in seen.compare(&problems, now_ms) {
-                seen.record(event);
-            }
-            if !has_leader {
+            if as_leader.is_none() && !self.meta.has_recent_response(LEADER_TIMEOUT) {
+                if checked_at >= observes_from {
+                    self.observe(&self.local_status().problems, now_ms);
+                }
                 continue;
             }
-            let name = self.router.map().name_of(self.node);
-            let seen_here =
-                seen.all().map(|event| ClusterEvent { observed_by: name.clone(), ..event.clone() });
-            let events: Vec<ClusterEvent> = as_leader.into_iter().flatten().chain(seen_here).collect();
-            if events.is_empty() {
-                continue;
+            self.observe(&[], now_ms);
+            let mut observed = self.observed_events();
+            // After a short interruption, the metadata leader knows better which side was cut off.
+            if !observed.iter().any(|event| event.problem() == Kind::NoMetadataLeader) {
+                observed.clear();
             }
-            match self.admin.call(&RecordEvents { events }, clock::now() + RECORD_TIMEOUT).await {
-                Ok(()) => seen = EventLog::default(),
-                Err(failure) => tracing::debug!(why = failure.message, "cannot record events yet"),
+            let events: Vec<ClusterEvent> = as_leader.into_iter().flatten().chain(observed).collect();
+            if events.is_empty() || self.record(events).await {
+                *self.meta.observed_events.lock() = EventLog::default();
             }
         }
+    }
+
+    /// Begins and ends the events that this node observes itself.
+    fn observe(&self, problems: &[Problem], now_ms: u64) {
+        let mut observed = self.meta.observed_events.lock();
+        for event in observed.compare(problems, now_ms) {
+            observed.record(event);
+        }
+    }
+
+    fn observed_events(&self) -> Vec<ClusterEvent> {
+        let name = self.router.map().name_of(self.node);
+        self.meta.observed_events.lock().observed_by(&name)
+    }
+
+    /// Returns whether the meta group has stored the events.
+    async fn record(&self, events: Vec<ClusterEvent>) -> bool {
+        let result = self.admin.call(&RecordEvents { events }, clock::now() + RECORD_TIMEOUT).await;
+        result
+            .inspect_err(|failure| tracing::debug!(why = failure.message, "cannot record events yet"))
+            .is_ok()
+    }
+
+    fn local_events(&self, request: &ListEventsRequest) -> ListEventsResponse {
+        let mut log = self.meta.local_state().map(|state| state.events().clone()).unwrap_or_default();
+        for event in self.observed_events() {
+            log.record(event);
+        }
+        ListEventsResponse { events: log.list(request), local: true }
     }
 }

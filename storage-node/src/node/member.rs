@@ -25,6 +25,7 @@ use crate::admin::compaction::Compactor;
 use crate::backup::{Backups, Restorer, Saver};
 use crate::config::MemoryBudget;
 use crate::config::processor_limit::usable_processors;
+use crate::control::SUPPORTED_CLUSTER_VERSION;
 use crate::control::clock_check;
 use crate::control::identity::{FolderError, Identity, KnownNode};
 use crate::control::join;
@@ -127,7 +128,7 @@ pub struct Member {
     pub(super) caught_up: AtomicBool,
     /// Cancelled when streams must end.
     closing: CancellationToken,
-    tasks: Tasks,
+    pub(super) tasks: Tasks,
 }
 
 /// Addresses of other nodes, from the map or, if it does not have them, from the identity file.
@@ -183,6 +184,18 @@ fn extra_granted_lease(node: &Arc<Node>, identity: &Identity) -> Result<Duration
         }
     });
     Ok(Duration::from_millis(identity.granted_lease_ms - now_ms))
+}
+
+/// Stores the active cluster version, so that an older release refuses to start. Returns whether it is
+/// stored. This release may itself be too old, if it was installed while the node was down.
+fn store_cluster_version(node: &Node, version: u32) -> bool {
+    let raise = |identity: &mut Identity| identity.cluster_version = identity.cluster_version.max(version);
+    let stored = node.folder.change_identity(raise);
+    if version > SUPPORTED_CLUSTER_VERSION {
+        let why = format!("the cluster needs cluster version {version}: run a newer release");
+        fatal::stop("this release is too old", &why);
+    }
+    stored.inspect_err(|error| tracing::warn!(%error, "cannot store the cluster version")).is_ok()
 }
 
 impl Member {
@@ -401,6 +414,8 @@ impl Member {
         tasks.spawn("announcement", this().announce(Arc::clone(node)));
         tasks.spawn("removed nodes", this().reject_removed_nodes(Arc::clone(node)));
         tasks.spawn("events", this().record_events());
+        tasks.spawn("pauses", this().record_pauses(node.config.name.clone()));
+        tasks.spawn("last run", this().store_last_run(Arc::clone(&node.folder)));
         tasks.spawn("metrics", this().record_metrics(Arc::clone(node)));
         let (map, throttle) = (self.router.watch_map(), Arc::clone(&self.throttle));
         tasks.spawn("settings", settings::apply_changes(Arc::clone(node), map, throttle));
@@ -462,11 +477,11 @@ impl Member {
     }
 
     /// Registers this node's addresses until the metadata leader has them, and stores the addresses
-    /// of the other nodes.
+    /// of the other nodes and the cluster version.
     async fn announce(self: Arc<Self>, node: Arc<Node>) {
         let mut map = self.router.watch_map();
         let mut written = Vec::new();
-        let mut announced = false;
+        let (mut announced, mut stored_version) = (false, 0);
         loop {
             if !announced {
                 announced = self.announce_once(&node).await;
@@ -481,6 +496,10 @@ impl Member {
                 });
                 known.collect::<Vec<_>>()
             };
+            let version = map.borrow().cluster_version();
+            if version > stored_version && store_cluster_version(&node, version) {
+                stored_version = version;
+            }
             if !known.is_empty() && known != written {
                 let changed = node.folder.change_identity(|identity| {
                     identity.known_nodes.clone_from(&known);
@@ -646,7 +665,9 @@ async fn watch_disk(node: Arc<Node>) {
             metrics.leaders.set(groups.iter().filter(|group| group.is_leader()).count() as u64);
             metrics.pending_write_bytes.set(member.router.admission.waiting() as u64);
             member.update_lag_metrics(&groups, metrics);
-            metrics.publish_problems(&member.published_problems());
+            let (health, problems) = member.published_health();
+            metrics.publish_health(health);
+            metrics.publish_problems(&problems);
             metrics.publish_newest_backup(member.meta.newest_backup_ms());
             metrics.publish_restore_test(member.meta.restore_test_ms());
         }

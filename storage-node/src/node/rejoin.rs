@@ -93,7 +93,11 @@ impl Node {
             self.damage.resolve_log();
             self.folder.change_identity(|identity| identity.replacement = None)?;
         }
+        // The member overwrites this time.
+        let last_run_ms = self.folder.last_run_ms();
         let member = self.become_member(identity).await?;
+        let record = Arc::clone(&member).record_restart(self.config.name.clone(), last_run_ms);
+        member.tasks.spawn_finite("restart event", record);
         // The log opens after all.
         self.folder.change_identity(|identity| identity.replacement = None)?;
         if identity.is_creating_cluster {

@@ -31,7 +31,7 @@ use crate::storage::damage::Damage;
 use crate::storage::disk::DiskMonitor;
 
 /// The interval between reports. A report is sent earlier if this node has become or ceased to be a
-/// leader.
+/// leader, or if the metadata leader has changed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -85,6 +85,8 @@ impl Reporter {
         // The partitions that this node leads: in the last report, and at the last check.
         let mut reported = BTreeSet::new();
         let mut previous = BTreeSet::new();
+        // The address of the metadata leader at the last successful report.
+        let mut reported_to = String::new();
         let (mut known, mut count) = (0, 0);
         let mut recent = RecentOperations::default();
         let mut processor = ProcessorMeter::default();
@@ -99,7 +101,9 @@ impl Reporter {
             self.metrics.leaderships_won.inc_by(leads.difference(&previous).count() as u64);
             previous.clone_from(&leads);
             let mut pause = POLL_INTERVAL;
-            if due || leads != reported {
+            let meta_leader = self.meta_client.leader_address();
+            let has_new_meta_leader = !meta_leader.is_empty() && meta_leader != reported_to;
+            if due || leads != reported || has_new_meta_leader {
                 let leaders = leads.iter().filter(|group| **group != PartitionId::META).count();
                 let started = clock::now();
                 count += 1;
@@ -114,7 +118,7 @@ impl Reporter {
                 if let Some(mut response) = self.send(report).await {
                     self.meta.record_problems(std::mem::take(&mut response.problems));
                     known = self.apply_response(&response, sent.elapsed()).await;
-                    reported = leads;
+                    (reported, reported_to) = (leads, meta_leader);
                 }
                 last = Some(clock::now());
             }

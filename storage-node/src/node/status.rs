@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use placement::{NodeState, PartitionId, Revision};
+use placement::{NodeState, Revision};
 use proto::convert;
+use proto::v1::status_response::Health;
 use proto::v1::{Failure, Problem, StatusRequest, StatusResponse, StatusSource};
-use state_machine::meta::MapCache;
-use state_machine::meta::local;
 use state_machine::meta::map_cache::apply_changes;
 use state_machine::meta::status::Responder;
+use state_machine::meta::{MapCache, health, local};
 
 use super::Member;
 use crate::router::Context;
@@ -25,9 +25,9 @@ impl Member {
         context: &Context,
         request: &StatusRequest,
     ) -> Result<StatusResponse, Failure> {
-        match request.source() {
-            StatusSource::MetadataLeader => self.status_of_leader(context, request).await,
-            StatusSource::AskedNode => Ok(self.local_status()),
+        let mut status = match request.source() {
+            StatusSource::MetadataLeader => self.status_of_leader(context, request).await?,
+            StatusSource::AskedNode => self.local_status(),
             StatusSource::AnyNode => {
                 // Connect to nodes that this one has not talked to yet, to see which are reachable.
                 let map = self.router.map();
@@ -37,11 +37,14 @@ impl Member {
                 }
                 let timeout = context.remaining().min(LEADER_TIMEOUT);
                 match tokio::time::timeout(timeout, self.status_of_leader(context, request)).await {
-                    Ok(Ok(status)) => Ok(status),
-                    Ok(Err(_)) | Err(_) => Ok(self.local_status()),
+                    Ok(Ok(status)) => status,
+                    Ok(Err(_)) | Err(_) => self.local_status(),
                 }
             }
-        }
+        };
+        health::align_outages(&mut status);
+        health::withhold_early_recovery_advice(&mut status);
+        Ok(status)
     }
 
     async fn status_of_leader(
@@ -53,13 +56,16 @@ impl Member {
         Ok(StatusResponse { this_node: convert::node_bytes(self.node), ..status })
     }
 
-    /// The problems for the metrics. The metadata leader publishes its list. While there is none,
-    /// every node publishes what it sees.
-    pub(super) fn published_problems(&self) -> Vec<Problem> {
+    /// The health and the problems for the metrics. The metadata leader publishes them. While there is
+    /// none, every node publishes what it sees.
+    pub(super) fn published_health(&self) -> (Option<Health>, Vec<Problem>) {
         match self.meta.problems() {
-            Some(problems) => problems,
-            None if self.meta.has_recent_response(LEADER_TIMEOUT) => Vec::new(),
-            None => self.local_status().problems,
+            Some(problems) => (self.meta.health(&problems), problems),
+            None if self.meta.has_recent_response(LEADER_TIMEOUT) => (None, Vec::new()),
+            None => {
+                let status = self.local_status();
+                (Some(status.health()), status.problems)
+            }
         }
     }
 
@@ -73,8 +79,14 @@ impl Member {
         let silence_ms = |node| {
             let milliseconds = |silence: Duration| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
             let silence = peers.liveness().time_since_response(node).map(milliseconds);
-            // A node that never responded is silent since the metadata leader's last response.
-            (!peers.is_responsive(node)).then(|| silence.unwrap_or(reported.ms_ago))
+            // A node that never responded is silent since the metadata leader's last response, or its event.
+            let known_ms = || {
+                let state = self.meta.local_state();
+                let recorded_ms =
+                    state.map_or(0, |state| self.meta.recorded_outage_ms(&state, &map.name_of(node)));
+                reported.ms_ago.max(recorded_ms)
+            };
+            (!peers.is_responsive(node)).then(|| silence.unwrap_or_else(known_ms))
         };
         let own = self.meta.own_report();
         local::status(&map, self.cluster, &responder, silence_ms, &own, reported.clone())
@@ -83,7 +95,7 @@ impl Member {
     /// The map in this node's replica of the metadata group. After a restart, there is no other one
     /// until the metadata leader responds.
     fn map_on_disk(&self) -> Option<MapCache> {
-        let state = self.groups.get(PartitionId::META)?.applied().meta().borrow().clone()?;
+        let state = self.meta.local_state()?;
         let mut map = MapCache::default();
         apply_changes(&mut map, &state.changes_since(Revision(0))).ok()?;
         Some(map)

@@ -15,6 +15,7 @@ use std::sync::atomic::AtomicU64;
 
 use prometheus_client::metrics::{counter, gauge};
 use proto::v1::Problem;
+use proto::v1::status_response::Health;
 
 pub use histogram::Histogram;
 pub use lag::{Lag, LagMetrics, Lags};
@@ -205,6 +206,20 @@ impl Metrics {
         self.registry.set_gauges(
             "trilith_problems",
             "Nodes or partitions with a problem, according to the metadata leader.",
+            series,
+        );
+    }
+
+    /// Publishes the health of the cluster. None: another node does.
+    pub fn publish_health(&self, health: Option<Health>) {
+        let series = health.into_iter().flat_map(|health| {
+            [Health::Healthy, Health::Degraded, Health::Critical].map(|state| {
+                (vec![("state", state.as_str_name().to_ascii_lowercase())], u64::from(state == health))
+            })
+        });
+        self.registry.set_gauges(
+            "trilith_health",
+            "1 for the current health of the cluster, according to the metadata leader.",
             series,
         );
     }

@@ -241,6 +241,11 @@ impl Groups {
         &self.parts.engine
     }
 
+    /// The other nodes.
+    pub fn peers(&self) -> &Peers {
+        &self.parts.peers
+    }
+
     /// Creates the meta group of a new cluster, with this node as its only voter.
     pub async fn create_meta(&self, replica: ReplicaId) -> Result<Arc<Group>, GroupsError> {
         if let Some(meta) = self.get(PartitionId::META) {

@@ -26,6 +26,7 @@ mod damage;
 pub mod disks;
 pub mod drain;
 pub mod events;
+pub mod health;
 mod indexes;
 pub mod jobs;
 pub mod leader_log;

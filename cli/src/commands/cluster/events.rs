@@ -5,9 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 use proto::v1::cluster_event::Kind;
-use proto::v1::{ClusterEvent, ListEventsRequest};
+use proto::v1::{ClusterEvent, ListEventsRequest, StatusSource};
 use units::{milliseconds, show_ms};
 
+use super::status_or_local_view;
 use crate::arguments::Global;
 use crate::columns::{Columns, bad};
 use crate::duration::{now_ms, parse_duration};
@@ -22,7 +23,9 @@ Examples:
   trilith cluster events --since 1h --kind node --kind election
 
 The cluster keeps the last 200 events of each kind: node, election, disk, operations, drain, move,
-split, index, table, setting, user, backup and cluster. Times are in UTC.")]
+split, index, table, setting, user, backup and cluster. Times are in UTC.
+
+Without a metadata leader, this shows the events that one node knows, and exits with status 1.")]
 pub struct Events {
     /// Show only events of this kind. It can be repeated.
     #[arg(long, value_name = "KIND", value_parser = parse_kind)]
@@ -37,14 +40,17 @@ pub struct Events {
 
 impl Events {
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
+        let (admin, status, exit) = status_or_local_view(global).await?;
+        let source = if status.local { StatusSource::AskedNode } else { StatusSource::MetadataLeader };
         let request = ListEventsRequest {
             kinds: self.kind.into_iter().map(i32::from).collect(),
             after_ms: self.since.map_or(0, |since| now_ms().saturating_sub(milliseconds(since))),
             limit: self.limit,
+            source: source.into(),
         };
-        let listed = global.connect().await?.admin().list_events(request).await?;
+        let listed = admin.list_events(request).await?;
         out.show(|| event_text(&listed.events), || views::EventsView::from(listed.clone()))?;
-        Ok(Exit::Done)
+        Ok(exit)
     }
 }
 
@@ -101,7 +107,7 @@ mod tests {
             message: "node-2 is unreachable".to_owned(),
             began_ms: 1_798_009_241_000,
             ended_ms: 1_798_009_266_500,
-            count: 2,
+            count: 1,
             observed_by: "node-1".to_owned(),
             ..ClusterEvent::default()
         };
@@ -113,11 +119,19 @@ mod tests {
             observed_by: String::new(),
             ..lost.clone()
         };
-        let shown = anstream::adapter::strip_str(&event_text(&[drain, lost])).to_string();
+        let changed = ClusterEvent {
+            kind: Kind::Table.into(),
+            message: "table orders was changed".to_owned(),
+            count: 2,
+            observed_by: String::new(),
+            ..lost.clone()
+        };
+        let shown = anstream::adapter::strip_str(&event_text(&[drain, lost, changed])).to_string();
         let expected = "\
 TIME                 LASTED      KIND   EVENT
 2026-12-23 07:00:41  continues   drain  node-4 is being drained (84 moves)
-2026-12-23 07:00:41  within 25s  node   node-2 is unreachable (2 times) (observed by node-1)";
+2026-12-23 07:00:41  25s         node   node-2 is unreachable (observed by node-1)
+2026-12-23 07:00:41  within 25s  table  table orders was changed (2 times)";
         assert_eq!(shown.trim_end(), expected);
     }
 

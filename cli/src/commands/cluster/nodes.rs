@@ -1,6 +1,7 @@
 //! Formats nodes and the status of the cluster.
 
 use proto::v1::problem::Severity;
+use proto::v1::status_response::Health;
 use proto::v1::{NodeEntry, NodeLoad, NodeStatus, Problem, StatusResponse};
 use units::{show_bytes, show_ms};
 use views::id;
@@ -33,8 +34,8 @@ pub fn node_columns(nodes: &[NodeStatus]) -> Columns {
             state_name(&entry),
             liveness(node),
             if node.has_meta_replica { "yes" } else { "" }.to_owned(),
-            reported(node, |load| replicas(load, &entry)),
-            reported(node, |load| load.leaders.to_string()),
+            replicas_and_limit(node, &entry),
+            leaders(node),
             reported(node, |_| node.entries_behind.to_string()),
             reported(node, |load| show_bytes(load.disk_used_bytes)),
             reported(node, disk_free),
@@ -59,8 +60,8 @@ fn short_node_columns(nodes: &[NodeStatus]) -> Columns {
             entry.name.clone(),
             state_name(&entry),
             liveness(node),
-            reported(node, |load| load.replicas.to_string()),
-            reported(node, |load| load.leaders.to_string()),
+            replicas(node).to_string(),
+            leaders(node),
             reported(node, disk_free),
             reported(node, uptime),
             entry.addresses.unwrap_or_default().grpc,
@@ -74,12 +75,21 @@ fn reported(node: &NodeStatus, metric: impl Fn(&NodeLoad) -> String) -> String {
     node.load.as_ref().map_or_else(|| "-".to_owned(), metric)
 }
 
+fn replicas(node: &NodeStatus) -> u64 {
+    node.load.map_or(node.assigned_replicas, |load| load.replicas)
+}
+
 /// The number of replicas, and the number that the node can hold.
-fn replicas(load: &NodeLoad, entry: &NodeEntry) -> String {
+fn replicas_and_limit(node: &NodeStatus, entry: &NodeEntry) -> String {
     match entry.max_replicas {
-        0 => load.replicas.to_string(),
-        limit => format!("{} of {limit}", load.replicas),
+        0 => replicas(node).to_string(),
+        limit => format!("{} of {limit}", replicas(node)),
     }
+}
+
+/// The partitions of an unreachable node have elected other leaders since its last report.
+fn leaders(node: &NodeStatus) -> String {
+    reported(node, |load| if node.alive { load.leaders.to_string() } else { "0".to_owned() })
 }
 
 fn disk_free(load: &NodeLoad) -> String {
@@ -167,12 +177,13 @@ fn balance(status: &StatusResponse) -> &'static str {
     }
 }
 
-/// The most severe problem decides. One node alone cannot know that the cluster is healthy.
+/// The health, with the summary unless the list of problems has the reason.
 fn health(status: &StatusResponse) -> String {
-    match status.problems.first() {
-        _ if status.local => bad(&status.summary),
-        Some(problem) if problem.severity() != Severity::Info => bad(&severity_name(problem)),
-        _ => good("healthy"),
+    let name = status.health().as_str_name().to_ascii_lowercase();
+    match status.health() {
+        Health::Healthy => good(&name),
+        _ if status.local || status.problems.is_empty() => bad(&format!("{name}: {}", status.summary)),
+        _ => bad(&name),
     }
 }
 
@@ -227,7 +238,8 @@ mod tests {
             cluster: vec![2; 16].into(),
             meta_leader: vec![1; 16].into(),
             nodes: vec![unreachable_node()],
-            problems: vec![full, restart.clone()],
+            problems: vec![full, restart],
+            health: Health::Critical.into(),
             ..StatusResponse::default()
         };
         let shown = text(&status);
@@ -242,8 +254,15 @@ info      1h1m  node-1 applies settings after a restart
             assert!(shown.contains(part), "{part} is missing in\n{shown}");
         }
         assert!(shown.lines().all(|line| line.chars().count() <= 100), "{shown}");
-        let healthy = text(&StatusResponse { problems: vec![restart], ..status });
-        assert!(healthy.contains("health      healthy\n"), "information is no problem: {healthy}");
+    }
+
+    #[test]
+    fn an_unreachable_node_has_its_replicas_but_no_leaders() {
+        let unreported = NodeStatus { assigned_replicas: 2, ..unreachable_node() };
+        assert_eq!((replicas(&unreported), views::NodeView::from(unreported).replicas), (2, 2));
+        let load = Some(NodeLoad { leaders: 5, ..NodeLoad::default() });
+        let lost = NodeStatus { load, ..unreachable_node() };
+        assert_eq!((leaders(&lost), views::NodeView::from(lost).leaders), ("0".to_owned(), 0));
     }
 
     #[test]
@@ -279,10 +298,13 @@ info      1h1m  node-1 applies settings after a restart
             summary: "No majority.".to_owned(),
             problems: vec![Problem { last_reported_ms_ago: 5_100, ..problem(Severity::Critical, "full") }],
             local: true,
+            health: Health::Critical.into(),
             ..StatusResponse::default()
         };
         let shown = text(&status);
-        for part in ["leader      unknown", "health      No majority.", "full (last reported 5s ago)"] {
+        for part in
+            ["leader      unknown", "health      critical: No majority.", "full (last reported 5s ago)"]
+        {
             assert!(shown.contains(part), "{part} is missing in\n{shown}");
         }
         assert!(!shown.contains("moves"), "{shown}");

@@ -8,8 +8,8 @@
 //!   a node without a metadata leader ─▶ its own EventLog, once there is a leader again
 //! ```
 //!
-//! Events with the same cause are one event: a drain counts its moves, and a repetition within
-//! [`REPETITION_MS`] is counted too.
+//! Each occurrence of a problem is an event of its own, however many nodes observe it. Changes with the same
+//! cause are one event: a drain counts its moves, and a repetition within [`REPETITION_MS`] is counted too.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,10 +28,19 @@ use super::status;
 
 /// The number of events of each kind that are kept.
 const MAX_EVENTS_PER_KIND: usize = 200;
-/// A repetition within this time belongs to the same event.
+/// A subject with more events of a kind loses its own first, so that it cannot displace all others.
+const SUBJECT_SHARE: usize = MAX_EVENTS_PER_KIND / 4;
+/// A repetition of a change within this time belongs to the same event.
 const REPETITION_MS: u64 = 10 * 60 * 1_000;
-/// Nodes notice the same failure at different times. A longer interval separates two failures.
-const SAME_FAILURE_MS: u64 = 10_000;
+/// A problem that depends on a threshold, such as slow operations, continues after a shorter interruption.
+const MAX_INTERRUPTION_MS: u64 = 10_000;
+/// Metadata leaders differ by this much about the start of an outage. Two outages begin further apart,
+/// because it takes three seconds to notice one.
+const START_TOLERANCE_MS: u64 = 2_000;
+/// The start of a downtime can be this much too early, because a node stores only now and then that it runs.
+const DOWNTIME_TOLERANCE_MS: u64 = 4_000;
+/// A shorter downtime has no event.
+const MIN_DOWNTIME_MS: u64 = 5_000;
 /// Longer messages are cut.
 const MAX_MESSAGE_CHARS: usize = 400;
 
@@ -47,17 +56,28 @@ impl EventLog {
         self.events.values().map(|event| &**event)
     }
 
-    /// The requested events, newest first. A repeated event counts as new as its last repetition.
+    /// The requested events, newest first.
     pub fn list(&self, request: &ListEventsRequest) -> Vec<ClusterEvent> {
         let is_wanted = |event: &&ClusterEvent| {
             (request.kinds.is_empty() || request.kinds.contains(&event.kind))
                 && end_of(event) > request.after_ms
         };
         let mut wanted: Vec<&ClusterEvent> = self.all().filter(is_wanted).collect();
-        let time = |event: &ClusterEvent| if event.count > 1 { end_of(event) } else { event.began_ms };
-        wanted.sort_by_key(|event| Reverse((time(event), event.id)));
+        wanted.sort_by_key(|event| Reverse((event.began_ms, event.id)));
         let limit = if request.limit == 0 { usize::MAX } else { request.limit as usize };
         wanted.into_iter().take(limit).cloned().collect()
+    }
+
+    /// All events, as the observations of a node without a metadata leader.
+    pub fn observed_by(&self, node: &str) -> Vec<ClusterEvent> {
+        self.all().map(|event| ClusterEvent { observed_by: node.to_owned(), ..event.clone() }).collect()
+    }
+
+    /// For how long the event of an unreachable node has lasted; 0: there is none that continues.
+    pub fn outage_ms(&self, node: &str, now_ms: u64) -> u64 {
+        let mut open = self.all().rev().filter(|event| event.ended_ms == 0 && event.subject == node);
+        let outage = open.find(|event| event.problem() == problem::Kind::NodeUnreachable);
+        outage.map_or(0, |event| now_ms.saturating_sub(event.began_ms))
     }
 
     /// An event by its id.
@@ -109,25 +129,38 @@ impl EventLog {
         changed
     }
 
-    /// Adds an observed event, or updates the event with the same cause. Returns the ids of all changed
-    /// events. Recording the same event again changes nothing.
-    pub fn record(&mut self, new: ClusterEvent) -> Vec<u64> {
-        if self.is_own_isolation(&new) {
+    /// Adds an observed event, or updates the event about the same occurrence. Returns the ids of all
+    /// changed events. Recording the same event again changes nothing.
+    pub fn record(&mut self, mut new: ClusterEvent) -> Vec<u64> {
+        if is_downtime(&new) {
+            new.began_ms = self.start_of_downtime(&new);
+        } else if self.is_own_isolation(&new) {
             return Vec::new();
         }
-        let has_same_cause = |known: &&Arc<ClusterEvent>| {
-            (known.kind, &known.subject, known.problem) == (new.kind, &new.subject, new.problem)
-                && gap_ms(known, &new) <= REPETITION_MS
-        };
-        let Some(known) = self.events.values().rev().find(has_same_cause).cloned() else {
+        let same = self.all().filter(|known| is_same_occurrence(known, &new));
+        let Some(known) = same.min_by_key(|known| known.began_ms.abs_diff(new.began_ms)).cloned() else {
+            if new.ended_ms == 0 {
+                // The end of the previous occurrence was recorded a moment late.
+                let ends = self.all().filter(|known| has_same_cause(known, &new)).map(|known| known.ended_ms);
+                let previous_end_ms = ends.max().unwrap_or_default();
+                new.began_ms = new.began_ms.max(previous_end_ms);
+            }
             return self.insert(new);
         };
         let merged = merge(&known, new);
-        if merged == *known {
+        if merged == known {
             return Vec::new();
         }
         self.events.insert(merged.id, Arc::new(merged));
         vec![known.id]
+    }
+
+    /// Corrects the start of a downtime: the previous outage had ended, and other nodes know the start better.
+    fn start_of_downtime(&self, new: &ClusterEvent) -> u64 {
+        let possible = new.began_ms..=new.began_ms.saturating_add(DOWNTIME_TOLERANCE_MS);
+        let outages = self.all().filter(|known| has_same_cause(known, new));
+        let starts = outages.flat_map(|known| [known.began_ms, known.ended_ms.saturating_add(1)]);
+        starts.filter(|start_ms| possible.contains(start_ms)).max().unwrap_or(new.began_ms)
     }
 
     /// Whether a node without a metadata leader was unreachable itself. The other nodes had a leader,
@@ -142,7 +175,7 @@ impl EventLog {
         !new.observed_by.is_empty() && self.all().any(isolated)
     }
 
-    /// Adds an event, and removes the oldest one of its kind beyond the limit.
+    /// Adds an event, and removes another one of its kind beyond the limit.
     fn insert(&mut self, mut event: ClusterEvent) -> Vec<u64> {
         event.id = self.events.last_key_value().map_or(1, |(last, _)| last + 1);
         let end = event.message.char_indices().nth(MAX_MESSAGE_CHARS).map(|(end, _)| end);
@@ -152,13 +185,25 @@ impl EventLog {
         }
         let (id, kind) = (event.id, event.kind);
         self.events.insert(id, Arc::new(event));
-        let mut same_kind = self.all().filter(|event| event.kind == kind).map(|event| event.id);
-        let oldest = same_kind.next();
-        let removed = oldest.filter(|_| same_kind.count() >= MAX_EVENTS_PER_KIND);
+        let removed = self.surplus(kind);
         if let Some(removed) = removed {
             self.events.remove(&removed);
         }
         [Some(id), removed].into_iter().flatten().collect()
+    }
+
+    /// The id of the event to remove if there are too many of a kind: the oldest that has ended.
+    fn surplus(&self, kind: i32) -> Option<u64> {
+        let same_kind = || self.all().filter(move |event| event.kind == kind);
+        if same_kind().count() <= MAX_EVENTS_PER_KIND {
+            return None;
+        }
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        same_kind().for_each(|event| *counts.entry(&event.subject).or_default() += 1);
+        let largest = counts.into_iter().max_by_key(|(_, count)| *count);
+        let largest = largest.filter(|(_, count)| *count > SUBJECT_SHARE).map(|(subject, _)| subject);
+        let candidates = same_kind().filter(|event| largest.is_none_or(|subject| event.subject == subject));
+        candidates.min_by_key(|event| (event.ended_ms == 0, event.id)).map(|event| event.id)
     }
 
     /// The active event of this kind about this subject, unless it is a problem.
@@ -287,37 +332,42 @@ pub fn observe(
     now_ms: u64,
 ) -> Vec<ClusterEvent> {
     let mut events = state.events.compare(problems, now_ms);
-    events.extend(restarts(state, observed, problems));
     events.extend(ended_index_builds(state, observed, now_ms));
     events
 }
 
-/// The recent restarts that are not recorded yet. A restart ends the event of an unreachable node.
-fn restarts(state: &MetaState, observed: &ObservedReports<'_>, problems: &[Problem]) -> Vec<ClusterEvent> {
-    let unreachable = problem::Kind::NodeUnreachable;
-    let restarted = observed.reports.restarted_nodes(observed.now_ms).filter_map(|(node, started_ms)| {
-        let name = state.map.nodes.get(&node)?.name.clone();
-        let mut lost = problems.iter().filter(|problem| problem.kind() == unreachable);
-        if lost.any(|problem| problem.names.contains(&name)) {
-            return None;
-        }
-        let event = ClusterEvent {
-            kind: Kind::Node.into(),
-            message: format!("{name} has restarted"),
-            subject: name,
-            began_ms: started_ms,
-            ended_ms: started_ms,
-            count: 1,
-            problem: unreachable.into(),
-            ..ClusterEvent::default()
-        };
-        let is_recorded = |known: &ClusterEvent| {
-            (&known.subject, &known.message) == (&event.subject, &event.message)
-                && gap_ms(known, &event) <= SAME_FAILURE_MS
-        };
-        (!state.events.all().any(is_recorded)).then_some(event)
-    });
-    restarted.collect()
+/// The event that a node records after its restart. Only the node itself knows of each one.
+pub fn restart(node: &str, started_ms: u64) -> ClusterEvent {
+    ClusterEvent {
+        kind: Kind::Node.into(),
+        subject: node.to_owned(),
+        message: format!("{node} has restarted"),
+        began_ms: started_ms,
+        ended_ms: started_ms,
+        count: 1,
+        ..ClusterEvent::default()
+    }
+}
+
+/// The event that a node records about a time in which it was stopped or paused. No other node may have been
+/// running to see it. None: the time was short.
+pub fn downtime(node: &str, began_ms: u64, ended_ms: u64) -> Option<ClusterEvent> {
+    let cause = problem::Kind::NodeUnreachable;
+    (ended_ms.saturating_sub(began_ms) >= MIN_DOWNTIME_MS).then(|| ClusterEvent {
+        kind: Kind::Node.into(),
+        subject: node.to_owned(),
+        message: message_about(cause, node),
+        began_ms,
+        ended_ms,
+        count: 1,
+        problem: cause.into(),
+        observed_by: node.to_owned(),
+        ..ClusterEvent::default()
+    })
+}
+
+fn is_downtime(event: &ClusterEvent) -> bool {
+    event.problem() == problem::Kind::NodeUnreachable && event.observed_by == event.subject
 }
 
 /// The events of index builds that have ended.
@@ -393,9 +443,33 @@ fn subjects(problem: &Problem) -> Vec<(String, String, u64)> {
     subjects.map(|(name, age_ms)| (name.clone(), message_about(problem.kind(), name), *age_ms)).collect()
 }
 
+fn has_same_cause(one: &ClusterEvent, other: &ClusterEvent) -> bool {
+    (one.kind, &one.subject, one.problem) == (other.kind, &other.subject, other.problem)
+}
+
+/// Whether an observation is about the same occurrence as a known event.
+fn is_same_occurrence(known: &ClusterEvent, new: &ClusterEvent) -> bool {
+    use problem::Kind as Cause;
+    if !has_same_cause(known, new) {
+        return false;
+    }
+    let is_from_leaders = known.observed_by.is_empty() && new.observed_by.is_empty();
+    match new.problem() {
+        _ if known.began_ms == new.began_ms => true,
+        Cause::Unknown => false,
+        Cause::NodeUnreachable | Cause::NoLeader | Cause::NoMetadataLeader => {
+            // An end is recorded a moment late, so the next outage can seem to overlap.
+            match is_from_leaders && known.ended_ms > 0 {
+                true => known.began_ms.abs_diff(new.began_ms) <= START_TOLERANCE_MS,
+                false => gap_ms(known, new) == 0,
+            }
+        }
+        _ => gap_ms(known, new) <= MAX_INTERRUPTION_MS,
+    }
+}
+
 /// Updates a known event.
 fn merge(known: &ClusterEvent, new: ClusterEvent) -> ClusterEvent {
-    let is_repetition = gap_ms(known, &new) > SAME_FAILURE_MS;
     // Only the metadata leader knows whether the event continues, and how to describe it.
     let is_from_leader = new.observed_by.is_empty();
     let ended_ms = match (known.ended_ms, new.ended_ms) {
@@ -407,7 +481,6 @@ fn merge(known: &ClusterEvent, new: ClusterEvent) -> ClusterEvent {
     ClusterEvent {
         began_ms: known.began_ms.min(new.began_ms),
         ended_ms,
-        count: known.count + u64::from(is_repetition),
         message: if is_from_leader { new.message } else { known.message.clone() },
         observed_by: if is_from_leader { String::new() } else { known.observed_by.clone() },
         ..known.clone()

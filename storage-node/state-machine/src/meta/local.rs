@@ -9,13 +9,14 @@ use proto::convert;
 use proto::v1::problem::Kind;
 use proto::v1::{NodeStatus, Problem, ReportRequest, StatusResponse};
 
+use super::health;
 use super::map_cache::MapCache;
 use super::problems::{
     PartitionHealth, ProblemList, ReportedProblems, Subject, Symptom, load_symptoms, operation_symptoms,
     partition_symptoms, wanted_replicas,
 };
 use super::reports::has_majority;
-use super::status::{PartitionCounts, Responder};
+use super::status::{PartitionCounts, Responder, assigned_replicas};
 
 /// The kinds of problems that a node checks for the whole cluster.
 const CHECKED_KINDS: [Kind; 4] =
@@ -40,11 +41,14 @@ pub fn status(
         others.filter_map(|node| Some((node.id, silence_ms(node.id)?))).collect();
     let reachable = members.iter().map(|node| node.id).chain([responder.node]);
     let reachable: BTreeSet<NodeId> = reachable.filter(|node| !silent.contains_key(node)).collect();
+    let assigned = assigned_replicas(map.map());
     let nodes = members.into_iter().map(|node| NodeStatus {
         entry: map.node_entry(node),
         alive: !silent.contains_key(&node.id),
         last_heartbeat_ms_ago: silent.get(&node.id).copied().unwrap_or_default(),
+        silence_ms: silent.get(&node.id).copied().unwrap_or_default(),
         has_meta_replica: map.meta().replica_on(node.id).is_some(),
+        assigned_replicas: assigned.get(&node.id).copied().unwrap_or_default(),
         ..NodeStatus::default()
     });
     let nodes = nodes.collect();
@@ -75,6 +79,7 @@ pub fn status(
         problems: problems(map, &silent, health, own_symptoms(map, responder.node, own), reported),
         ..StatusResponse::default()
     };
+    response.health = health::assess(&response.problems, false, counts.without_leader).into();
     response.summary = summary(&response, has_majority(map.meta(), &reachable));
     response
 }
@@ -151,6 +156,7 @@ fn summary(status: &StatusResponse, can_elect: bool) -> String {
 mod tests {
     use proto::v1::NodeLoad;
     use proto::v1::problem::Severity;
+    use proto::v1::status_response::Health;
 
     use super::*;
     use crate::meta::map_cache::apply_changes;
@@ -201,6 +207,23 @@ mod tests {
         let blocked = "1 of 2 partitions have no majority: their reads and writes are blocked";
         assert_eq!(some.summary, format!("2 of 5 nodes unreachable, {blocked}."));
         assert_eq!(some.unhealthy_partitions, [1]);
+    }
+
+    #[test]
+    fn a_lost_majority_is_critical_before_it_is_a_problem() {
+        let mut state = cluster(3);
+        must(&mut state, table("orders", &[&[1, 2, 3]]));
+        let mut map = MapCache::default();
+        apply_changes(&mut map, &state.changes_since(placement::Revision(0))).unwrap();
+        let responder = Responder { node: node(3), version: "0.1.0".to_owned() };
+        let ask = |silence_ms: Option<u64>| {
+            let (own, reported) = (ReportRequest::default(), ReportedProblems::default());
+            status(&map, state.cluster().unwrap(), &responder, |_| silence_ms, &own, reported)
+        };
+        let blocked = ask(Some(1_000));
+        assert!(blocked.problems.is_empty());
+        assert_eq!((blocked.health(), blocked.nodes[0].assigned_replicas), (Health::Critical, 1));
+        assert_eq!(ask(None).health(), Health::Degraded, "one node alone cannot know that all is well");
     }
 
     #[test]

@@ -148,14 +148,14 @@ const RULES: [Rule; 29] = [
         severities: &[(10 * SECOND, Severity::Info), (MINUTE, Severity::Warning)],
         one: "partition NAME has too few healthy replicas",
         several: "partitions have too few healthy replicas",
-        advice: "Another failure may stop writes. Bring back the nodes that are unreachable.",
+        advice: "Bring back unreachable nodes. Writes need a majority of the replicas.",
     },
     Rule {
         kind: Kind::MissingMetaVoters,
         severities: &[(10 * SECOND, Severity::Info), (MINUTE, Severity::Warning)],
         one: "the meta group does not have all its voters",
         several: "",
-        advice: "Another failure may prevent all changes. Bring back unreachable nodes.",
+        advice: "Bring back unreachable nodes. Changes need a majority of the voters.",
     },
     Rule {
         kind: Kind::WriteQueueFull,
@@ -305,6 +305,8 @@ pub struct ProblemList {
     /// The list of the previous metadata leader, with its age at `started_at_ms`.
     previous: Vec<Problem>,
     started_at_ms: u64,
+    /// Whether the last update had all reports that can be expected.
+    is_current: bool,
 }
 
 impl Rule {
@@ -404,15 +406,17 @@ impl ProblemList {
         &self.problems
     }
 
-    /// Whether the metadata leader is new, and lacks reports. Everything would seem to be broken.
-    pub fn awaits_reports(&self, state: &MetaState, observed: &ObservedReports<'_>) -> bool {
-        observed.now_ms.saturating_sub(self.started_at_ms) <= observed.alive_within_ms
-            && members(state.map()).any(|node| observed.reports.last_report(node.id).is_none())
+    /// Whether the problems are from the reports of the nodes, and not an earlier list that is kept until
+    /// these arrive.
+    pub fn is_current(&self) -> bool {
+        self.is_current
     }
 
     /// Updates the list from the current state and reports.
     pub fn update(&mut self, state: &MetaState, observed: &ObservedReports<'_>) -> &[Problem] {
-        if self.awaits_reports(state, observed) {
+        // Without the reports, everything would seem to be broken.
+        self.is_current = observed.awaited(state.map()).is_empty();
+        if !self.is_current {
             return &self.problems;
         }
         self.update_from(find(state, observed), state.map(), observed.now_ms);
@@ -447,6 +451,8 @@ impl ProblemList {
             ((kind, subject), known.map_or(observed, |known| known.min(observed)))
         });
         self.began = began.collect();
+        // All unreachable nodes are known now. A later outage is another one.
+        self.previous.retain(|problem| problem.kind() != Kind::NodeUnreachable);
         self.problems.clear();
         for severity in [Severity::Critical, Severity::Warning, Severity::Info] {
             for rule in &RULES {
@@ -555,12 +561,6 @@ fn find(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<Symptom> {
         let now = last.report.clock_ms + now_ms.saturating_sub(last.received_at_ms);
         last.report.clock_ms > 0 && common_ms.is_some_and(|common| now.abs_diff(common) > MAX_CLOCK_SKEW_MS)
     };
-    // A node that has just joined has not reported yet, so its silence begins now.
-    let silence_ms = |node| match reports.last_report(node) {
-        Some(_) if alive.contains(&node) => None,
-        Some(_) => Some(reports.silence_ms(node, now_ms)),
-        None => Some(0),
-    };
 
     let mut symptoms = Vec::new();
     for node in members(map) {
@@ -568,8 +568,8 @@ fn find(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<Symptom> {
         if let Some(since_ms) = reports.restarting_ms(node.id, now_ms) {
             add(Kind::FrequentRestarts, since_ms);
         }
-        if let Some(silence_ms) = silence_ms(node.id) {
-            add(Kind::NodeUnreachable, silence_ms);
+        if !alive.contains(&node.id) {
+            add(Kind::NodeUnreachable, reports.outage_ms(node.id, now_ms));
             continue;
         }
         let Some(last) = reports.last_report(node.id) else { continue };
@@ -582,7 +582,7 @@ fn find(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<Symptom> {
         }
     }
     let serving = members(map).filter(|node| node.state == NodeState::Serving).count();
-    let voters = state.meta().voters().filter(|voter| silence_ms(voter.node).is_none()).count();
+    let voters = state.meta().voters().filter(|voter| alive.contains(&voter.node)).count();
     if voters < desired_voters(serving) {
         symptoms.push(Symptom { kind: Kind::MissingMetaVoters, subject: Subject::MetaGroup, age_ms: 0 });
     }

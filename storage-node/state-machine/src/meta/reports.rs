@@ -4,16 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use placement::{Leaders, Loads, NodeId, Partition, PartitionId};
+use placement::{Leaders, Loads, NodeId, Partition, PartitionId, PartitionMap};
 use proto::v1::{DamageReport, GroupReport, OperationsReport, ReportRequest, RestoreProgress};
 
 use super::load::Samples;
+use super::problems::members;
 
 /// The last report of each node. Times are milliseconds on the caller's monotonic clock.
 #[derive(Debug, Clone, Default)]
 pub struct Reports {
-    /// When the collection started. Before that, no node could report.
+    /// When the collection started or resumed. Before that, no node could report.
     started_at_ms: u64,
+    /// The members that have not reported yet.
+    expected: BTreeMap<NodeId, ExpectedNode>,
     /// Shared, because reports are cloned for each decision.
     nodes: BTreeMap<NodeId, Arc<NodeReport>>,
     /// The measured load of each node.
@@ -32,6 +35,15 @@ pub struct Reports {
     pub late_changes_ms: Option<u64>,
     /// A damaged or missing file in the backup store, and the problem that it causes.
     pub backup_damage: Option<(proto::v1::problem::Kind, String)>,
+}
+
+/// A member without a report.
+#[derive(Debug, Clone, Copy)]
+struct ExpectedNode {
+    /// Since when it is known to be a member.
+    since_ms: u64,
+    /// For how long it has been unreachable, according to pings and events. 0: it is not known to be.
+    outage_ms: u64,
 }
 
 /// What the metadata leader knows about the newest complete backup.
@@ -64,8 +76,6 @@ pub const MAX_CLOCK_SKEW_MS: u64 = 500;
 /// restart it less often.
 const FREQUENT_RESTARTS: usize = 5;
 const RESTART_WINDOW_MS: u64 = 15 * 60 * 1_000;
-/// A restart is recent for this long.
-const RECENT_RESTART_MS: u64 = 60_000;
 
 /// A node's last report.
 #[derive(Debug, Clone)]
@@ -87,8 +97,21 @@ impl Reports {
         Self { started_at_ms: now_ms, ..Self::default() }
     }
 
+    /// Continues after a time in which no node could report, because the leader was paused or had no quorum.
+    /// That time does not count as the silence of any node.
+    pub fn resume(&mut self, now_ms: u64) {
+        self.started_at_ms = now_ms;
+    }
+
+    /// Expects the first report of a member. `outage_ms` is for how long it is known to be unreachable.
+    pub fn expect_report(&mut self, node: NodeId, outage_ms: u64, now_ms: u64) {
+        let since_ms = self.expected.get(&node).map_or(now_ms, |expected| expected.since_ms);
+        self.expected.insert(node, ExpectedNode { since_ms, outage_ms });
+    }
+
     /// Replaces a node's last report.
     pub fn record(&mut self, node: NodeId, mut report: ReportRequest, now_ms: u64) {
+        self.expected.remove(&node);
         self.record_damage(node, report.damage.take());
         // The leader of an idle group does not notice that a follower has stopped for its repair.
         let damaged = self.damage.values().flat_map(|damage| &damage.replicas);
@@ -127,6 +150,7 @@ impl Reports {
     /// Removes a node that was removed from the cluster.
     pub fn remove(&mut self, node: NodeId) {
         self.nodes.remove(&node);
+        self.expected.remove(&node);
         self.loads.remove(&node);
         self.restarts.remove(&node);
         self.damage.remove(&node);
@@ -137,18 +161,6 @@ impl Reports {
         let restarts = self.restarts.get(&node).filter(|restarts| restarts.len() == FREQUENT_RESTARTS)?;
         let since_ms = now_ms.saturating_sub(*restarts.front()?);
         (since_ms <= RESTART_WINDOW_MS).then_some(since_ms)
-    }
-
-    /// The nodes that have restarted recently, with the start of their processes by their own clocks, in
-    /// milliseconds since 1970.
-    pub fn restarted_nodes(&self, now_ms: u64) -> impl Iterator<Item = (NodeId, u64)> {
-        let recent = self.restarts.iter().filter(move |(_, restarts)| {
-            restarts.back().is_some_and(|at_ms| now_ms.saturating_sub(*at_ms) <= RECENT_RESTART_MS)
-        });
-        recent.filter_map(move |(node, _)| {
-            let report = &self.nodes.get(node)?.report;
-            Some((*node, report.clock_ms.saturating_sub(report.load?.uptime_ms)))
-        })
     }
 
     /// The recent operations of clients, as reported by these nodes.
@@ -188,11 +200,18 @@ impl Reports {
         restores.iter().find(|restore| restore.partition == partition.0)?.progress.as_ref()
     }
 
-    /// How long a node has been silent. If it never reported, the time since the collection
-    /// started.
+    /// How long a node has been silent while it could have reported. Repairs depend on this time.
     pub fn silence_ms(&self, node: NodeId, now_ms: u64) -> u64 {
-        let last = self.nodes.get(&node).map_or(self.started_at_ms, |node| node.received_at_ms);
-        now_ms.saturating_sub(last)
+        let received_ms = self.nodes.get(&node).map(|last| last.received_at_ms);
+        let since_ms = received_ms.or_else(|| Some(self.expected.get(&node)?.since_ms)).unwrap_or_default();
+        now_ms.saturating_sub(since_ms.max(self.started_at_ms))
+    }
+
+    /// How long ago the outage of a node began. This can be before the collection started.
+    pub fn outage_ms(&self, node: NodeId, now_ms: u64) -> u64 {
+        let by_report = self.nodes.get(&node).map(|last| now_ms.saturating_sub(last.received_at_ms));
+        let known = self.expected.get(&node).map(|expected| expected.outage_ms);
+        by_report.or(known).unwrap_or_default().max(self.silence_ms(node, now_ms))
     }
 
     /// The nodes with a report within this time.
@@ -256,6 +275,14 @@ impl ObservedReports<'_> {
     /// The nodes that are alive.
     pub fn alive(&self) -> BTreeSet<NodeId> {
         self.reports.alive(self.now_ms, self.alive_within_ms)
+    }
+
+    /// The members that are not alive, but have not had the time to report. They have just joined, or the
+    /// metadata leader is new or has just resumed.
+    pub fn awaited(&self, map: &PartitionMap) -> BTreeSet<NodeId> {
+        let alive = self.alive();
+        let missing = members(map).map(|node| node.id).filter(|node| !alive.contains(node));
+        missing.filter(|node| self.reports.silence_ms(*node, self.now_ms) <= self.alive_within_ms).collect()
     }
 }
 
@@ -332,6 +359,26 @@ mod tests {
         assert!(reports.alive(6_001, 1_000).is_empty());
         assert_eq!(reports.silent_for([node(1), node(2)], 5_500, 4_000), [node(2)].into());
         assert!(reports.silent_for([node(2)], 4_500, 4_000).is_empty());
+    }
+
+    #[test]
+    fn a_node_is_silent_only_while_it_could_report() {
+        let mut reports = Reports::starting_at(0);
+        reports.expect_report(node(2), 0, 49_000);
+        reports.expect_report(node(2), 0, 49_500);
+        assert_eq!(reports.silence_ms(node(2), 50_000), 1_000, "it has just joined");
+        reports.record(node(1), report(0, Vec::new()), 50_000);
+        reports.resume(90_000);
+        assert_eq!(reports.silence_ms(node(1), 91_000), 1_000, "the leader was paused");
+        assert_eq!(reports.outage_ms(node(1), 95_000), 45_000, "the node has not returned");
+    }
+
+    #[test]
+    fn pings_tell_a_new_leader_when_an_outage_began_but_do_not_hasten_a_repair() {
+        let mut reports = Reports::starting_at(10_000);
+        reports.expect_report(node(1), 1_000, 10_000);
+        reports.expect_report(node(1), 5_000, 14_000);
+        assert_eq!((reports.outage_ms(node(1), 14_000), reports.silence_ms(node(1), 14_000)), (5_000, 4_000));
     }
 
     #[test]

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use placement::{NodeId, NodeState, Partition, PartitionId, Plan, TableName, describe};
+use placement::{NodeId, NodeState, Partition, PartitionId, PartitionMap, Plan, TableName, describe};
 use proto::convert;
 use proto::v1::{
     IndexReport, IndexSettings, IndexStatus, MoveStatus, NodeStatus, PartitionStatus, Problem,
-    SettingsReport, StatusResponse, index_status::State, problem::Severity,
+    SettingsReport, StatusResponse, index_status::State, problem::Kind,
 };
 
-use super::drain;
 use super::problems::PartitionHealth;
 use super::reports::{Groups, ObservedReports};
 use super::state::{MetaState, MoveRecord};
 use super::voter_change::GroupView;
+use super::{drain, health};
 
 /// The maximum number of unhealthy partitions in a status.
 const MAX_LISTED_PARTITIONS: usize = 32;
@@ -80,11 +80,12 @@ pub fn status(
         idle_nodes: balanced.map(|plan| plan.idle_nodes.clone()).unwrap_or_default(),
         summary: String::new(),
         local: false,
+        health: health::according_to_leader(state, observed, &problems).into(),
         problems,
         groups_not_fault_tolerant: drain::count_not_fault_tolerant(state, &groups, &alive, observed.max_lag),
         job: None,
     };
-    response.summary = summary(state, &response);
+    response.summary = summary(state, &response, health::blocked_partitions(state, observed));
     response
 }
 
@@ -95,6 +96,7 @@ pub fn nodes(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<NodeStatu
     let mut nodes: Vec<_> =
         state.map().nodes.values().filter(|node| node.state != NodeState::Removed).collect();
     nodes.sort_by_key(|node| &node.name);
+    let assigned = assigned_replicas(state.map());
     nodes
         .into_iter()
         .map(|node| NodeStatus {
@@ -103,7 +105,8 @@ pub fn nodes(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<NodeStatu
             entry: state.node_entry(node.id),
             load: observed.reports.last_report(node.id).and_then(|heard| heard.report.load),
             alive: alive.contains(&node.id),
-            last_heartbeat_ms_ago: observed.reports.silence_ms(node.id, observed.now_ms),
+            last_heartbeat_ms_ago: observed.reports.outage_ms(node.id, observed.now_ms),
+            silence_ms: observed.reports.silence_ms(node.id, observed.now_ms),
             has_meta_replica: state.meta().replica_on(node.id).is_some(),
             settings_pending_restart: settings_report(observed, node.id).pending_restart,
             version: observed
@@ -112,8 +115,18 @@ pub fn nodes(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<NodeStatu
                 .map(|heard| heard.report.version.clone())
                 .unwrap_or_default(),
             entries_behind: behind.get(&node.id).copied().unwrap_or_default(),
+            assigned_replicas: assigned.get(&node.id).copied().unwrap_or_default(),
         })
         .collect()
+}
+
+/// The number of replicas on each node.
+pub(super) fn assigned_replicas(map: &PartitionMap) -> BTreeMap<NodeId, u64> {
+    let mut counts = BTreeMap::new();
+    for replica in map.partitions.values().flat_map(|partition| &partition.replicas) {
+        *counts.entry(replica.node).or_default() += 1;
+    }
+    counts
 }
 
 /// The number of entries that the replicas of each node still have to receive, as reported by the
@@ -285,14 +298,23 @@ fn describe_problem(
     (!health.is_whole()).then(|| format!("{healthy} of {wanted} replicas are alive and caught up{silent}"))
 }
 
-/// A summary in one sentence. A cluster is healthy if no problem is worse than information.
-fn summary(state: &MetaState, status: &StatusResponse) -> String {
+/// A summary in one sentence. It has the reason for the health, even before that is a problem.
+fn summary(state: &MetaState, status: &StatusResponse, blocked_partitions: u64) -> String {
     if state.cluster().is_none() {
         return "The cluster is not initialised: run `trilith cluster init`.".to_owned();
     }
-    let (notes, severe): (Vec<_>, Vec<_>) =
-        status.problems.iter().partition(|problem| problem.severity() == Severity::Info);
-    let mut parts: Vec<String> = severe.into_iter().map(|problem| problem.message.clone()).collect();
+    let (severe, notes): (Vec<_>, Vec<_>) =
+        status.problems.iter().partition(|problem| health::impairs_health(problem));
+    let is_listed = |kind: Kind| severe.iter().any(|problem| problem.kind() == kind);
+    let mut parts = Vec::new();
+    if blocked_partitions > 0 && !is_listed(Kind::NoLeader) {
+        parts.push(format!("no majority for {}", units::counted(blocked_partitions, "partition")));
+    }
+    parts.extend(severe.iter().map(|problem| problem.message.clone()));
+    let missing = status.nodes.iter().filter(|node| !node.alive).count();
+    if missing > 0 && !is_listed(Kind::NodeUnreachable) {
+        parts.push(format!("no report from {} yet", units::counted(missing, "node")));
+    }
     if status.active_moves > 0 {
         parts.push(units::counted(status.active_moves, "active move"));
     } else if !status.balanced {
@@ -310,6 +332,10 @@ fn summary(state: &MetaState, status: &StatusResponse) -> String {
         format!("Healthy: {}.", all.join("; "))
     } else {
         let text = parts.join("; ");
+        let mut names = status.nodes.iter().filter_map(|node| node.entry.as_ref()).map(|entry| &entry.name);
+        if names.any(|name| text.split(' ').next() == Some(name.as_str())) {
+            return format!("{text}; {holds}.");
+        }
         let mut letters = text.chars();
         let first = letters.next().map(|letter| letter.to_uppercase().to_string()).unwrap_or_default();
         format!("{first}{}; {holds}.", letters.as_str())
@@ -318,6 +344,7 @@ fn summary(state: &MetaState, status: &StatusResponse) -> String {
 
 #[cfg(test)]
 mod tests {
+    use proto::v1::status_response::Health;
     use proto::v1::{GroupReport, ReportRequest};
 
     use super::*;
@@ -371,13 +398,20 @@ mod tests {
         assert_eq!(status.summary, "Healthy: 3 nodes, 1 table, 3 partitions.");
         assert!(status.balanced && status.unhealthy_partitions.is_empty());
         assert_eq!(status.meta_leader, convert::node_bytes(node(1)));
+        assert_eq!(status.health(), Health::Healthy);
+    }
 
-        // For a short time, this is normal.
-        let unreachable = Problem { message: "node-3 is unreachable".to_owned(), ..Problem::default() };
-        let restarting = StatusResponse { problems: vec![unreachable], ..status };
+    #[test]
+    fn a_cluster_with_a_missing_node_is_not_healthy_and_knows_its_replicas() {
+        let state = state();
+        let status = ask(&state, &reports(&state, &[1, 2]), 0);
+        assert_eq!(status.summary, "node-3 is unreachable; 3 nodes, 1 table, 3 partitions.");
+        assert_eq!((status.health(), status.nodes[2].assigned_replicas), (Health::Degraded, 3));
+
+        let unlisted = StatusResponse { problems: Vec::new(), ..status };
         assert_eq!(
-            summary(&state, &restarting),
-            "Healthy: 3 nodes, 1 table, 3 partitions; node-3 is unreachable."
+            summary(&state, &unlisted, 2),
+            "No majority for 2 partitions; no report from 1 node yet; 3 nodes, 1 table, 3 partitions."
         );
     }
 

@@ -55,6 +55,11 @@ fn unreachable(name: &str, age_ms: u64) -> Problem {
     }
 }
 
+/// The subject, start and end of all events, oldest first.
+fn periods(log: &EventLog) -> Vec<(&str, u64, u64)> {
+    log.all().map(|event| (event.subject.as_str(), event.began_ms, event.ended_ms)).collect()
+}
+
 /// Records what an observer sees.
 fn see(log: &mut EventLog, problems: &[Problem], now_ms: u64) {
     for event in log.compare(problems, now_ms) {
@@ -164,28 +169,44 @@ fn a_lost_node_is_one_event_from_its_failure_to_its_return() {
     let ended = log.all().next().unwrap().clone();
     assert_eq!((ended.began_ms, ended.ended_ms, ended.count), (97_000, 125_000, 1));
 
-    // A new metadata leader notices the same failure again.
-    see(&mut log, &[unreachable("node-2", 3_000)], 129_000);
+    // A new metadata leader finds that the same outage continues.
+    see(&mut log, &[unreachable("node-2", 31_000)], 129_000);
     see(&mut log, &[], 130_000);
-    assert_eq!(log.all().map(|event| event.count).collect::<Vec<_>>(), [1]);
-    // This is another failure, soon after the first one.
-    see(&mut log, &[unreachable("node-2", 3_000)], 200_000);
-    assert_eq!(log.all().map(|event| (event.count, event.ended_ms)).collect::<Vec<_>>(), [(2, 0)]);
-    see(&mut log, &[], 201_000);
-    see(&mut log, &[unreachable("node-2", 3_000)], 201_000 + 2 * REPETITION_MS);
-    assert_eq!(log.all().count(), 2);
+    assert_eq!(periods(&log), [("node-2", 97_000, 130_000)]);
 }
 
 #[test]
-fn a_repetition_is_listed_before_the_events_between() {
+fn each_outage_is_an_event_of_its_own() {
     let mut log = EventLog::default();
-    for (node, at_ms) in [("node-2", 100_000), ("node-3", 200_000), ("node-2", 300_000)] {
+    // The last one begins before the end of the previous one was recorded.
+    for (node, at_ms) in [("node-2", 10_000), ("node-3", 20_000), ("node-2", 30_000), ("node-2", 33_500)] {
         see(&mut log, &[unreachable(node, 3_000)], at_ms);
         see(&mut log, &[], at_ms + 1_000);
     }
+    assert_eq!(
+        periods(&log),
+        [
+            ("node-2", 7_000, 11_000),
+            ("node-3", 17_000, 21_000),
+            ("node-2", 27_000, 31_000),
+            ("node-2", 31_000, 34_500),
+        ]
+    );
     let listed = log.list(&ListEventsRequest::default());
-    let subjects: Vec<_> = listed.iter().map(|event| event.subject.as_str()).collect();
-    assert_eq!(subjects, ["node-2", "node-3"]);
+    assert!(listed.iter().eq(log.all().rev()), "the newest is first");
+}
+
+#[test]
+fn a_flapping_node_displaces_only_its_own_events() {
+    let mut log = EventLog::default();
+    log.record(restart("node-3", 1));
+    for number in 1..=2 * MAX_EVENTS_PER_KIND as u64 {
+        see(&mut log, &[unreachable("node-2", 3_000)], number * MINUTE);
+        see(&mut log, &[], number * MINUTE + 1_000);
+    }
+    let kept = periods(&log);
+    assert_eq!((kept.len(), kept[0]), (MAX_EVENTS_PER_KIND, ("node-3", 1, 1)));
+    assert_eq!(kept[1].2, 202 * MINUTE + 1_000, "its newest events are kept");
 }
 
 #[test]
@@ -204,9 +225,7 @@ fn a_node_without_a_leader_adds_what_it_saw_later() {
     see(&mut seen, &[no_leader, unreachable("node-2", 5_000), earlier], 50_000);
     see(&mut seen, &[], 90_000);
     let report = |state: &mut MetaState, observer: &str| {
-        let events =
-            seen.all().map(|event| ClusterEvent { observed_by: observer.to_owned(), ..event.clone() });
-        run(state, 95_000, Command::RecordEvents(RecordEvents { events: events.collect() }));
+        run(state, 95_000, Command::RecordEvents(RecordEvents { events: seen.observed_by(observer) }));
     };
     // Both survivors report the same failure, and one of them repeats it.
     for observer in ["node-1", "node-3", "node-3"] {
@@ -236,19 +255,50 @@ fn a_change_of_a_node_is_not_a_part_of_its_problem() {
 }
 
 #[test]
-fn a_restart_is_recorded_even_if_it_is_short() {
-    let mut state = cluster();
-    let mut reports = Reports::starting_at(0);
-    for (uptime_ms, clock_ms, now_ms) in [(900_000, 1_000_000, 10_000), (1_000, 1_004_000, 14_000)] {
-        let load = Some(NodeLoad { uptime_ms, ..NodeLoad::default() });
-        reports.record(node(2), ReportRequest { load, clock_ms, ..ReportRequest::default() }, now_ms);
+fn each_restart_is_recorded_once_beside_the_outage() {
+    let mut log = EventLog::default();
+    see(&mut log, &[unreachable("node-2", 3_000)], 10_000);
+    for started_ms in [11_000, 11_000, 12_000] {
+        log.record(restart("node-2", started_ms));
     }
-    let observed = ObservedReports { reports: &reports, now_ms: 15_000, alive_within_ms: 3_000, max_lag: 10 };
-    let new = observe(&state, &observed, &[], 1_005_000);
-    run(&mut state, 1_005_000, Command::RecordEvents(RecordEvents { events: new }));
-    let restart = event("node-2 has restarted", 1_003_000, 1_003_000, 1);
-    assert_eq!(events(&state, Kind::Node).first(), Some(&restart));
-    assert!(observe(&state, &observed, &[], 1_006_000).is_empty(), "it is recorded once");
+    see(&mut log, &[], 13_000);
+    assert_eq!(
+        periods(&log),
+        [("node-2", 7_000, 13_000), ("node-2", 11_000, 11_000), ("node-2", 12_000, 12_000)]
+    );
+}
+
+#[test]
+fn a_downtime_that_no_other_node_saw_is_recorded_once() {
+    let mut log = EventLog::default();
+    for _ in 0..2 {
+        log.record(downtime("node-2", 10_000, 30_000).unwrap());
+    }
+    assert_eq!(periods(&log), [("node-2", 10_000, 30_000)]);
+    assert_eq!(log.outage_ms("node-2", 31_000), 0, "it has ended");
+    assert_eq!(downtime("node-2", 10_000, 12_000), None);
+    assert_eq!(downtime("node-2", 30_000, 10_000), None, "the clock was set back");
+}
+
+#[test]
+fn a_downtime_extends_an_outage_whose_start_the_leader_missed() {
+    let mut log = EventLog::default();
+    see(&mut log, &[unreachable("node-2", 3_000)], 28_000);
+    log.record(downtime("node-2", 10_000, 30_000).unwrap());
+    assert_eq!((log.outage_ms("node-2", 30_000), log.outage_ms("node-1", 30_000)), (20_000, 0));
+    see(&mut log, &[], 31_000);
+    assert_eq!(periods(&log), [("node-2", 10_000, 31_000)]);
+}
+
+#[test]
+fn the_early_start_of_a_downtime_does_not_change_known_outages() {
+    let mut log = EventLog::default();
+    for (seen_ms, ended_ms) in [(10_000, 12_000), (16_000, 21_000)] {
+        see(&mut log, &[unreachable("node-2", 3_000)], seen_ms);
+        see(&mut log, &[], ended_ms);
+    }
+    log.record(downtime("node-2", 11_000, 20_000).unwrap());
+    assert_eq!(periods(&log), [("node-2", 7_000, 12_000), ("node-2", 13_000, 21_000)]);
 }
 
 #[test]

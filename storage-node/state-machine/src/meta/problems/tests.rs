@@ -252,7 +252,24 @@ fn a_new_metadata_leader_continues_the_list() {
         since.collect::<Vec<_>>(),
         [("node-3 is unreachable", HOUR + 5_000), ("node-2 is unreachable", 4_000)]
     );
-    list.update_from(Vec::new(), state.map(), 90_000);
-    let problems = list.update_from(vec![silent(3, 4_000)], state.map(), 95_000);
+    list.update_from(Vec::new(), state.map(), 55_000);
+    let problems = list.update_from(vec![silent(3, 4_000)], state.map(), 60_000);
     assert_eq!(problems[0].since_ms_ago, 4_000, "this is another failure");
+}
+
+#[test]
+fn a_metadata_leader_that_was_paused_blames_only_nodes_that_stay_silent() {
+    let state = cluster(3);
+    let mut reports = Reports::starting_at(0);
+    (1..=3).for_each(|number| reports.record(node(number), ReportRequest::default(), 10_000));
+    reports.resume(30_000);
+    let mut list = ProblemList::default();
+    assert!(list.update(&state, &observed(&reports, 30_500)).is_empty());
+    assert!(!list.is_current());
+
+    (1..=2).for_each(|number| reports.record(node(number), ReportRequest::default(), 33_000));
+    let problems = list.update(&state, &observed(&reports, 33_500)).iter();
+    let problems = problems.map(|problem| (problem.message.as_str(), problem.since_ms_ago));
+    assert_eq!(problems.collect::<Vec<_>>(), [("node-3 is unreachable", 23_500)]);
+    assert!(list.is_current());
 }

@@ -152,6 +152,8 @@ fn source_in(path: &str) -> Result<BackupSource, Problem> {
 
 #[cfg(test)]
 mod tests {
+    use proto::v1::{BackupSummary, ListBackupsResponse};
+
     use super::*;
 
     #[test]
@@ -162,5 +164,22 @@ mod tests {
         }
         // Without an ID, the newest backup would be used.
         assert!(id("/api/v1/cluster/backups/").is_err());
+    }
+
+    #[test]
+    fn the_newest_restorable_time_ignores_damaged_backups() {
+        let backup = |moment_ms, restorable_until_ms, damage: &str| BackupSummary {
+            moment_ms,
+            restorable_until_ms,
+            damage: damage.to_owned(),
+            ..BackupSummary::default()
+        };
+        let newest = |backups| {
+            Backups::from(ListBackupsResponse { backups, ..ListBackupsResponse::default() }).restorable_until
+        };
+        assert_eq!(newest(Vec::new()), None);
+        assert_eq!(newest(vec![backup(20, 0, "a file is missing")]), None);
+        assert_eq!(newest(vec![backup(20, 0, "a file is missing"), backup(10, 0, "")]), Some(10));
+        assert_eq!(newest(vec![backup(20, 25, ""), backup(10, 20, "")]), Some(25));
     }
 }

@@ -2,8 +2,8 @@
 
 use axum::extract::Request;
 use axum::http::StatusCode;
-use proto::v1::ListEventsRequest;
 use proto::v1::cluster_event::Kind;
+use proto::v1::{ListEventsRequest, StatusSource};
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -37,7 +37,8 @@ pub fn routes() -> OpenApiRouter<Api> {
 
 /// List what happened to the cluster
 ///
-/// The cluster keeps the last 200 events of each kind.
+/// The cluster keeps the last 200 events of each kind. Without a metadata leader, the node responds with
+/// those that it knows.
 #[utoipa::path(
     get, path = "/cluster/events", tag = "cluster", operation_id = "clusterEvents",
     params(EventsParams),
@@ -50,6 +51,7 @@ async fn events(api: Api, request: Request) -> ApiResult {
         kinds: query.text("kind")?.map(|kind| parse_kind(&kind)).transpose()?.into_iter().collect(),
         after_ms: query.parsed::<u64>("after", "a time in milliseconds since 1970")?.unwrap_or(0),
         limit: limit.unwrap_or(0),
+        source: StatusSource::AnyNode.into(),
     };
     let listed = api.admin(request).await?;
     json(StatusCode::OK, &EventsView::from(listed))

@@ -42,14 +42,16 @@ pub struct TimeAxis {
     pub step_seconds: u64,
     /// The end of each step, in milliseconds since 1970. Each column of the metrics has a value for it.
     pub times: Vec<u64>,
+    /// For each step, whether the part of a node is not known. The rates are then a lower bound.
+    pub incomplete: Vec<bool>,
     /// The names of the nodes that did not respond.
     pub missing_nodes: Vec<String>,
 }
 
 /// The operations of clients, in columns with a value for each step.
 ///
-/// A rate is null if no node was running, or if the part of a node is not known. Latencies are those of the
-/// nodes that responded, and null if there were no operations.
+/// The values are those of the nodes that responded. A rate is null if none of them was running, and a latency
+/// if there were no operations.
 #[derive(Debug, Default, PartialEq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationSeries {
@@ -134,8 +136,8 @@ pub struct HotPartitions {
     pub partitions: Vec<PartitionSeries>,
 }
 
-/// The operations on a partition, in columns with a value for each step. A value is null if the part of a
-/// node is not known.
+/// The operations on a partition, in columns with a value for each step. A value is null if none of the
+/// nodes that responded was running.
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PartitionSeries {
@@ -235,18 +237,17 @@ async fn by_node(member: &Member, period: Period, limit: usize) -> ClusterMetric
         let sums = Sums::of(member, period, vec![node], period.request(Detail::Node)).await;
         let series =
             NamedSeries { name: Some(member.router.map().name_of(node)), operations: sums.operations("") };
-        (sums.count(), series, sums.missing_nodes)
+        (sums.count(), series, sums.axis())
     };
     let nodes = stream::iter(member.node_ids()).map(of_node).buffer_unordered(MAX_PARALLEL_NODES);
     let mut nodes: Vec<_> = nodes.collect().await;
     nodes.sort_by_key(|(count, ..)| Reverse(*count));
     let mut axis = Sums::new(period).axis();
     let mut series = Vec::new();
-    for (_, of_node, missing) in nodes {
-        if missing.is_empty() {
-            series.push(of_node);
-        }
-        axis.missing_nodes.extend(missing);
+    for (_, of_node, steps) in nodes {
+        series.push(of_node);
+        axis.incomplete.iter_mut().zip(steps.incomplete).for_each(|(any, this)| *any |= this);
+        axis.missing_nodes.extend(steps.missing_nodes);
     }
     axis.missing_nodes.sort_unstable();
     series.truncate(limit);

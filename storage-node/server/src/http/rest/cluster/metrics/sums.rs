@@ -38,7 +38,7 @@ pub struct Sums {
     period: Period,
     pub steps: Vec<StepSum>,
     /// The names of the nodes that did not respond.
-    pub missing_nodes: Vec<String>,
+    missing_nodes: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -158,15 +158,14 @@ impl Sums {
         TimeAxis {
             step_seconds: self.period.step_ms / 1_000,
             times: self.period.ends().collect(),
+            incomplete: self.steps.iter().map(|step| step.is_incomplete).collect(),
             missing_nodes: self.missing_nodes.clone(),
         }
     }
 
     /// A column of rates.
     pub fn rates(&self, count: impl Fn(&MetricsStep) -> u64) -> Vec<Option<f64>> {
-        let rate = |step: &StepSum| {
-            (step.has_data && !step.is_incomplete).then(|| self.period.rate(count(&step.sum)))
-        };
+        let rate = |step: &StepSum| step.has_data.then(|| self.period.rate(count(&step.sum)));
         self.steps.iter().map(rate).collect()
     }
 

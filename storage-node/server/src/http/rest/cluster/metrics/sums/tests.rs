@@ -1,4 +1,4 @@
-//! A node that does not respond is a gap, never less traffic.
+//! Steps without the part of a node are marked as incomplete.
 
 use super::*;
 
@@ -15,10 +15,14 @@ fn response(steps: &[u64]) -> MetricsResponse {
     MetricsResponse { steps: steps.iter().map(step).collect(), recorded_until_ms: 30_000 }
 }
 
-fn reads(responses: Vec<Result<MetricsResponse, Duration>>) -> OperationSeries {
+fn sums(responses: Vec<Result<MetricsResponse, Duration>>) -> Sums {
     let mut sums = Sums::new(PERIOD);
     responses.into_iter().for_each(|response| sums.add(response, 40_000));
-    sums.operations("")
+    sums
+}
+
+fn reads(responses: Vec<Result<MetricsResponse, Duration>>) -> OperationSeries {
+    sums(responses).operations("")
 }
 
 #[test]
@@ -36,18 +40,16 @@ fn a_step_without_any_node_is_a_gap() {
 }
 
 #[test]
-fn what_a_silent_node_did_before_is_not_known() {
+fn the_history_of_the_other_nodes_stays_while_one_is_silent() {
     // It has responded until 15 s.
-    let series = reads(vec![Ok(response(&[1, 2, 3])), Err(Duration::from_secs(25))]);
-    assert_eq!(series.reads_per_second, [None, None, Some(1.0)]);
-    assert!(series.read_p50_seconds.iter().all(Option::is_some), "the latencies are those of the other node");
+    let silent = sums(vec![Ok(response(&[1, 2, 3])), Err(Duration::from_secs(25))]);
+    assert_eq!(silent.operations("").reads_per_second, [Some(1.0); 3]);
+    assert_eq!(silent.axis().incomplete, [true, true, false]);
+
     let late = Ok(MetricsResponse { recorded_until_ms: 20_000, ..response(&[1, 2]) });
-    let series = reads(vec![Ok(response(&[1, 2, 3])), late]);
-    assert_eq!(
-        series.reads_per_second,
-        [Some(2.0), Some(2.0), None],
-        "it has not recorded the last step yet"
-    );
+    let late = sums(vec![Ok(response(&[1, 2, 3])), late]);
+    assert_eq!(late.operations("").reads_per_second, [Some(2.0), Some(2.0), Some(1.0)]);
+    assert_eq!(late.axis().incomplete, [false, false, true], "it has not recorded the last step yet");
 }
 
 #[test]
