@@ -4,9 +4,9 @@ import { render } from 'preact';
 import { useState } from 'preact/hooks';
 import { Link, Route, Router, Switch, useLocation } from 'wouter-preact';
 
-import { ClusterProvider, Connection, useMay, useStatus } from './parts/cluster';
+import { ClusterProvider, Connection, useHealth, useMay, useStatus } from './parts/cluster';
 import { Palette, useShortcuts } from './parts/palette';
-import { healthOf, SeverityLabel } from './parts/problems';
+import { SeverityLabel } from './parts/problems';
 import { Login, User, useSession } from './parts/session';
 import { Backups } from './views/backups';
 import { Events } from './views/events';
@@ -110,11 +110,11 @@ function Shell({ user }: { user: preact.ComponentChildren }) {
 
 /** The state of the cluster, on every view. */
 function Health() {
-  const { value } = useStatus();
-  if (!value) return null;
+  const health = useHealth();
+  if (!useStatus().value) return null;
   return (
-    <Link href="/" class="pill">
-      <SeverityLabel severity={healthOf(value.problems)} />
+    <Link href="/" class={`pill ${health}`}>
+      <SeverityLabel severity={health} />
     </Link>
   );
 }

@@ -1,12 +1,15 @@
 // Tests of the views that change the cluster, and of what all views have in common.
 
+import { randomBytes } from 'node:crypto';
 import { mkdirSync } from 'node:fs';
 
 import AxeBuilder from '@axe-core/playwright';
 import { expect, test } from '@playwright/test';
 
-import { pidOf, urlOf } from './cluster';
+import { flushTable, pidOf, repairNodes, urlOf } from './cluster';
 import { awaitHealthy, createTable, open, put, takePicture, uniqueName } from './page';
+
+test.afterEach(repairNodes);
 
 test('create, fill, search and drop a table', async ({ page }) => {
   const name = uniqueName('people');
@@ -52,6 +55,17 @@ test('create, fill, search and drop a table', async ({ page }) => {
   await expect(page.getByRole('link', { name, exact: true })).toHaveCount(0);
 });
 
+test('the list of tables shows their sizes and keys', async ({ page }) => {
+  const table = await createTable(page, 1);
+  for (let key = 0; key < 12; key++) await put(page, table, `${key}`, randomBytes(20_000).toString('hex'));
+  flushTable(table);
+  await expect.poll(async () => (await (await page.request.get(`${urlOf(1)}/api/v1/tables/${table}`)).json()).approximateBytes).toBeGreaterThan(100 << 10);
+  await open(page, `/tables?filter=${table}`);
+  const cells = page.getByRole('row', { name: table }).getByRole('cell');
+  await expect(cells.nth(0)).toHaveText(/^(\d{3} KiB|[\d.]+ MiB)$/);
+  await expect(cells.nth(1)).toHaveText('12');
+});
+
 test('drain and undrain a node', async ({ page }) => {
   await awaitHealthy(page);
   await open(page, '/nodes');
@@ -72,7 +86,7 @@ test('rebalancing returns the leaders of a restarted node', async ({ page }) => 
   await open(page, '/');
   // Stop the node before it is killed. Otherwise it may restart before others lead its partitions.
   process.kill(pidOf(2), 'SIGSTOP');
-  await expect(page.getByText('node-2 is unreachable', { exact: true })).toBeVisible();
+  await expect(page.getByRole('list', { name: 'Active problems' }).getByText('node-2 is unreachable', { exact: true })).toBeVisible();
   process.kill(pidOf(2), 'SIGKILL');
   await expect(page.getByRole('status')).toContainText('Not balanced; 3 nodes');
   await open(page, '/rebalancing');
@@ -120,11 +134,14 @@ test('change a setting, which the history records', async ({ page }) => {
   await expect(changes.getByRole('row').nth(1)).toContainText('the console');
 });
 
-test('set a store, back up, and restore a table under another name', async ({ page }) => {
+test('backups are green only with a backup, a schedule and a test, and restore a table under another name', async ({ page }) => {
   const table = await createTable(page);
   await put(page, table, 'ann', { city: 'Graz' });
-  const reset = { data: { settings: { backup_store: null } } };
-  expect((await page.request.patch(`${urlOf(1)}/api/v1/cluster/settings`, reset)).ok()).toBe(true);
+  const reset = async (setting: string) => {
+    const response = await page.request.patch(`${urlOf(1)}/api/v1/cluster/settings`, { data: { settings: { [setting]: null } } });
+    expect(response.ok()).toBe(true);
+  };
+  await reset('backup_store');
   const folder = `${process.env.CONSOLE_TEST_DATA}/${uniqueName('backups')}`;
   mkdirSync(folder);
 
@@ -133,9 +150,27 @@ test('set a store, back up, and restore a table under another name', async ({ pa
   const dialog = page.getByRole('dialog');
   await dialog.getByRole('textbox').fill(`file://${folder}`);
   await dialog.getByRole('button', { name: 'Save' }).click();
-  await expect(page.getByText('No backups yet')).toBeVisible();
+  const verdict = page.getByRole('status');
+  const card = (name: string) => page.getByRole('region', { name, exact: true }).locator('strong');
+  await expect(verdict).toContainText('There is no backup');
+  await expect(verdict).toHaveClass(/critical/);
+  await expect(page.getByText(`Store: file://${folder}`)).toBeVisible();
+  for (const name of ['Newest restorable time', 'Schedule', 'Last restore test']) await expect(card(name)).toHaveText('None');
+
   await page.getByRole('button', { name: 'Back up now' }).click();
-  await expect(page.getByRole('status')).toContainText('Newest backup');
+  await expect(card('Newest restorable time')).toHaveText(/\d\d:\d\d:\d\d/);
+  await expect(verdict.getByRole('listitem')).toHaveText(['No backups are scheduled.', 'No restore test has passed yet.']);
+  await expect(verdict).toHaveClass(/warning/);
+  await page.getByRole('button', { name: 'Test', exact: true }).click();
+  await dialog.getByRole('button', { name: 'Test' }).click();
+  await expect(card('Last restore test')).toContainText('Passed');
+  await expect(verdict).toHaveClass(/warning/);
+  await page.getByRole('button', { name: 'Change backup_schedule' }).click();
+  await dialog.getByRole('textbox').fill('0 3 1 1 *');
+  await dialog.getByRole('button', { name: 'Save' }).click();
+  await expect(card('Schedule')).toContainText('0 3 1 1 *');
+  await expect(verdict).toHaveClass(/healthy/);
+  await reset('backup_schedule');
 
   await page.getByRole('region', { name: 'Backups' }).getByRole('button', { name: 'Restore table as…' }).click();
   await dialog.getByRole('combobox', { name: 'Table' }).selectOption(table);
@@ -175,7 +210,7 @@ test('all views are accessible and fit the screen', async ({ page }) => {
     await open(page, view);
     await expect(page.getByRole('heading', { level: 1 })).toBeVisible();
     await expect(page.getByText('Loading…')).toHaveCount(0);
-    await takePicture(page, view.replace(`/tables/${table}`, '/table').slice(1).replaceAll(/\W+/g, '-') || 'healthy');
+    await takePicture(page, view.replace(`/tables/${table}`, '/table').slice(1).replaceAll(/\W+/g, '-') || 'start');
     const { violations } = await new AxeBuilder({ page }).analyze();
     expect(violations.map(({ id, nodes }) => `${view}: ${id} ${nodes.map((node) => node.html).join(' ')}`)).toEqual([]);
     // A phone's window grows with its page, so compare with the configured size instead.

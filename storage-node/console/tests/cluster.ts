@@ -27,7 +27,7 @@ const DISK_FAULT_OFFSET = 8;
 
 /**
  * Creates a folder with a `trilith` whose nodes can have disk faults: beside it is a `trilith-node` that loads the
- * library for them.
+ * library for them. It also delays the restart of a killed node.
  */
 function programsWithFaults(): string {
   const folder = mkdtempSync(join(programs(), 'console-tests-'));
@@ -39,6 +39,7 @@ function programsWithFaults(): string {
   const script = `#!/bin/sh
 faults="${folder}/$(basename "$2")"
 [ -e "$faults" ] || head -c 16 /dev/zero >"$faults"
+while [ -e "$faults.down" ]; do sleep 0.1; done
 exec env LD_PRELOAD="${library}" TAMPERING_FILE="$faults" "${programs()}/trilith-node" "$@"
 `;
   writeFileSync(join(folder, 'trilith-node'), script);
@@ -53,9 +54,38 @@ export function setDiskHangs(node: string, hangs: boolean) {
   closeSync(file);
 }
 
+const downFile = (node: number) => join(process.env.CONSOLE_TEST_PROGRAMS ?? '', `node-${node}.down`);
+
+/** Kills a node, which stays down until `repairNodes`. */
+export function killNode(node: number) {
+  writeFileSync(downFile(node), '');
+  process.kill(pidOf(node), 'SIGKILL');
+}
+
+const restartNode = (node: number) => rmSync(downFile(node), { force: true });
+
+/** Ends all faults. Files whose tests cause faults call it in `afterEach`, which also runs after a failure or a timeout. */
+export function repairNodes() {
+  for (const node of [1, 2, 3]) {
+    setDiskHangs(`node-${node}`, false);
+    restartNode(node);
+    try {
+      process.kill(pidOf(node), 'SIGCONT');
+    } catch (error) {
+      // A killed node has no process until it has restarted.
+      if (!['ESRCH', 'ENOENT'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error;
+    }
+  }
+}
+
 /** Runs `trilith` as the owner of a cluster. Returns what it prints. */
 export function trilith(data: string, ...args: string[]): string {
   return execFileSync(join(programs(), 'trilith'), ['--endpoint', `unix:${join(data, 'node-1/admin.sock')}`, ...args], { encoding: 'utf8' });
+}
+
+/** Writes the items of a table to its files, which make up its size. */
+export function flushTable(table: string) {
+  for (const node of ['node-1', 'node-2', 'node-3']) trilith(process.env.CONSOLE_TEST_DATA ?? '', 'node', 'compact', node, '--table', table);
 }
 
 /** Starts a cluster with these options of `trilith dev`. */
@@ -92,6 +122,7 @@ export default async function start() {
   process.env.CONSOLE_TEST_DATA = data;
   process.env.CONSOLE_TEST_PROGRAMS = folder;
   return async () => {
+    repairNodes();
     await stop();
     rmSync(folder, { recursive: true });
   };

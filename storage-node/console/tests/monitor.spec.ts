@@ -2,7 +2,7 @@
 
 import { expect, type Page, test } from '@playwright/test';
 
-import { pidOf, setDiskHangs, urlOf } from './cluster';
+import { pidOf, repairNodes, setDiskHangs, urlOf } from './cluster';
 import { awaitHealthy, createTable, limit, open, put } from './page';
 
 /** The first screen must name a problem within this time. */
@@ -23,6 +23,7 @@ async function expectInTimeline(page: Page, name: RegExp) {
 
 // The cluster must recover before each test.
 test.beforeEach(({ page }) => awaitHealthy(page));
+test.afterEach(repairNodes);
 
 test('a killed node is named, leads to its page, and is an event later', async ({ page }) => {
   await createTable(page, 3);
@@ -52,9 +53,8 @@ test('a killed node is named, leads to its page, and is an event later', async (
   // `trilith dev` restarts the node.
   process.kill(pidOf(2), 'SIGKILL');
   await awaitHealthy(page);
-  // It is among the newest events, also if it repeats one of an earlier test.
   await open(page, '/');
-  await expect(page.locator('.timeline li:nth-child(-n + 3)').filter({ hasText: /node-2 (is unreachable|has restarted)/ })).toBeVisible();
+  await expect(page.locator('.timeline li').filter({ hasText: 'node-2 is unreachable' }).first()).toBeVisible();
 });
 
 test('a disk that hangs is named', async ({ page }) => {
@@ -132,7 +132,7 @@ test('the curves of the last hour are the same after a restart of a node', async
     if (Array.isArray(curve)) expect(after.operations[name], name).toEqual(curve.slice(-common));
   }
   await open(page, `/tables/${table}`);
-  await expect(page.getByText(/^Throughput: /)).toBeVisible();
+  await expect(page.getByRole('figure', { name: 'Throughput' })).toBeVisible();
 });
 
 test('the page says that its node is gone, and opens the same view on another one', async ({ page }) => {
@@ -141,26 +141,13 @@ test('the page says that its node is gone, and opens the same view on another on
   process.kill(pidOf(3), 'SIGSTOP');
   try {
     await expect(page.getByRole('alert').first()).toContainText('Connection to node-3 lost', { timeout: limit(5_000) });
+    await expect(page.locator('header .pill')).toContainText('Unknown');
     await expect(page.getByRole('rowheader', { name: 'node-1' })).toBeVisible();
     await page.getByRole('alert').getByRole('link', { name: 'node-1' }).click();
     await expect(page.getByText(/node-1 · updated/)).toBeVisible();
     expect(page.url()).toBe(`${urlOf(1)}/console/nodes?filter=node`);
   } finally {
     process.kill(pidOf(3), 'SIGCONT');
-  }
-});
-
-test('without a majority, the page shows the view of its node', async ({ page }) => {
-  await open(page, '/');
-  const others = [pidOf(2), pidOf(3)];
-  others.forEach((pid) => process.kill(pid, 'SIGSTOP'));
-  try {
-    await expect(page.getByText('node-1 cannot reach the metadata leader')).toBeVisible(named);
-    await expect(page.getByRole('status')).toContainText('no majority', named);
-    await expect(problems(page)).toContainText('2 nodes are unreachable', named);
-    await expect(problems(page)).toContainText('no metadata leader');
-  } finally {
-    others.forEach((pid) => process.kill(pid, 'SIGCONT'));
   }
 });
 

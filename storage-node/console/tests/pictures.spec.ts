@@ -1,63 +1,98 @@
-// Takes the screenshots of an incident for `docs/operating/console.md`: a node is lost under load, and then the disk of another one
-// is slow. It takes four minutes: `CONSOLE_PICTURES=FOLDER make test-console WIDTHS=wide ARGS=pictures`.
+// Takes the screenshots for the README and `docs/operating/console.md`: a healthy cluster under load, an incident, and the loss of the
+// majority. It takes four minutes: `CONSOLE_PICTURES=FOLDER make test-console WIDTHS=wide ARGS=pictures`.
+// `ARGS='pictures --grep README'` takes only the picture of the healthy cluster. It needs an idle machine.
 
+import { mkdirSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
 
-import { expect, test } from '@playwright/test';
+import { expect, type Page, test } from '@playwright/test';
 
-import { pidOf, setDiskHangs, urlOf } from './cluster';
-import { awaitHealthy, open, takePicture } from './page';
+import { flushTable, killNode, pidOf, repairNodes, setDiskHangs, urlOf } from './cluster';
+import { awaitHealthy, open, startLoad, takePicture } from './page';
 
-const TABLES = { orders: 4, products: 2, sessions: 2 };
-const VIEWS = {
+const TABLES = { orders: 3, products: 1, sessions: 1 };
+const REQUESTS_PER_SECOND = 120;
+/** The length of the curves in the picture of the healthy cluster. */
+const HISTORY_MS = 120_000;
+const INCIDENT_VIEWS = {
   overview: '/',
   events: '/events',
   slow: '/slow',
   partitions: '/partitions',
   nodes: '/nodes',
+  'nodes-node-2': '/nodes/node-2',
   'nodes-node-3': '/nodes/node-3',
-  tables: '/tables',
   'slow-table': '/tables/orders',
 };
+const WIDE = { width: 1280, height: 860 };
 
 test.skip(!process.env.CONSOLE_PICTURES, 'it runs only with CONSOLE_PICTURES=FOLDER');
+// A trace would take processor time from the nodes.
+test.use({ trace: 'off' });
 
-const send = (table: string, method: 'GET' | 'PUT') => {
-  const key = Math.floor(Math.random() ** 3 * 500);
-  const body = method === 'PUT' ? JSON.stringify({ value: { id: key, status: 'paid' } }) : null;
-  const request = { method, body, headers: { 'content-type': 'application/json' } };
-  fetch(`${urlOf(1)}/api/v1/tables/${table}/kv/item-${key}`, request).then((response) => response.text(), () => {});
-};
+async function take(page: Page, name: string, view: string, size = WIDE, awaited?: string) {
+  await page.setViewportSize(size);
+  await open(page, view);
+  await expect(page.getByText(/· updated/)).toBeVisible();
+  if (awaited) await expect(page.getByText(awaited).first()).toBeVisible();
+  await expect(page.getByText('Loading…')).toHaveCount(0);
+  // The list of tables fetches its sizes one by one.
+  await expect(page.getByRole('region', { name: 'Tables', exact: true }).locator('td.number', { hasText: '–' })).toHaveCount(0);
+  await takePicture(page, name);
+}
 
-test('an incident', async ({ page }) => {
+async function takeBackups(page: Page) {
+  const cluster = `${urlOf(1)}/api/v1/cluster`;
+  const folder = `${process.env.CONSOLE_TEST_DATA}/backups`;
+  const size = { ...WIDE, height: 480 };
+  mkdirSync(folder);
+  await page.request.patch(`${cluster}/settings`, { data: { settings: { backup_store: `file://${folder}` } } });
+  await take(page, 'backups-none', '/backups', size, 'There is no backup');
+  await page.getByRole('button', { name: 'Back up now' }).click();
+  await page.getByRole('button', { name: 'Test', exact: true }).click();
+  await page.getByRole('dialog').getByRole('button', { name: 'Test' }).click();
+  await expect(page.getByRole('region', { name: 'Last restore test' })).toContainText('Passed');
+  await page.request.patch(`${cluster}/settings`, { data: { settings: { backup_schedule: '0 3 * * *', backup_test_schedule: '0 5 * * 0' } } });
+  await take(page, 'backups', '/backups', size, 'Backups are scheduled');
+}
+
+let stopLoad = () => {};
+
+// The load continues between the tests, so that the curves have no gap.
+test.beforeAll(async ({ browser }) => {
+  const page = await browser.newPage();
   for (const [name, partitions] of Object.entries(TABLES)) await page.request.post(`${urlOf(1)}/api/v1/tables`, { data: { name, partitions } });
   await awaitHealthy(page);
-  const load = setInterval(() => {
-    send('orders', 'PUT');
-    for (const table of Object.keys(TABLES)) if (Math.random() < 0.7) send(table, 'GET');
-  }, 50);
-  try {
-    await setTimeout(90_000);
-    process.kill(pidOf(2), 'SIGSTOP');
-    for (let round = 0; round < 10; round++) {
-      await setTimeout(6_000);
-      setDiskHangs('node-3', true);
-      await setTimeout(2_000);
-      setDiskHangs('node-3', false);
-    }
-    const take = async (name: string, view: string) => {
-      await open(page, view);
-      await expect(page.getByRole('heading', { level: 1 })).toBeVisible();
-      await expect(page.getByText('Loading…')).toHaveCount(0);
-      await takePicture(page, name);
-    };
-    const size = page.viewportSize();
-    await page.setViewportSize({ width: 412, height: 840 });
-    await take('overview-phone', '/');
-    if (size) await page.setViewportSize(size);
-    for (const [name, view] of Object.entries(VIEWS)) await take(name, view);
-  } finally {
-    clearInterval(load);
-    process.kill(pidOf(2), 'SIGCONT');
+  await page.close();
+  stopLoad = startLoad(Object.keys(TABLES), REQUESTS_PER_SECOND);
+});
+test.afterAll(() => stopLoad());
+test.afterEach(repairNodes);
+
+test('a healthy cluster, for the README', async ({ page }) => {
+  await setTimeout(HISTORY_MS);
+  await awaitHealthy(page);
+  await take(page, 'healthy', '/', { ...WIDE, height: 728 }, 'Throughput by node');
+});
+
+test('backups and tables', async ({ page }) => {
+  Object.keys(TABLES).forEach(flushTable);
+  await takeBackups(page);
+  await take(page, 'tables', '/tables', { ...WIDE, height: 380 });
+});
+
+test('node-2 is lost, the disk of node-3 is slow, and then node-3 is lost too', async ({ page }) => {
+  killNode(2);
+  for (let round = 0; round < 5; round++) {
+    await setTimeout(6_000);
+    setDiskHangs('node-3', true);
+    await setTimeout(2_000);
+    setDiskHangs('node-3', false);
   }
+  await take(page, 'overview-phone', '/', { width: 412, height: 840 });
+  for (const [name, view] of Object.entries(INCIDENT_VIEWS)) await take(page, name, view, view === '/' ? { ...WIDE, height: 1_100 } : WIDE);
+
+  process.kill(pidOf(3), 'SIGSTOP');
+  await take(page, 'no-majority', '/', WIDE, 'no metadata leader');
+  await take(page, 'events-no-majority', '/events', { ...WIDE, height: 480 }, 'node-3 is unreachable');
 });

@@ -1,4 +1,4 @@
-// A chart of values over time, with marks for events. All charts of a page share their cursor.
+// A chart of values over time, with outages, other events and incomplete steps. All charts of a page share their cursor.
 
 import { useEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
@@ -6,91 +6,62 @@ import 'uplot/dist/uPlot.min.css';
 
 import { bytes, clock } from '../format';
 
-const HEIGHT = 170;
-const DAY_MS = 86_400_000;
-/** The distance in pixels at which the cursor selects a mark. */
-const MARK_DISTANCE = 6;
+const HEIGHT = 150;
+/** The space around the curves in pixels. The labels of the axes are on the left and at the bottom. */
+const MARGIN = { top: 8, right: 20, bottom: 24, left: 58 };
+const AXIS_FONT = '11px system-ui, sans-serif';
+const DAY_SECONDS = 86_400;
+/** A new cluster has too few steps for an axis. */
+const MIN_PERIOD_MS = 60_000;
 
-const POWERS_OF_TWO = Array.from({ length: 50 }, (_, power) => 2 ** power);
+/** The possible distances between ticks. */
+const TIME_TICKS = [10, 30, 60, 120, 300, 600, 900, 1_800, 3_600, 7_200, 10_800, 21_600, 43_200];
+const DAY_TICKS = [1, 2, 3, 4, 7].map((days) => days * DAY_SECONDS);
+const BINARY_TICKS = Array.from({ length: 50 }, (_, power) => 2 ** power);
+const DECIMAL_TICKS = Array.from({ length: 16 }, (_, power) => [1, 2, 5].map((digit) => Number(`${digit}e${power - 4}`))).flat();
 
-/** Values over time; null is a gap. */
+/** A value for each step; null is a gap. */
+export type Values = (number | null)[];
+
 export interface Curve {
   name: string;
-  values: (number | null)[];
+  values: Values;
   /** A colour of the style sheet, such as `reads`. */
   colour: string;
 }
 
-/** Something that happened at this time, in milliseconds since 1970. */
+/** Something that is marked behind the curves. Times are in milliseconds since 1970. */
 export interface Mark {
-  at: number;
+  kind: 'event' | 'outage' | 'incomplete';
+  from: number;
+  /** Infinity if it continues. */
+  to: number;
   text: string;
 }
 
-interface ChartProps {
-  title: string;
-  /** In milliseconds since 1970. */
+/** What the charts of the same metrics have in common. */
+export interface Period {
+  /** The end of each step, in milliseconds since 1970. */
   times: number[];
   /** The number of steps at the beginning that are not shown. */
   skipped: number;
-  curves: Curve[];
   marks: Mark[];
-  format: (value: number) => string;
 }
 
-export function Chart({ title, times, skipped, curves, marks, format }: ChartProps) {
+type Format = (value: number) => string;
+
+export function Chart({ title, period, curves, format }: { title: string; period: Period; curves: Curve[]; format: Format }) {
+  const { times, skipped } = period;
   const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);
-  const latestMarks = useRef(marks);
-  latestMarks.current = marks;
-  const [selected, setSelected] = useState('');
+  const [cursor, setCursor] = useState<number | null>(null);
   const steps = [times.map((ms) => ms / 1_000), ...curves.map(({ values }) => values)];
   const data = steps.map((values) => values.slice(skipped)) as uPlot.AlignedData;
-  const names = curves.map(({ name }) => name).join();
 
   useEffect(() => {
     const element = container.current;
     if (!element) return;
-    const colour = (name: string) => getComputedStyle(element).getPropertyValue(`--chart-${name}`);
-    const axis = { stroke: colour('text'), grid: { stroke: colour('grid') }, ticks: { show: false } };
-    const label = (format: (value: number) => string) => (_: uPlot, value: number | null) => (value === null ? '–' : format(value));
-    const drawMarks = ({ ctx, bbox, valToPos }: uPlot) => {
-      ctx.save();
-      ctx.strokeStyle = colour('mark');
-      ctx.setLineDash([4, 4]);
-      for (const { at } of latestMarks.current) {
-        const x = valToPos(at / 1_000, 'x', true);
-        if (x < bbox.left || x > bbox.left + bbox.width) continue;
-        ctx.beginPath();
-        ctx.moveTo(x, bbox.top);
-        ctx.lineTo(x, bbox.top + bbox.height);
-        ctx.stroke();
-      }
-      ctx.restore();
-    };
-    const selectMarks = ({ cursor, valToPos }: uPlot) => {
-      const near = latestMarks.current.filter(({ at }) => Math.abs(valToPos(at / 1_000, 'x') - (cursor.left ?? -99)) < MARK_DISTANCE);
-      setSelected(near.map(({ at, text }) => `${clock(at)} ${text}`).join(' · '));
-    };
-    const chart = new uPlot(
-      {
-        width: element.clientWidth,
-        height: HEIGHT,
-        cursor: { sync: { key: 'time' }, drag: { x: false, y: false } },
-        axes: [
-          { ...axis, space: 70, size: 30, values: (_, ticks) => ticks.map((tick) => tickLabel(tick * 1_000, ticks)) },
-          { ...axis, size: 64, values: (_, ticks) => ticks.map(format), ...(format === bytes && { incrs: POWERS_OF_TWO }) },
-        ],
-        scales: { y: { range: (_, _min, max) => [0, max > 0 ? max * 1.1 : 1] } },
-        series: [
-          { label: 'Time', value: label((seconds) => clock(seconds * 1_000)) },
-          ...curves.map((curve) => ({ label: curve.name, stroke: colour(curve.colour), width: 1.5, value: label(format) })),
-        ],
-        hooks: { draw: [drawMarks], setCursor: [selectMarks] },
-      },
-      data,
-      element,
-    );
+    const chart = new uPlot({ ...optionsOf(element, curves, format), hooks: { setCursor: [({ cursor }) => setCursor(cursor.idx ?? null)] } }, data, element);
     plot.current = chart;
     const observer = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height: HEIGHT }));
     observer.observe(element);
@@ -99,21 +70,104 @@ export function Chart({ title, times, skipped, curves, marks, format }: ChartPro
       chart.destroy();
     };
     // The chart is created again only for other curves. The effect below updates its data.
-  }, [names]);
-  useEffect(() => plot.current?.setData(data), [times, marks, ...curves.map(({ values }) => values)]);
+  }, [curves.map(({ name, colour }) => `${name} ${colour}`).join()]);
+  useEffect(() => plot.current?.setData(data), [times, title]);
+
+  const step = cursor === null ? times.length - 1 : skipped + cursor;
+  const [end = 0, before = 0] = [times[step], times[step - 1]];
+  const selected = cursor === null ? [] : period.marks.filter(({ from, to }) => from <= end && to > before);
   return (
-    <figure>
-      <figcaption>{title}</figcaption>
-      <div ref={container} aria-hidden="true" />
-      {selected && <p class="mark">{selected}</p>}
+    <figure class="chart" aria-label={title}>
+      <figcaption>
+        {title} {cursor !== null && <time dateTime={new Date(end).toISOString()}>{clock(end)}</time>}
+      </figcaption>
+      <div class="plot" style={{ height: HEIGHT }}>
+        <Marks period={period} />
+        <div ref={container} aria-hidden="true" />
+        {selected.length > 0 && <p class="tooltip">{selected.map(({ text }) => text).join('\n')}</p>}
+      </div>
+      <ul class="legend">
+        {curves.map(({ name, colour, values }) => (
+          <li key={name}>
+            <i style={{ background: `var(--chart-${colour})` }} /> {name} <strong>{values[step] == null ? '–' : format(values[step])}</strong>
+          </li>
+        ))}
+      </ul>
     </figure>
   );
 }
 
-/** The time of a tick, or its day if the chart covers several. */
-function tickLabel(ms: number, ticks: number[]): string {
-  const date = new Date(ms);
-  const covered = ((ticks.at(-1) ?? 0) - (ticks[0] ?? 0)) * 1_000;
-  if (covered > 2 * DAY_MS) return date.toLocaleDateString(undefined, { month: 'short', day: 'numeric' });
-  return date.toLocaleTimeString(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' });
+/** The first and the last time of the axis. */
+function rangeOf({ times, skipped }: Period): [number, number] {
+  const last = times.at(-1) ?? 0;
+  return [Math.min(times[skipped] ?? last, last - MIN_PERIOD_MS), last];
+}
+
+export function visibleMarks(period: Period): Mark[] {
+  const [first, last] = rangeOf(period);
+  return period.marks.filter(({ from, to }) => from <= last && to >= first);
+}
+
+/** The marks are elements, so that the style sheet draws them and screen readers find them. */
+function Marks({ period }: { period: Period }) {
+  const [first, last] = rangeOf(period);
+  const percent = (ms: number) => Math.min(100, Math.max(0, (100 * (ms - first)) / (last - first)));
+  return (
+    <div class="marks" style={MARGIN}>
+      {visibleMarks(period).map(({ kind, from, to, text }) => (
+        <span role="img" aria-label={text} class={kind} style={{ left: `${percent(from)}%`, right: `${100 - percent(to)}%` }} />
+      ))}
+    </div>
+  );
+}
+
+function optionsOf(element: HTMLElement, curves: Curve[], format: Format): uPlot.Options {
+  const colour = (name: string) => getComputedStyle(element).getPropertyValue(`--chart-${name}`).trim();
+  const axis = { stroke: colour('text'), font: AXIS_FONT, ticks: { show: false } };
+  // Closer ticks would have the same label.
+  const valueTicks = (format === bytes ? BINARY_TICKS : DECIMAL_TICKS).filter((tick) => format(tick) !== format(2 * tick));
+  return {
+    width: element.clientWidth,
+    height: HEIGHT,
+    padding: [MARGIN.top, MARGIN.right, 0, 0],
+    legend: { show: false },
+    cursor: { sync: { key: 'time' }, y: false, drag: { x: false, y: false } },
+    scales: {
+      x: { range: (_, min, max) => [Math.min(min, max - MIN_PERIOD_MS / 1_000), max] },
+      y: { range: (_, _min, max) => [0, max > 0 ? Math.max(max * 1.15, valueTicks[0] ?? 0) : 1] },
+    },
+    axes: [
+      {
+        ...axis,
+        size: MARGIN.bottom,
+        space: 64,
+        grid: { show: false },
+        incrs: (_, _axis, min, max) => (max - min >= DAY_SECONDS ? DAY_TICKS : TIME_TICKS),
+        values: (_, ticks, _axis, _space, distance) => ticks.map((tick) => timeLabel(new Date(tick * 1_000), distance)),
+      },
+      { ...axis, size: MARGIN.left, space: 24, grid: { stroke: colour('grid'), width: 1 }, incrs: valueTicks, values: (_, ticks) => ticks.map(format) },
+    ],
+    series: [
+      {},
+      ...curves.map((curve) => ({
+        stroke: colour(curve.colour),
+        width: 1.75,
+        // More areas would hide each other.
+        ...(curves.length <= 2 && { fill: `${colour(curve.colour)}14` }),
+        points: { show: false, size: 4, fill: colour(curve.colour), filter: isolatedSteps },
+      })),
+    ],
+  };
+}
+
+/** The steps between two gaps. They have no line, so they need a point. */
+function isolatedSteps({ data }: uPlot, curve: number): number[] {
+  const values = Array.from(data[curve] ?? []);
+  return values.flatMap((value, step) => (value != null && values[step - 1] == null && values[step + 1] == null ? [step] : []));
+}
+
+/** A label is as precise as the distance between ticks, so that no two are the same. */
+function timeLabel(date: Date, distanceSeconds: number): string {
+  if (distanceSeconds >= DAY_SECONDS) return date.toLocaleDateString(undefined, { month: 'short', day: 'numeric' });
+  return date.toLocaleTimeString(undefined, { hour: '2-digit', minute: '2-digit', ...(distanceSeconds < 60 && { second: '2-digit' }), hourCycle: 'h23' });
 }

@@ -12,22 +12,32 @@ type Status = Schemas['Status'];
 type Right = 'read' | 'write' | 'alter' | 'admin';
 
 const STATUS_INTERVAL_MS = 2_000;
-/** Without a response for this long, the node is considered lost. */
-const MAX_AGE_MS = 3_500;
+/** Without a response for this long, the node is considered lost. Without a majority, a response takes up to 2 s. */
+const MAX_AGE_MS = STATUS_INTERVAL_MS + 2_500;
 
 interface Cluster {
   status: Live<Status>;
+  /** Whether the node that serves the page has stopped responding. */
+  isLost: boolean;
   session: Schemas['Session'] | undefined;
 }
 
-const Context = createContext<Cluster>({ status: { refresh: async () => {} }, session: undefined });
+const Context = createContext<Cluster>({ status: { refresh: async () => {} }, isLost: false, session: undefined });
 
 export function ClusterProvider({ session, children }: { session: Cluster['session']; children: ComponentChildren }) {
   const status = useGet('/api/v1/cluster/status', {}, STATUS_INTERVAL_MS);
-  return <Context.Provider value={{ status, session }}>{children}</Context.Provider>;
+  const isOutdated = useIsOutdated(status.updatedAt ?? 0);
+  const isLost = isOutdated || status.problem?.status === 0;
+  return <Context.Provider value={{ status, isLost, session }}>{children}</Context.Provider>;
 }
 
 export const useStatus = () => useContext(Context).status;
+
+/** The health that the node has reported, for the header and the overview. An old report says nothing about now. */
+export function useHealth(): Schemas['Health'] {
+  const { status, isLost } = useContext(Context);
+  return isLost || !status.value ? 'unknown' : status.value.health;
+}
 
 /** Whether the user has a right on a table or, without one, on all of them. The node decides again. */
 export function useMay(): (right: Right, table?: string) => boolean {
@@ -43,11 +53,10 @@ export function Allowed({ right, table, children }: { right: Right; table?: stri
 
 /** The node that serves this page, the age of the data and, if the node is lost, the way to the others. */
 export function Connection() {
-  const { value, updatedAt = 0, problem, refresh } = useStatus();
+  const { value, updatedAt = 0, refresh } = useStatus();
+  const { isLost } = useContext(Context);
   const now = useNow();
-  const visibleSince = useVisibleSince();
   const name = value?.thisNode?.name || 'the node';
-  const isLost = problem?.status === 0 || now - Math.max(updatedAt, visibleSince) > MAX_AGE_MS;
   if (!isLost) return <span class="quiet connection">{value ? `${name} · ${age(now - updatedAt)}` : 'Connecting…'}</span>;
   return (
     <div class="lost" role="alert">
@@ -61,6 +70,16 @@ export function Connection() {
 }
 
 const age = (ms: number) => (ms < 1_500 ? 'updated now' : `updated ${time(Math.round(ms / 1_000))} ago`);
+
+function useIsOutdated(updatedAt: number): boolean {
+  const since = Math.max(updatedAt, useVisibleSince());
+  const [expired, setExpired] = useState<number>();
+  useEffect(() => {
+    const timer = setTimeout(() => setExpired(since), MAX_AGE_MS);
+    return () => clearTimeout(timer);
+  }, [since]);
+  return expired === since;
+}
 
 /** When the page became visible: a browser that slept has old data, but no lost connection. */
 function useVisibleSince(): number {

@@ -1,13 +1,11 @@
 // Throughput, latency and errors of the cluster, a node or a table, over a time range that the URL keeps.
 
-import { useMemo } from 'preact/hooks';
 import { useSearchParams } from 'wouter-preact';
 
 import type { Schemas } from '../api/client';
-import { rate, time } from '../format';
-import { useGet } from '../live';
-import { Chart, type Mark } from './chart';
-import { messageOf } from './events';
+import { clock, rate, time } from '../format';
+import { Chart, type Mark, type Period, type Values, visibleMarks } from './chart';
+import { type Event, messageOf } from './events';
 
 const HOUR_MS = 3_600_000;
 /** The time ranges, with the length of a step in seconds. */
@@ -19,9 +17,15 @@ const RANGES = {
 };
 const PERCENTILES = ['P99', 'P95', 'P50'] as const;
 export const METRICS_INTERVAL_MS = 10_000;
+/** The style sheet has this number of colours for nodes. */
+export const MAX_NODE_CURVES = 10;
+/** The problems during which a node or a partition does not serve. */
+const OUTAGES = ['node_unreachable', 'no_leader', 'no_metadata_leader'];
 
 type Range = keyof typeof RANGES;
 type Percentile = (typeof PERCENTILES)[number];
+type Axis = Schemas['TimeAxis'];
+type Operations = Schemas['OperationSeries'];
 
 /** The chosen time range, and a function for the query parameters of metrics. */
 export function useRange() {
@@ -65,71 +69,100 @@ export function ChartOptions({ hasLatency = true }: { hasLatency?: boolean }) {
   );
 }
 
-/** The events of the cluster, as marks for charts. Changes of tables and users are too frequent for that. */
-export function useMarks(): Mark[] {
-  const { value } = useGet('/api/v1/cluster/events', { query: { limit: 200 } }, METRICS_INTERVAL_MS);
-  const isMark = ({ kind }: Schemas['ClusterEvent']) => kind !== 'table' && kind !== 'user';
-  return useMemo(() => (value?.events ?? []).filter(isMark).map((event) => ({ at: event.began, text: messageOf(event) })), [value]);
-}
-
 export function MissingNodes({ names }: { names: string[] }) {
   return names.length > 0 ? <p class="notice">Without {names.join(', ')}, which did not respond in time.</p> : null;
 }
 
-/** The number of steps before the first metrics. A new cluster would have nearly empty charts. */
-export const stepsWithoutMetrics = ({ readsPerSecond }: Schemas['OperationSeries']) =>
-  Math.max(0, readsPerSecond.findIndex((value) => value !== null));
+/** The steps from the first metrics on, because a new cluster would have nearly empty charts, and their events. */
+export function periodOf({ times }: Axis, series: Operations[], events: Event[]): Period {
+  const first = times.findIndex((_, step) => series.some(({ readsPerSecond }) => readsPerSecond[step] != null));
+  // Changes of tables and users are too frequent for marks.
+  const marks = events.filter(({ kind }) => kind !== 'table' && kind !== 'user').map(markOf);
+  return { times, skipped: Math.max(0, first), marks };
+}
 
-export function OperationCharts({ axis, operations }: { axis: Schemas['TimeAxis']; operations: Schemas['OperationSeries'] }) {
-  const marks = useMarks();
+function markOf(event: Event): Mark {
+  const { began, ended, problem } = event;
+  if (!OUTAGES.includes(problem ?? '')) return { kind: 'event', from: began, to: began, text: `${clock(began)}: ${messageOf(event)}` };
+  const when = ended == null ? `Since ${clock(began)}` : `${clock(began)} to ${clock(ended)}`;
+  return { kind: 'outage', from: began, to: ended ?? Infinity, text: `${when}: ${messageOf(event)}` };
+}
+
+/** A mark for each run of incomplete steps. */
+function incompleteMarks({ times, incomplete, stepSeconds }: Axis): Mark[] {
+  const marks: Mark[] = [];
+  times.forEach((end, step) => {
+    if (!incomplete[step]) return;
+    const run = incomplete[step - 1] ? marks.at(-1) : undefined;
+    if (run) run.to = end;
+    else marks.push({ kind: 'incomplete', from: end - stepSeconds * 1_000, to: end, text: 'Incomplete: the share of a node is missing' });
+  });
+  return marks;
+}
+
+export function OperationCharts({ axis, operations, events }: { axis: Axis; operations: Operations; events: Event[] }) {
   const percentile = usePercentile();
-  const { times, missingNodes } = axis;
-  const skipped = stepsWithoutMetrics(operations);
-  const [reads, writes] = [operations[`read${percentile}Seconds`], operations[`write${percentile}Seconds`]];
   const { readsPerSecond, writesPerSecond, failedPerSecond } = operations;
   if (readsPerSecond.every((value) => value === null)) return <p class="quiet">Collecting metrics…</p>;
+  const { marks, ...steps } = periodOf(axis, [operations], events);
+  const period = { ...steps, marks: [...incompleteMarks(axis), ...marks] };
+  const latencies = readsAndWrites(operations[`read${percentile}Seconds`], operations[`write${percentile}Seconds`]);
   return (
     <>
-      <MissingNodes names={missingNodes} />
       <div class="charts">
-        <Chart
-          title={`Throughput: ${latest(readsPerSecond, rate)} reads, ${latest(writesPerSecond, rate)} writes`}
-          times={times}
-          skipped={skipped}
-          curves={readsAndWrites(readsPerSecond, writesPerSecond)}
-          marks={marks}
-          format={rate}
-        />
-        <Chart
-          title={`${percentile.toLowerCase()} latency: reads ${latest(reads, time)}, writes ${latest(writes, time)}`}
-          times={times}
-          skipped={skipped}
-          curves={readsAndWrites(reads, writes)}
-          marks={marks}
-          format={time}
-        />
-        <Chart
-          title={`Errors: ${latest(failedPerSecond, rate)}`}
-          times={times}
-          skipped={skipped}
-          curves={[{ name: 'failed', values: failedPerSecond, colour: 'failed' }]}
-          marks={marks}
-          format={rate}
-        />
+        <Chart title="Throughput" period={period} curves={readsAndWrites(readsPerSecond, writesPerSecond)} format={rate} />
+        <Chart title={`${percentile.toLowerCase()} latency`} period={period} curves={latencies} format={time} />
+        <Chart title="Errors" period={period} curves={[{ name: 'failed', values: failedPerSecond, colour: 'failed' }]} format={rate} />
       </div>
+      <MarkLegend period={period} missingNodes={axis.missingNodes} />
     </>
   );
 }
-
-type Values = (number | null)[];
 
 const readsAndWrites = (reads: Values, writes: Values) => [
   { name: 'reads', values: reads, colour: 'reads' },
   { name: 'writes', values: writes, colour: 'writes' },
 ];
 
-/** The newest value as text. */
-export function latest(values: Values, format: (value: number) => string): string {
-  const value = values.at(-1);
-  return value == null ? '–' : format(value);
+/** Explains the areas that the charts show. */
+function MarkLegend({ period, missingNodes }: { period: Period; missingNodes: string[] }) {
+  const names = { incomplete: `Incomplete: without the share of ${missingNodes.join(', ') || 'a node'}`, outage: 'Outage' };
+  const shown = Object.entries(names).filter(([kind]) => visibleMarks(period).some((mark) => mark.kind === kind));
+  if (shown.length === 0) return null;
+  return (
+    <ul class="legend of-marks">
+      {shown.map(([kind, name]) => (
+        <li key={kind}>
+          <i class={kind} /> {name}
+        </li>
+      ))}
+    </ul>
+  );
 }
+
+/** Charts with a line for each node, of the operations that it received. */
+export function NodeCharts({ metrics: { axis, series }, events }: { metrics: Schemas['ClusterMetrics']; events: Event[] }) {
+  const percentile = usePercentile();
+  // In the order of names, a node keeps its colour when its load changes.
+  const nodes = series
+    .flatMap(({ name, operations }) => (name ? [{ name, operations }] : []))
+    .toSorted((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true }));
+  if (nodes.every(({ operations }) => operations.readsPerSecond.every((value) => value === null))) return null;
+  const period = periodOf(axis, nodes.map(({ operations }) => operations), events);
+  const curves = (valuesOf: (operations: Operations) => Values) =>
+    nodes.map(({ name, operations }, position) => ({ name, values: valuesOf(operations), colour: `node-${position % MAX_NODE_CURVES}` }));
+  const latency = (kind: 'read' | 'write') => (
+    <Chart title={`${percentile.toLowerCase()} ${kind} latency by node`} period={period} curves={curves((all) => all[`${kind}${percentile}Seconds`])} format={time} />
+  );
+  return (
+    <div class="charts">
+      <Chart title="Throughput by node" period={period} curves={curves(throughputOf)} format={rate} />
+      {latency('read')}
+      {latency('write')}
+    </div>
+  );
+}
+
+/** Reads and writes per second. */
+export const throughputOf = ({ readsPerSecond, writesPerSecond }: Operations): Values =>
+  readsPerSecond.map((reads, step) => (reads === null ? null : reads + (writesPerSecond[step] ?? 0)));

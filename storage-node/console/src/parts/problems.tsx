@@ -7,13 +7,10 @@ import { sentence, time } from '../format';
 import { nodePath, tablePath } from './view';
 
 type Problem = Schemas['ClusterProblem'];
-type Severity = Schemas['Severity'];
 
 const MAX_NAMES = 3;
-const SYMBOLS = { critical: '✖', warning: '▲', info: 'ℹ', healthy: '●' };
-
-/** The state of a cluster: its worst problem. */
-export const healthOf = (problems: Problem[]): Severity | 'healthy' => problems[0]?.severity ?? 'healthy';
+const SEVERITIES: Schemas['Severity'][] = ['critical', 'warning', 'info'];
+const SYMBOLS = { critical: '✖', warning: '▲', info: 'ℹ', degraded: '▲', healthy: '●', unknown: '○' };
 
 /** The view that shows the cause of a kind of problem. Problems of other kinds are about the nodes in `names`. */
 const CAUSES: Record<string, { name: string; to: string }> = {
@@ -35,18 +32,22 @@ const CAUSES: Record<string, { name: string; to: string }> = {
   continuous_backup_late: { name: 'Backups', to: '/backups' },
 };
 
-export function SeverityLabel({ severity }: { severity: keyof typeof SYMBOLS }) {
+/** The severity of a problem, or the health of the cluster. */
+export function SeverityLabel({ severity }: { severity: Schemas['Severity'] | Schemas['Health'] }) {
   return (
     <span class={`severity ${severity}`}>
-      <span aria-hidden="true">{SYMBOLS[severity]}</span> {severity}
+      <span aria-hidden="true">{SYMBOLS[severity]}</span> {sentence(severity)}
     </span>
   );
 }
 
 export function ProblemList({ problems }: { problems: Problem[] }) {
+  // A lost node is the usual cause of the other problems, so it is the first of its severity.
+  const rank = ({ kind, severity }: Problem) => 2 * SEVERITIES.indexOf(severity) + (kind === 'node_unreachable' ? 0 : 1);
+  const sorted = problems.toSorted((one, other) => rank(one) - rank(other));
   return (
     <ul class="problems" aria-label="Active problems">
-      {problems.map((problem) => (
+      {sorted.map((problem) => (
         <Item key={`${problem.kind} ${problem.severity}`} problem={problem} />
       ))}
     </ul>
@@ -54,28 +55,25 @@ export function ProblemList({ problems }: { problems: Problem[] }) {
 }
 
 function Item({ problem }: { problem: Problem }) {
-  const { kind, severity, sinceSecondsAgo, lastReportedSecondsAgo, names, affected, message, advice } = problem;
+  const { kind, severity, sinceSecondsAgo, lastReportedSecondsAgo, names, affected, advice } = problem;
   const cause = CAUSES[kind];
   const isPartition = names.some((name) => name.includes('/'));
   return (
     <li class={severity}>
       <SeverityLabel severity={severity} />
       <div>
-        <strong>{sentence(message, names)}</strong> <span class="quiet">for {time(Math.round(sinceSecondsAgo))}</span>
+        <strong>{headlineOf(problem)}</strong> <span class="quiet duration">for {time(Math.round(sinceSecondsAgo))}</span>
         {lastReportedSecondsAgo != null && <span class="quiet"> (last reported {time(lastReportedSecondsAgo)} ago)</span>}
         <p>
           {advice.split('`').map((part, position) => (position % 2 ? <code key={position}>{part}</code> : part))}
         </p>
       </div>
       <div class="links">
-        {names.slice(0, MAX_NAMES).map((name) =>
-          // "other tables" is no name.
-          name.includes(' ') ? null : (
-            <Link key={name} href={pathOf(name, isPartition, cause !== undefined)}>
-              {name}
-            </Link>
-          ),
-        )}
+        {linkedNames(problem).map((name) => (
+          <Link key={name} href={pathOf(name, isPartition, cause !== undefined)}>
+            {name}
+          </Link>
+        ))}
         {affected > MAX_NAMES && <span class="quiet">and {affected - MAX_NAMES} more</span>}
         {cause && (
           <Link class="button" href={cause.to}>
@@ -85,6 +83,17 @@ function Item({ problem }: { problem: Problem }) {
       </div>
     </li>
   );
+}
+
+/** The names that get a link. "other tables" is no name. */
+const linkedNames = ({ names }: Problem) => names.slice(0, MAX_NAMES).filter((name) => !name.includes(' '));
+
+/** The message, without a list at its end that the links repeat. */
+function headlineOf(problem: Problem): string {
+  const { message, names } = problem;
+  const list = `: ${linkedNames(problem).join(', ')}`;
+  const repeated = [list, `${list}, …`].find((end) => message.endsWith(end));
+  return sentence(repeated ? message.slice(0, -repeated.length) : message, names);
 }
 
 /** The view of an affected partition, table or node. */

@@ -1,11 +1,12 @@
-// The newest backup and its age, all backups, and the restore of a table.
+// Whether the data can be restored and to which time, all backups, and the restore of a table.
 
 import { useState } from 'preact/hooks';
 import { useLocation } from 'wouter-preact';
 
 import { api, type Schemas, unwrap } from '../api/client';
-import { bytes, clock, count, time } from '../format';
+import { bytes, clock, count } from '../format';
 import { get, useGet, useLive } from '../live';
+import { BackupSummary, testResult } from '../parts/backup-summary';
 import { ConfirmButton, Dialog, FormButtons, useAction } from '../parts/confirm';
 import { type Column, DataTable } from '../parts/data-table';
 import { SettingDialog } from '../parts/setting-dialog';
@@ -19,13 +20,12 @@ const IDLE_INTERVAL_MS = 60_000;
 const BUSY_INTERVAL_MS = 3_000;
 
 const isRunning = (job?: Job | null) => job != null && job.ended == null;
-const ago = (ms: number) => `${time(Math.max(0, (Date.now() - ms) / 1000))} ago`;
 
 export function Backups() {
   const live = useGet('/api/v1/cluster/settings', {}, IDLE_INTERVAL_MS);
   const store = live.value?.settings.find(({ name }) => name === 'backup_store');
   const hasStore = store && ((store.value ?? store.default) !== 'off' || store.overriddenOn.length > 0);
-  if (hasStore) return <BackupList />;
+  if (hasStore && live.value) return <BackupList settings={live.value} settingsChanged={live.refresh} />;
   return (
     <>
       <Title text="Backups" />
@@ -57,7 +57,7 @@ function NoStore({ setting, version, changed }: { setting: Schemas['Setting']; v
   );
 }
 
-function BackupList() {
+function BackupList({ settings, settingsChanged }: { settings: Schemas['Settings']; settingsChanged: () => Promise<void> }) {
   const [busy, setBusy] = useState(false);
   const fetchAll = async () => {
     const all = await get('/api/v1/cluster/backups', {});
@@ -76,34 +76,18 @@ function BackupList() {
       </Title>
       {start.problem && <ErrorMessage problem={start.problem} />}
       <Loaded live={live}>
-        {({ backups, job, test }) => (
+        {(all) => (
           <>
-            <Newest backup={backups[0]} />
-            {job && <Progress job={job} />}
-            {test && <Progress job={test} />}
-            {backups.length > 0 && <List backups={backups} changed={live.refresh} />}
+            <BackupSummary all={all} settings={settings} changed={() => Promise.all([settingsChanged(), live.refresh()])} />
+            {all.job && <Progress job={all.job} />}
+            {all.test && <Progress job={all.test} />}
+            {all.backups.length > 0 && <List backups={all.backups} changed={live.refresh} />}
           </>
         )}
       </Loaded>
     </>
   );
 }
-
-function Newest({ backup }: { backup: Backup | undefined }) {
-  if (backup?.damage) return <p class="notice warning">The newest backup is damaged: {backup.damage}</p>;
-  if (backup?.moment == null) return <p class="notice warning">No backups yet</p>;
-  return (
-    <p class="notice healthy" role="status">
-      Newest backup: {ago(backup.moment)} · {bytes(backup.bytes)} · Restore test: {result(backup)}
-    </p>
-  );
-}
-
-const result = ({ lastTest }: Backup) => {
-  if (!lastTest) return 'none';
-  if (lastTest.ended == null) return 'running';
-  return `${lastTest.failure ? 'failed' : 'passed'} ${ago(lastTest.ended)}`;
-};
 
 const JOB_NAMES = { backup: 'Backup', restore: 'Restore of the cluster', test: 'Restore test' };
 
@@ -134,10 +118,10 @@ function List({ backups, changed }: { backups: Backup[]; changed: () => Promise<
     { name: 'Items', kind: 'number', value: ({ items }) => items, cell: ({ items }) => items.toLocaleString('en') },
     {
       name: 'Restore test',
-      value: result,
+      value: ({ lastTest }) => testResult(lastTest),
       cell: (backup) => (
         <>
-          {result(backup)}
+          {testResult(backup.lastTest)}
           {backup.lastTest?.failure && <small>{backup.lastTest.failure}</small>}
         </>
       ),

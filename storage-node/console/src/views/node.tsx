@@ -1,6 +1,7 @@
 // One node: its state, load and slow operations, with actions to drain and remove it.
 
 import { useState } from 'preact/hooks';
+import { Link } from 'wouter-preact';
 
 import type { Schemas } from '../api/client';
 import { api, unwrap } from '../api/client';
@@ -9,15 +10,19 @@ import { get, useGet, useLive } from '../live';
 import { Chart, type Curve } from '../parts/chart';
 import { Allowed, useStatus } from '../parts/cluster';
 import { ConfirmButton, Dialog } from '../parts/confirm';
-import { ChartOptions, latest, METRICS_INTERVAL_MS, OperationCharts, stepsWithoutMetrics, useMarks, useRange } from '../parts/metrics';
-import { NodeStatus } from '../parts/node-table';
+import { type Event, Timeline, useRecentEvents } from '../parts/events';
+import { ChartOptions, METRICS_INTERVAL_MS, OperationCharts, periodOf, useRange } from '../parts/metrics';
+import { ifReported, NodeStatus } from '../parts/node-table';
 import { SlowOperations } from '../parts/slow-operations';
 import { DiskUsage, Facts, Loaded, Title } from '../parts/view';
 
 type Node = Schemas['Node'];
 
+const RECENT_EVENTS = 8;
+
 export function NodeView({ name }: { name: string }) {
   const status = useStatus();
+  const events = useRecentEvents().value?.events ?? [];
   return (
     <Loaded live={status}>
       {({ nodes, problems }) => {
@@ -38,9 +43,17 @@ export function NodeView({ name }: { name: string }) {
               </p>
             ))}
             <Details node={node} />
-            <Metrics node={node} />
-            <h2>Slow operations</h2>
-            <SlowOperations node={node.name} />
+            {node.alive ? (
+              <>
+                <Metrics node={node} events={events} />
+                <h2>Slow operations</h2>
+                <SlowOperations node={node.name} />
+              </>
+            ) : (
+              <p class="quiet">A node stores its own metrics and slow operations. They return when it responds again.</p>
+            )}
+            <h2>What changed</h2>
+            <Timeline events={events.filter(({ subject }) => subject === node.name).slice(0, RECENT_EVENTS)} />
           </>
         );
       }}
@@ -63,11 +76,11 @@ function Details({ node }: { node: Node }) {
     <Facts
       facts={{
         Status: <NodeStatus node={node} />,
-        Leaders: node.alive ? node.leaders : '–',
-        Replicas: maxReplicas ? `${replicas} of ${maxReplicas}` : replicas,
-        'Replication lag': count(node.entriesBehind, 'entry', 'entries'),
+        Leaders: ifReported(node, String(node.leaders)),
+        Replicas: <Link href={`/partitions?filter=${encodeURIComponent(node.name)}`}>{maxReplicas ? `${replicas} of ${maxReplicas}` : replicas}</Link>,
+        'Replication lag': ifReported(node, count(node.entriesBehind, 'entry', 'entries')),
         Disk: <DiskUsage free={node.diskFreeBytes} total={node.diskTotalBytes} />,
-        Uptime: node.alive ? time(node.uptimeSeconds) : '–',
+        Uptime: ifReported(node, time(node.uptimeSeconds)),
         Version: node.version || '–',
         Zone: node.zone || '–',
         Metadata: node.hasMetaReplica ? 'Replica' : 'No replica',
@@ -78,7 +91,7 @@ function Details({ node }: { node: Node }) {
   );
 }
 
-function Metrics({ node }: { node: Node }) {
+function Metrics({ node, events }: { node: Node; events: Event[] }) {
   const { range, period } = useRange();
   const params = () => ({ path: { node: node.id }, query: period() });
   const live = useLive(() => get('/api/v1/cluster/nodes/{node}/metrics', params()), `metrics of ${node.id} ${range}`, METRICS_INTERVAL_MS);
@@ -88,8 +101,8 @@ function Metrics({ node }: { node: Node }) {
       <Loaded live={live}>
         {(metrics) => (
           <>
-            <OperationCharts axis={metrics.axis} operations={metrics.operations} />
-            <Resources metrics={metrics} />
+            <OperationCharts axis={metrics.axis} operations={metrics.operations} events={events} />
+            <Resources metrics={metrics} events={events} />
           </>
         )}
       </Loaded>
@@ -97,19 +110,15 @@ function Metrics({ node }: { node: Node }) {
   );
 }
 
-function Resources({ metrics }: { metrics: Schemas['NodeMetrics'] }) {
-  const marks = useMarks();
-  const { times } = metrics.axis;
-  const skipped = stepsWithoutMetrics(metrics.operations);
+function Resources({ metrics, events }: { metrics: Schemas['NodeMetrics']; events: Event[] }) {
+  const period = periodOf(metrics.axis, [metrics.operations], events);
   const { processorPercent, memoryBytes, diskUsedBytes, syncP50Seconds, syncP99Seconds, entriesBehind } = metrics;
   const percent = (value: number) => `${Math.round(value)} %`;
   const whole = (value: number) => Math.round(value).toLocaleString('en');
-  const chart = (title: string, curves: Curve[], format: (value: number) => string) => (
-    <Chart title={`${title}: ${latest(curves[0]?.values ?? [], format)}`} {...{ times, skipped, curves, marks, format }} />
-  );
+  const chart = (title: string, curves: Curve[], format: (value: number) => string) => <Chart {...{ title, period, curves, format }} />;
   return (
     <div class="charts">
-      {chart('Disk sync p99', [{ name: 'p99', values: syncP99Seconds, colour: 'writes' }, { name: 'p50', values: syncP50Seconds, colour: 'reads' }], time)}
+      {chart('Disk sync', [{ name: 'p99', values: syncP99Seconds, colour: 'writes' }, { name: 'p50', values: syncP50Seconds, colour: 'reads' }], time)}
       {chart('Processor', [{ name: 'used', values: processorPercent, colour: 'reads' }], percent)}
       {chart('Memory', [{ name: 'used', values: memoryBytes, colour: 'reads' }], bytes)}
       {chart('Data on disk', [{ name: 'used', values: diskUsedBytes, colour: 'reads' }], bytes)}

@@ -4,13 +4,15 @@ import { Link } from 'wouter-preact';
 
 import type { Schemas } from '../api/client';
 import { count, rate, time } from '../format';
-import { get, useGet, useLive } from '../live';
-import { useStatus } from '../parts/cluster';
+import { get, useLive } from '../live';
+import type { Values } from '../parts/chart';
+import { useHealth, useStatus } from '../parts/cluster';
 import { type Column, DataTable } from '../parts/data-table';
-import { Timeline } from '../parts/events';
-import { ChartOptions, METRICS_INTERVAL_MS, OperationCharts, useRange } from '../parts/metrics';
+import { type Event, LocalView, Timeline, useRecentEvents } from '../parts/events';
+import { ChartOptions, MAX_NODE_CURVES, METRICS_INTERVAL_MS, NodeCharts, OperationCharts, throughputOf, useRange } from '../parts/metrics';
 import { NodeTable } from '../parts/node-table';
-import { healthOf, ProblemList } from '../parts/problems';
+import { ProblemList, SeverityLabel } from '../parts/problems';
+import { Summary } from '../parts/summary';
 import { Loaded, tablePath, Title } from '../parts/view';
 
 const MINUTE_MS = 60_000;
@@ -19,14 +21,18 @@ const SLOWEST_TABLES = 7;
 
 export function Overview() {
   const status = useStatus();
+  const events = useRecentEvents();
   return (
     <>
-      <Title text="Overview" />
+      <Title text="Overview">
+        <ChartOptions />
+      </Title>
       <Loaded live={status}>
         {(value) => (
           <>
             <Health status={value} />
-            <Load />
+            <Summary status={value} />
+            <Load events={events.value?.events ?? []} />
             <div class="columns">
               <section>
                 <h2>Slowest tables</h2>
@@ -34,7 +40,7 @@ export function Overview() {
               </section>
               <section>
                 <h2>What changed</h2>
-                <RecentEvents />
+                <Loaded live={events}>{(recent) => <RecentEvents {...recent} />}</Loaded>
               </section>
             </div>
             <h2>Nodes</h2>
@@ -52,26 +58,35 @@ export function Overview() {
 
 function Health({ status }: { status: Schemas['Status'] }) {
   const { problems, summary, local, thisNode } = status;
-  const health = healthOf(problems);
+  const health = useHealth();
+  const details = health === status.health ? detailsOf(status) : `the last report was "${summary}"`;
   return (
     <section class={`health ${health}`} aria-label="Health">
-      {/* The summary repeats the problems, which the list shows with links. The local one names their cause. */}
-      <p role="status">{health === 'healthy' || local ? summary : count(problems.length, 'problem')}</p>
+      <p role="status">
+        <SeverityLabel severity={health} />: {details}
+      </p>
       {local && <p>{thisNode?.name ?? 'This node'} cannot reach the metadata leader, and shows its local view.</p>}
       {problems.length > 0 && <ProblemList problems={problems} />}
     </section>
   );
 }
 
-function Load() {
+/** The summary, unless the list of problems says the same. The local summary also names their cause. */
+function detailsOf({ health, summary, problems: [worst, ...others], local }: Schemas['Status']): string {
+  const isExplained = worst && !local && (health === 'degraded' || worst.severity === 'critical');
+  // The label already names the health.
+  return isExplained ? count(1 + others.length, 'problem') : summary.replace(/^Healthy: /, '');
+}
+
+function Load({ events }: { events: Event[] }) {
   const { range, period } = useRange();
-  const live = useLive(() => get('/api/v1/cluster/metrics', { query: period() }), `metrics ${range}`, METRICS_INTERVAL_MS);
+  const total = useLive(() => get('/api/v1/cluster/metrics', { query: period() }), `metrics ${range}`, METRICS_INTERVAL_MS);
+  const query = () => ({ ...period(), by: 'node', limit: MAX_NODE_CURVES });
+  const byNode = useLive(() => get('/api/v1/cluster/metrics', { query: query() }), `metrics by node ${range}`, METRICS_INTERVAL_MS);
   return (
     <>
-      <ChartOptions />
-      <Loaded live={live}>
-        {({ axis, series }) => series[0] && <OperationCharts axis={axis} operations={series[0].operations} />}
-      </Loaded>
+      <Loaded live={total}>{({ axis, series }) => series[0] && <OperationCharts axis={axis} operations={series[0].operations} events={events} />}</Loaded>
+      <Loaded live={byNode}>{(metrics) => <NodeCharts metrics={metrics} events={events} />}</Loaded>
     </>
   );
 }
@@ -117,26 +132,27 @@ function slowest(series: Schemas['ClusterMetrics']['series']): TableLoad[] {
 }
 
 function loadOf(table: string, operations: Schemas['OperationSeries']): TableLoad {
-  const { readsPerSecond, writesPerSecond, failedPerSecond, readP99Seconds, writeP99Seconds } = operations;
-  const mean = (values: (number | null)[]) => values.reduce<number>((sum, value) => sum + (value ?? 0), 0) / Math.max(1, values.length);
+  const { failedPerSecond, readP99Seconds, writeP99Seconds } = operations;
   return {
     table,
-    perSecond: mean(readsPerSecond) + mean(writesPerSecond),
+    perSecond: mean(throughputOf(operations)),
     failedPerSecond: mean(failedPerSecond),
     p99: Math.max(0, ...[...readP99Seconds, ...writeP99Seconds].map((seconds) => seconds ?? 0)),
   };
 }
 
-function RecentEvents() {
-  const live = useGet('/api/v1/cluster/events', { query: { limit: RECENT_EVENTS } }, 5_000);
+/** The mean of the known steps. An unknown one is not a step without operations. */
+function mean(values: Values): number {
+  const known = values.filter((value) => value !== null);
+  return known.reduce((sum, value) => sum + value, 0) / Math.max(1, known.length);
+}
+
+function RecentEvents({ events, local }: Schemas['Events']) {
   return (
-    <Loaded live={live}>
-      {({ events }) => (
-        <>
-          <Timeline events={events} />
-          <Link href="/events">All events</Link>
-        </>
-      )}
-    </Loaded>
+    <>
+      {local && <LocalView />}
+      <Timeline events={events.slice(0, RECENT_EVENTS)} />
+      <Link href="/events">All events</Link>
+    </>
   );
 }

@@ -8,6 +8,7 @@ import { bytes, count, time } from '../format';
 import { get, useGet, useLive } from '../live';
 import { useMay } from '../parts/cluster';
 import { ConfirmButton, useAction } from '../parts/confirm';
+import { useRecentEvents } from '../parts/events';
 import { Indexes } from '../parts/indexes';
 import { ChartOptions, METRICS_INTERVAL_MS, OperationCharts, useRange } from '../parts/metrics';
 import { PartitionList } from '../parts/partitions';
@@ -16,7 +17,7 @@ import { CHANGEABLE_FIELDS, changesOf, TableFields, TransactionsField, valuesOf 
 import { ErrorMessage, Facts, Loaded, tablePath, Tabs, Title } from '../parts/view';
 import { Data } from './data';
 import { LoadTest } from './load-test';
-import { partitions } from './tables';
+import { keyCount, partitions, tableSize } from './tables';
 
 const KEY_COUNT_INTERVAL_MS = 30_000;
 
@@ -42,6 +43,7 @@ export function Table({ name, tab }: { name: string; tab: string }) {
 
 function TableOverview({ table }: { table: string }) {
   const live = useGet('/api/v1/tables/{table}', { path: { table }, query: { partitions: false } }, 5_000);
+  const events = useRecentEvents().value?.events ?? [];
   const { range, period } = useRange();
   const params = () => ({ path: { table }, query: period() });
   const metrics = useLive(() => get('/api/v1/tables/{table}/metrics', params()), `metrics of ${table} ${range}`, METRICS_INTERVAL_MS);
@@ -58,7 +60,7 @@ function TableOverview({ table }: { table: string }) {
             )}
             <Details stats={stats} />
             <ChartOptions />
-            <Loaded live={metrics}>{(value) => <OperationCharts {...value} />}</Loaded>
+            <Loaded live={metrics}>{(value) => <OperationCharts {...value} events={events} />}</Loaded>
             <h2>Slow operations</h2>
             <SlowOperations table={table} />
           </>
@@ -69,14 +71,14 @@ function TableOverview({ table }: { table: string }) {
 }
 
 function Details({ stats }: { stats: Schemas['Stats'] }) {
-  const { table, approximateBytes, expiredKeys } = stats;
+  const { table, expiredKeys } = stats;
   return (
     <Facts
       facts={{
         Keys: <KeyCount table={table.name} />,
         Partitions: partitions(table),
         Replicas: table.replicas,
-        'Size per replica': approximateBytes > 0 ? bytes(approximateBytes) : 'Not measured yet',
+        'Size per replica': tableSize(stats),
         TTL: table.ttl ? time(table.ttl) : 'None',
         Values: table.constraint.schema ? 'JSON with a schema' : table.constraint.values === 'json' ? 'JSON' : 'Any',
         'Expired keys to delete': expiredKeys.toLocaleString('en'),
@@ -94,7 +96,7 @@ function KeyCount({ table }: { table: string }) {
     <Loaded live={live}>
       {({ keys }) => (
         <>
-          {keys ? (keys.exact ? '' : 'About ') + keys.count.toLocaleString('en') : 'Unknown'}{' '}
+          {keyCount(keys)}{' '}
           {keys && !keys.exact && (
             <button type="button" class="link" onClick={() => setExact(true)}>
               Count exactly
