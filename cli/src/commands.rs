@@ -28,6 +28,7 @@ pub mod export;
 pub mod get;
 pub mod import;
 mod input;
+pub mod lock;
 pub mod login;
 pub mod node;
 mod pages;
@@ -87,6 +88,7 @@ pub enum Command {
     Query(query::Query),
     Watch(watch::Watch),
     Batch(batch::Batch),
+    Lock(lock::Lock),
     #[command(name = "command")]
     Redis(command::RedisCommand),
     Export(export::Export),
@@ -210,6 +212,7 @@ pub async fn run(arguments: Arguments) -> anyhow::Result<Exit> {
         Command::Query(query) => query.run(&global, &mut out).await,
         Command::Watch(watch) => watch.run(&global, &mut out).await,
         Command::Batch(batch) => batch.run(&global, &mut out).await,
+        Command::Lock(lock) => Box::pin(lock.run(&global)).await,
         Command::Redis(command) => command.run(&global, &mut out).await,
         Command::Export(export) => export.run(&global, &mut out).await,
         Command::Import(import) => import.run(&global, &mut out).await,

@@ -12,15 +12,17 @@ use crate::output::{Format, note};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     /// Success.
-    Done = 0,
+    Done,
     /// Failure.
-    Failed = 1,
+    Failed,
     /// Wrong usage.
-    Usage = 2,
+    Usage,
     /// Not found, or a condition was not met.
-    NotMet = 3,
+    NotMet,
     /// Outcome unknown: the write may or may not have been applied.
-    Unknown = 4,
+    Unknown,
+    /// A status of `trilith lock`, which passes on that of another program.
+    Other(u8),
 }
 
 /// Wrong usage that the command detects itself, after clap has accepted the arguments.
@@ -36,11 +38,23 @@ pub struct StatusFailed;
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
-        Self::from(exit as u8)
+        Self::from(exit.status())
     }
 }
 
 impl Exit {
+    /// The number that the process exits with.
+    pub fn status(self) -> u8 {
+        match self {
+            Self::Done => 0,
+            Self::Failed => 1,
+            Self::Usage => 2,
+            Self::NotMet => 3,
+            Self::Unknown => 4,
+            Self::Other(status) => status,
+        }
+    }
+
     /// The more severe of two. From most to least severe: outcome unknown, failure, wrong usage,
     /// not found.
     #[must_use]
@@ -49,7 +63,7 @@ impl Exit {
             Self::Done => 0,
             Self::NotMet => 1,
             Self::Usage => 2,
-            Self::Failed => 3,
+            Self::Failed | Self::Other(_) => 3,
             Self::Unknown => 4,
         };
         if severity(other) > severity(self) { other } else { self }
@@ -74,7 +88,7 @@ pub fn report(result: &anyhow::Result<Exit>, format: Format) -> Exit {
                 }
                 Format::Json => {
                     let object = json!({
-                        "error": {"message": format!("{error:#}"), "hint": hint, "exitStatus": exit as u8}
+                        "error": {"message": format!("{error:#}"), "hint": hint, "exitStatus": exit.status()}
                     });
                     note(object);
                 }
@@ -114,7 +128,7 @@ fn hint_for(error: &anyhow::Error) -> Option<&'static str> {
         Error::Unavailable(_) | Error::DeadlineExceeded(_) => {
             Some("`trilith cluster status` shows the state of the cluster; --timeout allows more time")
         }
-        Error::Unsuitable(why) if why.contains("holds a collection") => {
+        Error::WrongType(_) => {
             Some("`trilith command TYPE KEY` shows its type; `trilith command --help` has examples")
         }
         Error::BadCursor(_) => Some("restart without --cursor, or use the same bounds as before"),
@@ -161,7 +175,7 @@ mod tests {
 
     #[test]
     fn errors_map_to_the_documented_exit_status() {
-        let status = |error: Error| exit_of(&anyhow::Error::from(error)) as u8;
+        let status = |error: Error| exit_of(&anyhow::Error::from(error)).status();
         assert_eq!(status(Error::Unavailable("x".into())), 1);
         assert_eq!(status(Error::BadEndpoint { endpoint: "x".into(), why: "y".into() }), 2);
         assert_eq!(status(Error::NotFound("x".into())), 3);

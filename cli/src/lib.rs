@@ -12,6 +12,7 @@
 use clap::CommandFactory as _;
 
 use crate::commands::Arguments;
+use crate::commands::lock::watchdog;
 
 mod arguments;
 mod atomic_file;
@@ -34,6 +35,10 @@ mod secret_input;
 
 /// Runs the command of this process, and returns its exit status.
 pub async fn run() -> std::process::ExitCode {
+    if watchdog::is_this_process() {
+        watchdog::run();
+        return std::process::ExitCode::SUCCESS;
+    }
     if kubectl::runs_as_plugin() {
         return kubectl::run().await.into();
     }

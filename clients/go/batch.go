@@ -17,68 +17,10 @@ const (
 	// one request does not delay the others on its connection for long.
 	maxBatchOperations = 1000
 	maxBatchBytes      = 4 << 20
-	// The approximate size of an operation without its key and value.
-	operationOverhead = 64
 	// The limit that is reported if a value was left out only because the other values of its request
 	// filled the response.
 	valuesRead = "values read by a batch or transaction"
 )
-
-// Operation is one operation of a batch or transaction: see [Get], [Put], [Delete] and [Exists].
-type Operation struct {
-	key     string
-	isWrite bool
-	size    int
-	wire    *wire.Operation
-	// Why the operation is invalid.
-	err error
-}
-
-// Result is the result of one operation of a batch or transaction.
-type Result struct {
-	// Why the operation failed. Nil: it did not.
-	Err error
-	// The item of a [Get]. Nil: the key does not exist.
-	Item *Item
-	// Whether a [Put] or [Delete] was applied, or whether the key of an [Exists] exists.
-	OK bool
-	// The version, as in [PutResult] and [DeleteResult].
-	Version uint64
-}
-
-// Get reads a key.
-func Get(key string) Operation {
-	request := getRequest("", key, nil)
-	return newOperation(key, false, 0, &wire.Operation{Operation: &wire.Operation_Get{Get: request}})
-}
-
-// Put writes a key.
-func Put(key string, value []byte, options ...PutOption) Operation {
-	request, err := putRequest("", key, value, options)
-	if err != nil {
-		return Operation{err: err}
-	}
-	return newOperation(key, true, len(value), &wire.Operation{Operation: &wire.Operation_Put{Put: request}})
-}
-
-// Delete deletes a key.
-func Delete(key string, conditions ...Condition) Operation {
-	request, err := deleteRequest("", key, conditions)
-	if err != nil {
-		return Operation{err: err}
-	}
-	return newOperation(key, true, 0, &wire.Operation{Operation: &wire.Operation_Delete{Delete: request}})
-}
-
-// Exists checks whether a key exists.
-func Exists(key string) Operation {
-	request := &wire.ExistsRequest{Key: []byte(key)}
-	return newOperation(key, false, 0, &wire.Operation{Operation: &wire.Operation_Exists{Exists: request}})
-}
-
-func newOperation(key string, isWrite bool, bytes int, operation *wire.Operation) Operation {
-	return Operation{key: key, isWrite: isWrite, size: len(key) + bytes + operationOverhead, wire: operation}
-}
 
 // Batch runs many independent operations in few requests. There may be any number of them. The
 // deadline applies to each request of up to 1,000 operations if the context has none.
@@ -114,12 +56,44 @@ func (t *Table) Batch(ctx context.Context, operations ...Operation) ([]Result, e
 func (t *Table) BatchAtomic(
 	ctx context.Context, operations ...Operation,
 ) (applied bool, results []Result, err error) {
+	if slices.ContainsFunc(operations, func(operation Operation) bool { return operation.wire.GetTxn() != nil }) {
+		return false, nil, invalidOption(errors.New("an atomic batch cannot have an add with a TTL: use Txn"))
+	}
 	request := &wire.BatchRequest{Table: t.name, Operations: toWire(operations), Atomic: true}
 	response := &wire.BatchResponse{}
 	if _, err := t.runOperations(ctx, operations, "KV/Batch", request, &request.Retry, response); err != nil {
 		return false, nil, err
 	}
-	return response.GetApplied(), resultsOf(response.GetResults()), nil
+	return response.GetApplied(), resultsOf(operations, response.GetResults()), nil
+}
+
+// DeletePrefix deletes all keys with a prefix, and returns their number. It is not atomic, and the
+// first error ends it. Then the number is that of the keys that were certainly deleted.
+func (t *Table) DeletePrefix(ctx context.Context, prefix string) (deleted uint64, err error) {
+	if prefix == "" {
+		return 0, invalidOption(errors.New("the prefix must not be empty"))
+	}
+	pages := t.scan([]ScanOption{Prefix(prefix), KeysOnly})
+	defer pages.close()
+	for {
+		page, err := pages.next(ctx)
+		if page == nil {
+			return deleted, err
+		}
+		deletes := make([]Operation, len(page.GetItems()))
+		for index, item := range page.GetItems() {
+			deletes[index] = Delete(string(item.GetKey()))
+		}
+		results, err := t.Batch(ctx, deletes...)
+		for _, result := range results {
+			if result.OK {
+				deleted++
+			}
+		}
+		if err != nil || len(page.GetCursor()) == 0 {
+			return deleted, err
+		}
+	}
 }
 
 // batchPart runs as many independent operations as fit into one request. Those that were certainly
@@ -187,16 +161,17 @@ func (t *Table) batchRequest(ctx context.Context, operations []Operation) ([]Res
 			lastWrites[operation.key] = index
 		}
 	}
-	results := resultsOf(response.GetResults())
+	results := resultsOf(operations, response.GetResults())
 	for index, operation := range operations {
 		failure := response.GetResults()[index].GetFailure()
 		lastWrite, isWritten := lastWrites[operation.key]
+		didNotFit := failure.GetDetail().GetOverLimit().GetWhat() == valuesRead
 		switch {
 		case failure != nil && operation.isWrite:
 			// An earlier attempt may have applied it.
 			results[index].Err = withHistory(history, failure)
-		case failure.GetDetail().GetOverLimit().GetWhat() == valuesRead && !isWritten:
-			results[index].Item, results[index].Err = t.Get(ctx, operation.key)
+		case didNotFit && !isWritten && operation.wire.GetGet() != nil:
+			results[index].Item, results[index].Err = t.get(ctx, proto.CloneOf(operation.wire.GetGet()))
 		case !operation.isWrite && history.ambiguous > 0 && lastWrite > index:
 			message := "the key could only be read after a later write of the batch may have been applied"
 			results[index] = Result{Err: &Error{Kind: ErrUnavailable, Message: message}}
@@ -227,52 +202,9 @@ func (t *Table) runOperations(
 	return call.history, err
 }
 
-// checkOperations returns the error of the first invalid operation.
-func checkOperations(operations []Operation) error {
-	for _, operation := range operations {
-		if operation.err != nil {
-			return operation.err
-		}
-	}
-	return nil
-}
-
 // withHistory returns the error of a write in a batch, after earlier attempts at the whole batch.
 func withHistory(history attemptHistory, failure *wire.Failure) error {
 	last := attemptFailure{origin: rejected, Failure: failure}
 	history.record(last)
-	return finalError(true, history, last)
-}
-
-func toWire(operations []Operation) []*wire.Operation {
-	converted := make([]*wire.Operation, len(operations))
-	for index, operation := range operations {
-		converted[index] = operation.wire
-	}
-	return converted
-}
-
-func resultsOf(results []*wire.Result) []Result {
-	converted := make([]Result, len(results))
-	for index, result := range results {
-		converted[index] = resultOf(result)
-	}
-	return converted
-}
-
-func resultOf(result *wire.Result) Result {
-	switch result := result.GetResult().(type) {
-	case *wire.Result_Get:
-		return Result{Item: itemOf(result.Get.GetItem())}
-	case *wire.Result_Put:
-		return Result{OK: result.Put.GetApplied(), Version: result.Put.GetVersion()}
-	case *wire.Result_Delete:
-		return Result{OK: result.Delete.GetDeleted(), Version: result.Delete.GetVersion()}
-	case *wire.Result_Exists:
-		return Result{OK: result.Exists.GetExists()}
-	case *wire.Result_Failure:
-		return Result{Err: errorOf(result.Failure)}
-	default:
-		return Result{Err: &Error{Kind: ErrInternal, Message: "the result does not match the operation"}}
-	}
+	return finalError(sequenced, history, last)
 }

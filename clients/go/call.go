@@ -1,6 +1,7 @@
 package trilith
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -36,8 +37,11 @@ type call struct {
 	table, key string
 	hasKey     bool
 	// Identifies a write. It is a part of the request, and each attempt updates it. Nil: the call has
-	// no side effects.
-	retry *wire.Retry
+	// no sequence number.
+	retry  *wire.Retry
+	effect effect
+	// 0: that of the client.
+	attemptTimeout time.Duration
 
 	started  time.Time
 	deadline time.Time
@@ -55,7 +59,7 @@ type call struct {
 func (t *Table) unary(
 	ctx context.Context, key, method string, request proto.Message, retry *wire.Retry, response proto.Message,
 ) error {
-	call := call{core: t.core, table: t.name, key: key, hasKey: true}
+	call := t.newCall(key)
 	if retry != nil {
 		call.number(retry)
 		defer t.core.sequences.end(retry.Sequence)
@@ -63,9 +67,13 @@ func (t *Table) unary(
 	return call.run(ctx, method, request, response)
 }
 
+func (t *Table) newCall(key string) *call {
+	return &call{core: t.core, table: t.name, key: key, hasKey: true}
+}
+
 // number gives a write its sequence number.
 func (c *call) number(retry *wire.Retry) {
-	c.retry = retry
+	c.retry, c.effect = retry, sequenced
 	retry.Client, retry.Sequence = c.sequences.client, c.sequences.begin()
 }
 
@@ -80,6 +88,11 @@ func (c *call) run(ctx context.Context, method string, request, response proto.M
 		deadline = latest
 	}
 	c.deadline = deadline
+	c.attemptTimeout = cmp.Or(c.attemptTimeout, c.options.attemptTimeout)
+	if c.effect == notIdempotent {
+		// A call that cannot be repeated gains nothing from a shorter timeout.
+		c.attemptTimeout = time.Until(deadline)
+	}
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	for {
@@ -89,7 +102,7 @@ func (c *call) run(ctx context.Context, method string, request, response proto.M
 			c.retry.Attempt = c.history.ambiguous
 			c.retry.AgeMs = uint64(time.Since(c.started).Milliseconds())
 		}
-		failure := c.invoke(ctx, c.address, method, request, response)
+		failure := c.throttled(ctx, method, request, response)
 		if failure == nil {
 			c.connections.trust(c.address)
 			return nil
@@ -102,7 +115,7 @@ func (c *call) run(ctx context.Context, method string, request, response proto.M
 
 // choose sets the node for the next attempt.
 func (c *call) choose(ctx context.Context) {
-	current, last := c.freshMap(ctx), c.address
+	current, last := c.freshMap(ctx, min(mapTimeout, cmp.Or(c.attemptTimeout, mapTimeout))), c.address
 	c.address, c.redirect = c.redirect, ""
 	if c.address == "" && c.hasKey {
 		leader := current.leaderOf(c.table, c.key)
@@ -119,7 +132,7 @@ func (c *call) choose(ctx context.Context) {
 func (c *call) afterFailure(ctx context.Context, failure attemptFailure) error {
 	c.history.record(failure)
 	c.learn(failure, ctx.Err() != nil)
-	decision := decide(c.retry != nil, c.history, failure)
+	decision := decide(c.effect, c.history, failure)
 	if decision.err != nil {
 		return decision.err
 	}
@@ -139,14 +152,14 @@ func (c *call) afterFailure(ctx context.Context, failure attemptFailure) error {
 		return nil
 	case <-ctx.Done():
 		return c.giveUp(ctx.Err(), failure)
-	case <-c.connections.done:
+	case <-c.connections.lifetime.Done():
 		return c.giveUp(errClosed, failure)
 	}
 }
 
 // giveUp returns the error of a call that has no time left for another attempt.
 func (c *call) giveUp(cause error, failure attemptFailure) error {
-	err := finalError(c.retry != nil, c.history, failure)
+	err := finalError(c.effect, c.history, failure)
 	if errors.Is(cause, context.Canceled) && err.Kind != ErrOutcomeUnknown {
 		return cause
 	}
@@ -173,17 +186,25 @@ func (c *call) learn(failure attemptFailure, isCutOff bool) {
 	case *wire.ErrorDetail_WrongEpoch:
 		c.maps.expire()
 	case *wire.ErrorDetail_RetryAfter:
-		c.busy = true
+		// In an overload, another node would forward the call, which costs both of them more.
+		c.busy = failure.overloadDelay() == 0
 	}
 }
 
+// throttled makes an attempt, unless it is for a key on an overloaded node that has enough calls.
+func (c *call) throttled(ctx context.Context, method string, request, response proto.Message) *attemptFailure {
+	attempt := func() *attemptFailure { return c.invoke(ctx, method, request, response) }
+	if !c.hasKey {
+		return attempt()
+	}
+	return c.connections.throttle(c.address).run(attempt)
+}
+
 // invoke makes one attempt at a call with one response.
-func (c *core) invoke(
-	ctx context.Context, address, method string, request, response proto.Message,
-) *attemptFailure {
-	ctx, cancel := context.WithTimeout(ctx, c.options.attemptTimeout)
+func (c *call) invoke(ctx context.Context, method string, request, response proto.Message) *attemptFailure {
+	ctx, cancel := context.WithTimeout(ctx, c.attemptTimeout)
 	defer cancel()
-	connection, err := c.connections.use(address)
+	connection, err := c.connections.use(c.address)
 	if err != nil {
 		return withoutResponse(notSent, nil, err.Error())
 	}

@@ -80,7 +80,8 @@ func Connect(endpoints string, given ...Option) (*Client, error) {
 // Table returns the calls for another table.
 func (c *Client) Table(name string) *Table { return &Table{core: c.core, name: name} }
 
-// Close closes all connections. Running calls fail.
+// Close closes all connections. Running calls fail. Locks are lost, and their keys stay until they
+// expire.
 func (c *Client) Close() { c.core.connections.close() }
 
 func invalidOption(err error) error {

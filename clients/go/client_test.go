@@ -67,6 +67,7 @@ func TestACancelledCallEndsAtOnce(t *testing.T) {
 			}
 			return nil
 		},
+		"lock":  func(ctx context.Context) error { _, err := client.Lock(ctx, "k"); return err },
 		"watch": func(ctx context.Context) error { _, err := client.Watch(ctx); return err },
 	}
 	for name, call := range calls {
@@ -77,7 +78,8 @@ func TestACancelledCallEndsAtOnce(t *testing.T) {
 		if late := time.Since(<-cancelled); checksLimits && late > maxDelay {
 			t.Errorf("%s ended %v after it was cancelled", name, late)
 		}
-		if !errors.Is(err, context.Canceled) || errors.Is(err, ErrOutcomeUnknown) != (name == "put") {
+		isWrite := name == "put" || name == "lock"
+		if !errors.Is(err, context.Canceled) || errors.Is(err, ErrOutcomeUnknown) != isWrite {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -152,6 +154,23 @@ func TestNoGoroutineIsLeftAfterClose(t *testing.T) {
 	t.Errorf("left after Close:\n%s", strings.Join(left, "\n\n"))
 }
 
+func TestClosingTheClientEndsItsLocks(t *testing.T) {
+	client := connect(t, startNode(t, func(_ string, stream grpc.ServerStream) error {
+		return stream.SendMsg(&wire.PutResponse{Applied: true, Version: 1})
+	}))
+	lock, err := client.Lock(t.Context(), "k", TTL(time.Hour))
+	if err != nil || !lock.Held() {
+		t.Fatal(lock, err)
+	}
+	client.Close()
+	if lock.Context().Err() == nil || lock.Held() {
+		t.Error("the lock is still held")
+	}
+	if _, err := client.Lock(t.Context(), "k"); !errors.Is(err, ErrUnavailable) {
+		t.Errorf("after Close: %v", err)
+	}
+}
+
 func TestInvalidOptionsAreRejected(t *testing.T) {
 	client := connect(t, "127.0.0.1:9", Deadline(time.Millisecond))
 	for _, options := range [][]PutOption{{TTL(60)}, {Content(7)}, {IfVersion(1), IfExists()}} {
@@ -161,6 +180,16 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 	}
 	if _, err := client.Delete(t.Context(), "k", IfVersion(1), IfExists()); !errors.Is(err, ErrInvalidArgument) {
 		t.Error(err)
+	}
+	_, touch := client.Get(t.Context(), "k", Touch(60))
+	_, snapshot := client.ScanPage(t.Context(), Snapshot(60))
+	_, query := client.Count(t.Context(), "i", Equals("a"), From("b"))
+	_, watch := client.Watch(t.Context(), Key("a"), Prefix("b"))
+	_, value := client.PutJSON(t.Context(), "k", make(chan int))
+	for number, err := range []error{touch, snapshot, query, watch, value} {
+		if !errors.Is(err, ErrInvalidArgument) {
+			t.Errorf("call %d: %v", number, err)
+		}
 	}
 	for _, argument := range []any{nil, true, time.Second, []string{"a"}} {
 		if _, err := client.Command(t.Context(), "SET", "k", argument); !errors.Is(err, ErrInvalidArgument) {

@@ -19,17 +19,20 @@ func init() {
 }
 
 func nameDecision(
-	isWrite bool, earlier []conformance.Failure, last conformance.Failure, isAtDeadline bool,
+	effectName string, earlier []conformance.Failure, last conformance.Failure, isAtDeadline bool,
 ) string {
+	effect := map[string]effect{
+		"read_only": readOnly, "idempotent": idempotent, "sequenced": sequenced, "not_idempotent": notIdempotent,
+	}[effectName]
 	history, failure := attemptHistory{}, attemptOf(last)
 	for _, failure := range earlier {
 		history.record(attemptOf(failure))
 	}
 	history.record(failure)
 	if isAtDeadline {
-		return string(finalError(isWrite, history, failure).Kind)
+		return string(finalError(effect, history, failure).Kind)
 	}
-	switch decision := decide(isWrite, history, failure); {
+	switch decision := decide(effect, history, failure); {
 	case decision.err != nil:
 		return string(decision.err.Kind)
 	case decision.delay.none:

@@ -1,6 +1,7 @@
 package trilith
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"strconv"
@@ -26,8 +27,9 @@ const (
 // respond.
 type connections struct {
 	options *options
-	// Closed with the client.
-	done chan struct{}
+	// Ends when the client is closed.
+	lifetime context.Context
+	end      context.CancelFunc
 
 	mutex  sync.Mutex
 	closed bool
@@ -46,6 +48,7 @@ type node struct {
 	until     time.Time
 	// When the first attempt since the last response ended without one.
 	silentSince time.Time
+	throttle    throttle
 }
 
 type connection struct {
@@ -57,11 +60,13 @@ type connection struct {
 }
 
 func newConnections(o *options) *connections {
+	lifetime, end := context.WithCancel(context.Background())
 	return &connections{
-		options: o,
-		done:    make(chan struct{}),
-		nodes:   map[string]*node{},
-		open:    map[*connection]struct{}{},
+		options:  o,
+		lifetime: lifetime,
+		end:      end,
+		nodes:    map[string]*node{},
+		open:     map[*connection]struct{}{},
 	}
 }
 
@@ -87,11 +92,7 @@ func (c *connections) use(address string) (*connection, error) {
 	if c.closed {
 		return nil, errClosed
 	}
-	known := c.nodes[address]
-	if known == nil {
-		known = &node{}
-		c.nodes[address] = known
-	}
+	known := c.node(address)
 	if known.connection == nil {
 		client, err := c.options.connect(address)
 		if err != nil {
@@ -102,6 +103,20 @@ func (c *connections) use(address string) (*connection, error) {
 	}
 	known.connection.users++
 	return known.connection, nil
+}
+
+func (c *connections) throttle(address string) *throttle {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	return &c.node(address).throttle
+}
+
+// node returns the state of a node. The caller has locked the mutex.
+func (c *connections) node(address string) *node {
+	if c.nodes[address] == nil {
+		c.nodes[address] = &node{}
+	}
+	return c.nodes[address]
 }
 
 func (c *connections) release(used *connection) {
@@ -169,7 +184,7 @@ func (c *connections) close() {
 	c.mutex.Lock()
 	if !c.closed {
 		c.closed = true
-		close(c.done)
+		c.end()
 		for old := range c.open {
 			c.closing.Go(func() { _ = old.Close() })
 		}

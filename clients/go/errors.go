@@ -32,6 +32,9 @@ const (
 	// The new or the stored value has the wrong type for the operation, or violates a constraint of
 	// the table.
 	ErrUnsuitable ErrorKind = "Unsuitable"
+	// The key holds a collection. Only [Table.Command] reads and changes its elements. errors.Is also
+	// finds [ErrUnsuitable].
+	ErrWrongType ErrorKind = "WrongType"
 	// Another key with the same {tag} has the same value in a unique index. See the fields Index and
 	// Key of [Error].
 	ErrUniqueViolation ErrorKind = "UniqueViolation"
@@ -52,7 +55,7 @@ const (
 	// The resume token of a watch is damaged, or belongs to another table.
 	ErrBadToken ErrorKind = "BadToken"
 	// The changes after the position of a watch are no longer available. Start it again with
-	// [WithItems].
+	// [WithItems], or use [RestartIfCompacted].
 	ErrCompacted ErrorKind = "Compacted"
 	// Another write has used the same client id and sequence number: two machines that were restored
 	// from one snapshot share a client. Create a new client in each of them.
@@ -100,7 +103,9 @@ type Error struct {
 func (e *Error) Error() string { return fmt.Sprintf("trilith: %s: %s", e.Kind, e.Message) }
 
 // Is reports whether target is the kind of this error.
-func (e *Error) Is(target error) bool { return target == e.Kind }
+func (e *Error) Is(target error) bool {
+	return target == e.Kind || target == ErrUnsuitable && e.Kind == ErrWrongType
+}
 
 // Unwrap returns the error of the context that ended the call, if there is one.
 func (e *Error) Unwrap() error { return e.cause }
@@ -138,6 +143,9 @@ func errorOf(failure *wire.Failure) *Error {
 		err.Kind = ErrConditionNotMet
 	case *wire.ErrorDetail_Unsuitable:
 		err.Kind = ErrUnsuitable
+		if detail.Unsuitable.GetWhy() == wire.Unsuitable_WRONG_TYPE {
+			err.Kind = ErrWrongType
+		}
 	case *wire.ErrorDetail_UniqueViolation:
 		clash := detail.UniqueViolation
 		err.Kind, err.Index, err.Key = ErrUniqueViolation, clash.GetIndex(), string(clash.GetKey())

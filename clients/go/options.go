@@ -79,12 +79,16 @@ func UserFile(name, file string) Option {
 	}
 }
 
-// UserFolder connects as the user whose KVUser Secret is mounted to this folder. Without a ca.crt
-// the cluster has no certificates and is open. Then the client is anonymous.
+// UserFolder connects as the user whose KVUser Secret is mounted to this folder. It must have the
+// files username and password. Without a ca.crt the cluster has no certificates and is open. Then the
+// client is anonymous.
 func UserFolder(folder string) Option {
 	return func(o *options) error {
 		name, err := os.ReadFile(filepath.Join(folder, "username"))
 		if err != nil {
+			return err
+		}
+		if _, err := os.ReadFile(filepath.Join(folder, "password")); err != nil {
 			return err
 		}
 		ca := filepath.Join(folder, "ca.crt")

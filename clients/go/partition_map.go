@@ -102,7 +102,7 @@ func (m *mapCache) get() *partitionMap {
 
 // freshMap returns the map, and requests it first if it is too old. Calls at the same time share one
 // request. If it fails, they continue with the previous map.
-func (c *core) freshMap(ctx context.Context) *partitionMap {
+func (c *core) freshMap(ctx context.Context, timeout time.Duration) *partitionMap {
 	m := &c.maps
 	if !c.options.useMap {
 		return m.get()
@@ -114,7 +114,7 @@ func (c *core) freshMap(ctx context.Context) *partitionMap {
 	if !isFresh && fetching == nil {
 		m.fetching, m.fetched, m.expired = make(chan struct{}), time.Now(), false
 		m.mutex.Unlock()
-		c.fetchMap(ctx)
+		c.fetchMap(ctx, timeout)
 		return m.get()
 	}
 	m.mutex.Unlock()
@@ -128,9 +128,9 @@ func (c *core) freshMap(ctx context.Context) *partitionMap {
 	return m.get()
 }
 
-func (c *core) fetchMap(ctx context.Context) {
+func (c *core) fetchMap(ctx context.Context, timeout time.Duration) {
 	response := &wire.MapResponse{}
-	failure := c.readOne(ctx, c.anyNode(""), "Admin/Map", &wire.MapRequest{}, response, mapTimeout)
+	failure := c.readOne(ctx, c.anyNode(""), "Admin/Map", &wire.MapRequest{}, response, timeout)
 	if failure != nil && failure.isWithoutResult() {
 		c.connections.suspect(failure.connection, ctx.Err() != nil)
 	}

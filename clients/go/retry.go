@@ -27,6 +27,19 @@ const (
 	maxRetryAfter = time.Hour
 )
 
+// effect says what it means to run a call twice.
+type effect int
+
+const (
+	readOnly effect = iota
+	// The same as running it once.
+	idempotent
+	// The same as running it once, because the write has a sequence number.
+	sequenced
+	// The call is retried only if it was certainly not applied.
+	notIdempotent
+)
+
 // origin says where the failure of an attempt comes from.
 type origin int
 
@@ -161,9 +174,8 @@ func verdictOf(code codes.Code) verdict {
 	}
 }
 
-// decide decides what to do after a failed attempt. The history includes it. A write has a sequence
-// number, so it can be sent again after any failure.
-func decide(isWrite bool, history attemptHistory, failure attemptFailure) decision {
+// decide decides what to do after a failed attempt. The history includes it.
+func decide(effect effect, history attemptHistory, failure attemptFailure) decision {
 	verdict, wait := failure.verdict()
 	switch {
 	case verdict == retryable && wait.none && history.redirects > maxImmediateRedirects:
@@ -175,18 +187,24 @@ func decide(isWrite bool, history attemptHistory, failure attemptFailure) decisi
 		return decision{delay: wait}
 	case verdict == tableUnknown && history.unknownTable <= maxUnknownTableRetries:
 		return decision{}
-	case verdict == ambiguous, verdict == failed && isWrite:
+	case verdict == ambiguous && effect != notIdempotent, verdict == failed && effect == sequenced:
 		return decision{}
 	default:
-		return decision{err: finalError(isWrite, history, failure)}
+		return decision{err: finalError(effect, history, failure)}
 	}
 }
 
 // finalError returns the error for the caller if there is no further attempt. The history includes
 // the last one.
-func finalError(isWrite bool, history attemptHistory, failure attemptFailure) *Error {
+func finalError(effect effect, history attemptHistory, failure attemptFailure) *Error {
 	// Only an invalid request was certainly not applied by an earlier attempt either.
-	if verdict, _ := failure.verdict(); isWrite && history.ambiguous > 0 && verdict != invalid {
+	verdict, _ := failure.verdict()
+	isAnswer := effect == readOnly || verdict == invalid
+	if effect == idempotent {
+		// If its repetition is rejected, it has certainly not had its effect.
+		isAnswer = verdict != retryable && verdict != ambiguous
+	}
+	if history.ambiguous > 0 && !isAnswer {
 		return &Error{Kind: ErrOutcomeUnknown, Message: failure.GetMessage()}
 	}
 	switch failure.origin {

@@ -11,51 +11,78 @@ import (
 	"trilith.dev/client/internal/wire"
 )
 
+// Page is one page of a scan or query.
+type Page struct {
+	Items []*Item
+	// Continues after this page, also in another process. Only an empty one marks the end: a page can
+	// be short or empty before.
+	Cursor Cursor
+}
+
 // Scan reads items of the whole table in key order. Pages are read on demand, and the scan continues
 // after a failure of its node. It ends after an error.
 //
 //	for item, err := range db.Scan(ctx, trilith.Prefix("user/")) { ... }
 func (t *Table) Scan(ctx context.Context, options ...ScanOption) iter.Seq2[*Item, error] {
-	return func(yield func(*Item, error) bool) {
-		if slices.Contains(options, ScanOption(Limit(0))) {
-			return
-		}
-		request := &wire.ScanRequest{Table: t.name}
-		for _, option := range options {
-			option.scan(request)
-		}
-		pages := &pages{
-			core:    t.core,
-			method:  "KV/Scan",
-			request: request,
-			cursor:  &request.Cursor,
-			limit:   &request.Limit,
-			newPage: func() page { return &wire.ScanResponse{} },
-		}
-		pages.items(ctx, yield)
-	}
+	return func(yield func(*Item, error) bool) { t.scan(options).items(ctx, yield) }
+}
+
+// ScanPage reads one page of a scan, with at most [Limit] items.
+func (t *Table) ScanPage(ctx context.Context, options ...ScanOption) (Page, error) {
+	return t.scan(options).first(ctx)
 }
 
 // Query reads items of the whole table that an index selects, in index order. Otherwise it is like
 // [Table.Scan].
 func (t *Table) Query(ctx context.Context, index string, options ...QueryOption) iter.Seq2[*Item, error] {
-	return func(yield func(*Item, error) bool) {
-		if slices.Contains(options, QueryOption(Limit(0))) {
-			return
-		}
-		request := &wire.QueryRequest{Table: t.name, Index: index}
-		for _, option := range options {
-			option.query(request)
-		}
-		pages := &pages{
-			core:    t.core,
-			method:  "KV/Query",
-			request: request,
-			cursor:  &request.Cursor,
-			limit:   &request.Limit,
-			newPage: func() page { return &wire.QueryResponse{} },
-		}
-		pages.items(ctx, yield)
+	return func(yield func(*Item, error) bool) { t.query(index, false, options).items(ctx, yield) }
+}
+
+// QueryPage reads one page of a query, with at most [Limit] items.
+func (t *Table) QueryPage(ctx context.Context, index string, options ...QueryOption) (Page, error) {
+	return t.query(index, false, options).first(ctx)
+}
+
+// Count counts the items that an index selects. It takes a condition and [Stale].
+func (t *Table) Count(ctx context.Context, index string, options ...QueryOption) (uint64, error) {
+	pages := t.query(index, true, options)
+	defer pages.close()
+	page, err := pages.next(ctx)
+	response, _ := page.(*wire.QueryResponse)
+	return response.GetCount(), err
+}
+
+func (t *Table) scan(options []ScanOption) *pages {
+	request := &wire.ScanRequest{Table: t.name}
+	for _, option := range options {
+		option.scan(request)
+	}
+	return &pages{
+		core:    t.core,
+		method:  "KV/Scan",
+		request: request,
+		cursor:  &request.Cursor,
+		limit:   &request.Limit,
+		newPage: func() page { return &wire.ScanResponse{} },
+		err:     checkOptions(options, true),
+		isEmpty: slices.Contains(options, ScanOption(Limit(0))),
+	}
+}
+
+func (t *Table) query(index string, count bool, options []QueryOption) *pages {
+	request := &wire.QueryRequest{Table: t.name, Index: index, Count: count}
+	for _, option := range options {
+		option.query(request)
+	}
+	return &pages{
+		core:    t.core,
+		method:  "KV/Query",
+		request: request,
+		cursor:  &request.Cursor,
+		limit:   &request.Limit,
+		newPage: func() page { return &wire.QueryResponse{} },
+		err:     checkOptions(options, false),
+		isEmpty: slices.Contains(options, QueryOption(Limit(0))),
 	}
 }
 
@@ -75,6 +102,10 @@ type pages struct {
 	cursor  *[]byte
 	limit   *uint64
 	newPage func() page
+	// Why the request is invalid.
+	err error
+	// The limit is 0, which a node would take for no limit.
+	isEmpty bool
 
 	open *stream
 	// Whether the open stream has returned a page.
@@ -93,7 +124,6 @@ func (p *pages) items(ctx context.Context, yield func(*Item, error) bool) {
 		if page == nil {
 			return
 		}
-		*p.cursor = page.GetCursor()
 		for _, item := range page.GetItems() {
 			if !yield(itemOf(item), nil) {
 				return
@@ -110,8 +140,24 @@ func (p *pages) items(ctx context.Context, yield func(*Item, error) bool) {
 	}
 }
 
+func (p *pages) first(ctx context.Context) (Page, error) {
+	defer p.close()
+	page, err := p.next(ctx)
+	if page == nil {
+		return Page{}, err
+	}
+	items := make([]*Item, len(page.GetItems()))
+	for index, item := range page.GetItems() {
+		items[index] = itemOf(item)
+	}
+	return Page{items, page.GetCursor()}, nil
+}
+
 // next returns the next page, or nil at the end. The deadline applies to each page.
 func (p *pages) next(ctx context.Context) (page, error) {
+	if p.err != nil || p.isEmpty {
+		return nil, p.err
+	}
 	call := p.core.newStreamCall()
 	for {
 		failure := (*attemptFailure)(nil)
@@ -133,7 +179,7 @@ func (p *pages) next(ctx context.Context) (page, error) {
 				continue
 			case failure == nil:
 				p.core.connections.trust(p.open.connection.address)
-				p.hasPage = true
+				p.hasPage, *p.cursor = true, page.GetCursor()
 				return page, nil
 			}
 			call.address = p.open.connection.address

@@ -2,6 +2,8 @@ package trilith
 
 import (
 	"context"
+	"encoding/json"
+	"slices"
 	"time"
 
 	"trilith.dev/client/internal/wire"
@@ -22,7 +24,12 @@ type Item struct {
 	Content Content
 	// The remaining time to live. 0: the item does not expire.
 	TTL time.Duration
+	// The number of elements of a collection, or the length of a value that was left out.
+	Size uint64
 }
+
+// JSON decodes the value into a target, as json.Unmarshal does.
+func (i *Item) JSON(target any) error { return json.Unmarshal(i.Value, target) }
 
 // PutResult is the result of a write.
 type PutResult struct {
@@ -42,6 +49,8 @@ type DeleteResult struct {
 
 // AddResult is the result of an addition.
 type AddResult struct {
+	// The condition held.
+	Applied bool
 	Number  int64
 	Version uint64
 }
@@ -49,8 +58,17 @@ type AddResult struct {
 // Get reads a key. It returns nil if the key does not exist. The read is linearizable: it sees every
 // write that was acknowledged before.
 func (t *Table) Get(ctx context.Context, key string, options ...GetOption) (*Item, error) {
-	request, response := getRequest(t.name, key, options), &wire.GetResponse{}
-	if err := t.unary(ctx, key, "KV/Get", request, nil, response); err != nil {
+	request, err := getRequest(key, options)
+	if err != nil {
+		return nil, err
+	}
+	return t.get(ctx, request)
+}
+
+func (t *Table) get(ctx context.Context, request *wire.GetRequest) (*Item, error) {
+	response := &wire.GetResponse{}
+	request.Table = t.name
+	if err := t.unary(ctx, string(request.Key), "KV/Get", request, nil, response); err != nil {
 		return nil, err
 	}
 	return itemOf(response.GetItem()), nil
@@ -66,6 +84,15 @@ func (t *Table) Put(ctx context.Context, key string, value []byte, options ...Pu
 	request.Retry = &wire.Retry{}
 	err = t.unary(ctx, key, "KV/Put", request, request.Retry, response)
 	return PutResult{response.GetApplied(), response.GetVersion()}, err
+}
+
+// PutJSON writes a value as JSON, as json.Marshal encodes it. [Item.JSON] decodes it.
+func (t *Table) PutJSON(ctx context.Context, key string, value any, options ...PutOption) (PutResult, error) {
+	encoded, err := encodeJSON(value)
+	if err != nil {
+		return PutResult{}, err
+	}
+	return t.Put(ctx, key, encoded, append(slices.Clip(options), JSON)...)
 }
 
 // Delete deletes a key.
@@ -87,33 +114,37 @@ func (t *Table) Exists(ctx context.Context, key string) (bool, error) {
 	return response.GetExists(), err
 }
 
-// Add adds to an integer and returns the new one. A missing key counts as 0.
-func (t *Table) Add(ctx context.Context, key string, by int64) (AddResult, error) {
-	response, err := t.modify(ctx, key, &wire.ModifyRequest{Change: &wire.ModifyRequest_Add{Add: by}})
-	return AddResult{response.GetNumber(), response.GetVersion()}, err
+// Add adds to an integer and returns the new one. A missing key counts as 0. A [TTL] applies only if
+// this creates the key, and cannot be combined with a [Condition].
+func (t *Table) Add(ctx context.Context, key string, by int64, options ...AddOption) (AddResult, error) {
+	result := t.modify(ctx, Add(key, by, options...))
+	return AddResult{result.OK, result.Number, result.Version}, result.Err
 }
 
 // Patch changes parts of a JSON value: see [MergePatch] and [JSONPatch].
 func (t *Table) Patch(
-	ctx context.Context, key string, patch Patch, conditions ...Condition,
+	ctx context.Context, key string, patch PatchDocument, conditions ...Condition,
 ) (PutResult, error) {
-	condition, err := conditionOf(conditions)
-	if err != nil {
-		return PutResult{}, err
-	}
-	request := &wire.ModifyRequest{Condition: condition}
-	patch.change(request)
-	response, err := t.modify(ctx, key, request)
-	return PutResult{response.GetApplied(), response.GetVersion()}, err
+	result := t.modify(ctx, Patch(key, patch, conditions...))
+	return PutResult{result.OK, result.Version}, result.Err
 }
 
-func (t *Table) modify(
-	ctx context.Context, key string, request *wire.ModifyRequest,
-) (*wire.ModifyResponse, error) {
-	response := &wire.ModifyResponse{}
-	request.Table, request.Key, request.Retry = t.name, []byte(key), &wire.Retry{}
-	err := t.unary(ctx, key, "KV/Modify", request, request.Retry, response)
-	return response, err
+// modify runs an [Add] or a [Patch] as a call of its own.
+func (t *Table) modify(ctx context.Context, operation Operation) Result {
+	result, err := &wire.Result{}, operation.err
+	if request := operation.wire.GetModify(); request != nil {
+		response := &wire.ModifyResponse{}
+		request.Table, request.Retry, result.Result = t.name, &wire.Retry{}, &wire.Result_Modify{Modify: response}
+		err = t.unary(ctx, operation.key, "KV/Modify", request, request.Retry, response)
+	} else if request := operation.wire.GetTxn(); request != nil {
+		response := &wire.TxnResponse{}
+		request.Table, request.Retry, result.Result = t.name, &wire.Retry{}, &wire.Result_Txn{Txn: response}
+		err = t.unary(ctx, operation.key, "KV/Txn", request, request.Retry, response)
+	}
+	if err != nil {
+		return Result{Err: err}
+	}
+	return operation.resultOf(result)
 }
 
 func itemOf(item *wire.Item) *Item {
@@ -125,6 +156,7 @@ func itemOf(item *wire.Item) *Item {
 		Value:   item.GetValue(),
 		Version: item.GetVersion(),
 		Content: Content(item.GetContent()),
+		Size:    item.GetSize(),
 	}
 	if item.TtlMs != nil {
 		converted.TTL = max(time.Duration(item.GetTtlMs())*time.Millisecond, time.Millisecond)

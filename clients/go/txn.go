@@ -49,6 +49,18 @@ func VersionIs(key string, version uint64) Compare {
 	return Compare{key, &wire.Compare{Key: []byte(key), That: that}}
 }
 
+// VersionBelow holds if the version of the key is lower than this one.
+func VersionBelow(key string, version uint64) Compare {
+	that := &wire.Compare_VersionBelow{VersionBelow: version}
+	return Compare{key, &wire.Compare{Key: []byte(key), That: that}}
+}
+
+// Matches holds if the value is JSON that matches a filter, such as "$ >= 10" or "$.balance >= 10". A
+// missing key matches no filter.
+func Matches(key, filter string) Compare {
+	return Compare{key, &wire.Compare{Key: []byte(key), That: &wire.Compare_Matches{Matches: filter}}}
+}
+
 // ValueIs holds if the key has this value.
 func ValueIs(key string, value []byte) Compare {
 	return Compare{key, &wire.Compare{Key: []byte(key), That: &wire.Compare_ValueEquals{ValueEquals: value}}}
@@ -67,5 +79,9 @@ func (t *Table) Txn(ctx context.Context, txn Txn) (TxnResult, error) {
 	if _, err := t.runOperations(ctx, operations, "KV/Txn", request, &request.Retry, response); err != nil {
 		return TxnResult{}, err
 	}
-	return TxnResult{response.GetSucceeded(), resultsOf(response.GetResults())}, nil
+	run := txn.Then
+	if !response.GetSucceeded() {
+		run = txn.Else
+	}
+	return TxnResult{response.GetSucceeded(), resultsOf(run, response.GetResults())}, nil
 }

@@ -14,26 +14,53 @@ const (
 	watchProgress = 5 * time.Second
 )
 
-// WatchOption is an option of [Table.Watch]: [Prefix], [WithItems] or [After].
-type WatchOption interface{ watch(*wire.BeginWatch) }
+// WatchOption is an option of [Table.Watch]: [WithItems], [After], [RestartIfCompacted], [KeysOnly],
+// [WithBefore], and the keys: one [Key], a [Prefix], or [Start] and [End]. The default is all keys.
+type WatchOption interface{ watch(*Watch) }
 
 type (
 	// After continues an earlier watch of the table after its [Watch.Token].
 	After []byte
 
-	withItems bool
+	// Key watches one key.
+	Key string
+
+	withItems          bool
+	withBefore         bool
+	restartIfCompacted bool
 )
 
-// WithItems returns all current items first, as events of the kind [EventItem], and then their
-// changes without a gap. After the last item there is an [EventItemsSent]. If the watch loses its
-// position, it starts again with an [EventRestart].
-const WithItems withItems = true
+const (
+	// WithItems returns all current items first, as events of the kind [EventItem], and then their
+	// changes without a gap. After the last item there is an [EventItemsSent]. If a node fails before
+	// that, the watch starts again with an [EventRestart].
+	WithItems withItems = true
+	// WithBefore also returns the previous items. The table must record them.
+	WithBefore withBefore = true
+	// RestartIfCompacted starts again with an [EventRestart] and all items if the changes after the
+	// position are no longer available. Without it, the error is [ErrCompacted].
+	RestartIfCompacted restartIfCompacted = true
+)
 
-func (p Prefix) watch(begin *wire.BeginWatch) {
-	begin.Interests[0].Which = &wire.Interest_Prefix{Prefix: []byte(p)}
+func (k Key) watch(w *Watch)                { w.interest().Which = &wire.Interest_Key{Key: []byte(k)} }
+func (p Prefix) watch(w *Watch)             { w.interest().Which = &wire.Interest_Prefix{Prefix: []byte(p)} }
+func (s Start) watch(w *Watch)              { w.keyRange().Start = []byte(s) }
+func (e End) watch(w *Watch)                { w.keyRange().End = []byte(e) }
+func (k keysOnly) watch(w *Watch)           { w.interest().WithoutValues = bool(k) }
+func (b withBefore) watch(w *Watch)         { w.interest().Before = bool(b) }
+func (i withItems) watch(w *Watch)          { w.begin.WithItems = bool(i) }
+func (a After) watch(w *Watch)              { w.begin.Token = a }
+func (r restartIfCompacted) watch(w *Watch) { w.canRestart = bool(r) }
+
+func (w *Watch) interest() *wire.Interest { return w.begin.Interests[0] }
+
+// keyRange returns the range of a watch, which two options set.
+func (w *Watch) keyRange() *wire.KeyRange {
+	if w.interest().GetRange() == nil {
+		w.interest().Which = &wire.Interest_Range{Range: &wire.KeyRange{}}
+	}
+	return w.interest().GetRange()
 }
-func (w withItems) watch(begin *wire.BeginWatch) { begin.WithItems = bool(w) }
-func (a After) watch(begin *wire.BeginWatch)     { begin.Token = a }
 
 // EventKind is the kind of an [Event].
 type EventKind int
@@ -64,6 +91,8 @@ type Event struct {
 	Key  string
 	// The new item of an EventPut or EventItem.
 	Item *Item
+	// The previous item: see [WithBefore].
+	Before *Item
 	// The revision increases with each change of the key. That of an EventPut is the item's version.
 	Revision uint64
 	// The slots of an EventClear, both included.
@@ -79,7 +108,7 @@ type Watch struct {
 	// items are incomplete.
 	begin *wire.BeginWatch
 	open  *stream
-	// Whether the watch can start again with all items, and whether some of them have arrived.
+	// Whether the watch restarts if it is compacted, and whether some of the initial items have arrived.
 	canRestart, hasItems bool
 	// The events that [Watch.Events] has not returned yet, and the token after them.
 	events []*Event
@@ -89,15 +118,19 @@ type Watch struct {
 // Watch returns the changes of a table as they happen, until the context ends or the watch is closed.
 // All changes after this call are included.
 func (t *Table) Watch(ctx context.Context, options ...WatchOption) (*Watch, error) {
+	if err := checkOptions(options, false); err != nil {
+		return nil, err
+	}
 	begin := &wire.BeginWatch{
 		Table:      t.name,
 		Interests:  []*wire.Interest{{}},
 		ProgressMs: uint64(watchProgress.Milliseconds()),
 	}
+	watch := &Watch{core: t.core, ctx: ctx, begin: begin}
 	for _, option := range options {
-		option.watch(begin)
+		option.watch(watch)
 	}
-	watch := &Watch{core: t.core, ctx: ctx, begin: begin, canRestart: begin.WithItems, token: begin.Token}
+	begin.WithItems = begin.WithItems && len(begin.Token) == 0
 	// The first response has the position from which another node can continue.
 	if err := watch.next(); err != nil {
 		watch.Close()
@@ -201,6 +234,7 @@ func (w *Watch) take(response *wire.WatchResponse) {
 			Kind:      EventKind(event.GetKind()),
 			Key:       string(event.GetKey()),
 			Item:      itemOf(event.GetItem()),
+			Before:    itemOf(event.GetBefore()),
 			Revision:  event.GetRevision(),
 			FirstSlot: uint16(event.GetFirstSlot()),
 			LastSlot:  uint16(event.GetLastSlot()),

@@ -6,6 +6,7 @@
 #
 #     OUT/trilith-VERSION-py3-none-any.whl   the package
 #     OUT/driver, OUT/tour, OUT/example      programs that use it
+#     OUT/data-modelling, OUT/readme         the examples of the guide to data modelling, and of the README
 #     OUT/test                               the tests that only this language needs
 set -euo pipefail
 
@@ -47,4 +48,6 @@ program driver driver.py
 program test test_arguments.py
 program tour examples/tour.py
 program example examples/rate_limiter.py
+program data-modelling examples/data_modelling.py
+program readme examples/readme.py
 echo "$hash" >"$out/built"

@@ -15,17 +15,19 @@ import sys
 import threading
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import aclosing, closing
+from datetime import timedelta
 from typing import Any
 
 import trilith
 import trilith.aio
 from trilith import _retry
 
-# The calls that can block at the same time.
-THREADS = 64
-WRITES = {"put", "delete", "add", "patch", "command"}
-# The kinds of changes that the contract knows.
-KINDS = {"put", "delete", "expire", "clear", "item"}
+# The calls that can block at the same time. Threads start on demand.
+THREADS = 512
+WRITES = {"put", "delete", "add", "patch", "command", "delete_prefix"}
+# The locks, by their handles.
+LOCKS: dict[str, Any] = {}
 
 
 def to_bytes(value: Any) -> bytes:
@@ -39,72 +41,142 @@ def from_bytes(value: bytes) -> Any:
         return {"hex": value.hex()}
 
 
+def given(call: dict[str, Any], *names: str) -> dict[str, Any]:
+    """The fields with these names that a call has."""
+    return {name: call[name] for name in names if name in call}
+
+
+def given_bytes(call: dict[str, Any], *names: str) -> dict[str, Any]:
+    return {name: to_bytes(value) for name, value in given(call, *names).items()}
+
+
+def given_times(call: dict[str, Any], *names: str) -> dict[str, Any]:
+    return {name: timedelta(milliseconds=call[f"{name}_ms"]) for name in names if f"{name}_ms" in call}
+
+
 def condition(call: dict[str, Any]) -> Any:
     """The condition of a write, or of a key in a transaction."""
     for name in ("absent", "exists"):
         if name in call:
             return name if call[name] else {"absent": "exists", "exists": "absent"}[name]
+    if "matches" in call:
+        return trilith.Matches(call["matches"])
+    if "version_below" in call:
+        return trilith.VersionBelow(call["version_below"])
     return to_bytes(call["value"]) if "value" in call else call.get("version")
 
 
-def operation(call: dict[str, Any]) -> Any:
-    """An operation of a batch or a transaction."""
-    key, when = to_bytes(call["key"]), condition(call.get("if", {}))
-    match call["op"]:
-        case "get":
-            return trilith.Get(key)
-        case "exists":
-            return trilith.Exists(key)
-        case "delete":
-            return trilith.Delete(key, when)
-        case "put":
-            ttl = call["ttl_ms"] / 1000 if "ttl_ms" in call else None
-            return trilith.Put(key, to_bytes(call["value"]), ttl, when, call.get("content", "bytes"))
-    raise trilith.InvalidArgument(f"not possible in a batch: {call['op']}")
+def compare(call: dict[str, Any]) -> Any:
+    return LOCKS[call["guard"]].guard if "guard" in call else (to_bytes(call["key"]), condition(call))
 
 
-def start(table: Any, call: dict[str, Any]) -> Any:
+def key_call(call: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+    """The name of a call for one key, and its arguments, which are also those of its operation."""
+    arguments = given_bytes(call, "key") | given_times(call, "ttl", "touch")
+    if call["op"] == "put":
+        arguments |= given_bytes(call, "value")
+    arguments |= given(call, "stale", "paths", "content", "by", "merge", "json_patch")
+    if "if" in call:
+        arguments["condition"] = condition(call["if"])
+    if call["op"] == "put" and "json" in call:
+        return "put_json", {**arguments, "value": call["json"]}
+    return call["op"], arguments
+
+
+def operations(calls: list[dict[str, Any]]) -> list[Any]:
+    """The operations of a batch or a transaction."""
+    named = map(key_call, calls)
+    return [getattr(trilith, name.title().replace("_", ""))(**arguments) for name, arguments in named]
+
+
+def page_options(call: dict[str, Any]) -> dict[str, Any]:
+    options = given(call, "limit", "reverse", "keys_only", "stale")
+    return options | given_times(call, "snapshot") | given_bytes(call, "cursor")
+
+
+def query_options(call: dict[str, Any]) -> dict[str, Any]:
+    names = {"in": "one_of", "from": "start", "to": "end"}
+    which = given(call, "equals", "prefix", "missing", *names)
+    return {names.get(name, name): value for name, value in which.items()} | page_options(call)
+
+
+def start(client: Any, call: dict[str, Any]) -> Any:
     """Starts a call with one of the clients. With that for asyncio, the result must be awaited."""
-    fields = {name: call[name] for name in ("limit", "reverse", "keys_only", "filter") if name in call}
+    table = client.table(call.get("table", ""), **given_times(call, "deadline"))
+    key = to_bytes(call.get("key", ""))
     match call["op"]:
-        case "get":
-            return table.get(
-                to_bytes(call["key"]), stale=call.get("stale", False), paths=call.get("paths", ())
-            )
-        case "put":
-            put = operation(call)
-            return table.put(put.key, put.value, ttl=put.ttl, condition=put.condition, content=put.content)
-        case "delete":
-            return table.delete(to_bytes(call["key"]), condition=condition(call.get("if", {})))
-        case "exists":
-            return table.exists(to_bytes(call["key"]))
-        case "add":
-            return table.add(to_bytes(call["key"]), call["by"])
-        case "patch":
-            patches = call.get("merge"), call.get("json_patch")
-            when = condition(call.get("if", {}))
-            return table.patch(to_bytes(call["key"]), patches[0], json_patch=patches[1], condition=when)
+        case "get" | "put" | "delete" | "exists" | "add" | "patch":
+            name, arguments = key_call(call)
+            return getattr(table, name)(**arguments)
         case "batch":
-            operations = [operation(each) for each in call["operations"]]
-            return table.batch(operations, atomic=call.get("atomic", False), return_exceptions=True)
+            return table.batch(
+                operations(call["operations"]), **given(call, "atomic"), return_exceptions=True
+            )
         case "txn":
-            when = [(to_bytes(each["key"]), condition(each)) for each in call["if"]]
-            lists = ([operation(each) for each in call.get(name, [])] for name in ("then", "else"))
-            return table.txn(when, *lists)
+            when = [compare(each) for each in call["if"]]
+            return table.txn(when, operations(call.get("then", [])), operations(call.get("else", [])))
         case "command":
-            arguments = (to_bytes(each) if isinstance(each, dict) else each for each in call["arguments"])
-            return table.command(*arguments)
+            return table.command(
+                *(to_bytes(each) if isinstance(each, dict) else each for each in call["arguments"])
+            )
+        case "delete_prefix":
+            return table.delete_prefix(to_bytes(call["prefix"]))
         case "scan":
-            keys = {name: to_bytes(call[name]) for name in ("start", "end", "prefix") if name in call}
-            return table.scan(**keys, **fields)
+            options = given_bytes(call, "start", "end", "prefix") | given(call, "filter", "paths")
+            return (table.scan_page if call.get("page") else table.scan)(**options, **page_options(call))
         case "query":
-            names = {"equals": "equals", "prefix": "prefix", "from": "start", "to": "end"}
-            values = {names[name]: call[name] for name in names if name in call}
-            return table.query(call["index"], **values, **fields)
+            return (table.query_page if call.get("page") else table.query)(
+                call["index"], **query_options(call)
+            )
+        case "count":
+            return table.count(call["index"], **query_options(call))
         case "watch":
-            prefix = to_bytes(call.get("prefix", ""))
-            return table.watch(prefix=prefix, with_items=call.get("with_items", False))
+            options = given(call, "with_items", "restart_if_compacted", "keys_only", "before")
+            return table.watch(**given_bytes(call, "key", "prefix", "start", "end", "token"), **options)
+        case "lock" | "lock_scope":
+            options = given_bytes(call, "value") | given_times(call, "ttl", "wait")
+            return (table.try_lock if "wait" in options else table.lock)(key, **options)
+        case "campaign":
+            election, options = (
+                table.election(key),
+                given_bytes(call, "value") | given_times(call, "ttl", "wait"),
+            )
+            return (election.try_campaign if "wait" in options else election.campaign)(**options)
+        case "release":
+            return LOCKS[call["handle"]].release()
+        case "lost":
+            return LOCKS[call["handle"]].lost.wait()
+        case "leader":
+            return table.election(key).leader()
+        case "observe":
+            return table.election(key).observe()
+        case "create_table":
+            options = given(call, "partitions", "json_only") | given_times(call, "default_ttl")
+            return client.create_table(call["table"], **options)
+        case "list_tables":
+            return client.list_tables()
+        case "delete_table":
+            return client.delete_table(call["table"])
+        case "create_index":
+            return table.create_index(call["index"], call["path"], **given(call, "type", "unique"))
+        case "delete_index":
+            return table.delete_index(call["index"])
     raise NotImplementedError
+
+
+def call_json(call: dict[str, Any], result: Any) -> Any:
+    """The result of a whole call as in the contract."""
+    match call["op"]:
+        case "command":
+            return reply_json(result)
+        case "get" if call.get("json") and result is not None:
+            return {**result_json(result), "json": result.json()}
+        case "lock" | "campaign" if result is not None:
+            LOCKS[call["handle"]] = result
+            return result.token
+        case "create_table":
+            return None
+    return result_json(result)
 
 
 def result_json(result: Any) -> Any:
@@ -122,7 +194,11 @@ def result_json(result: Any) -> Any:
         case trilith.Deleted():
             return {"deleted": result.deleted, "version": result.version}
         case trilith.Added():
-            return {"number": result.number, "version": result.version}
+            return {"applied": result.applied, "number": result.number, "version": result.version}
+        case trilith.Leader():
+            return {"value": from_bytes(result.value), "token": result.token}
+        case trilith.Page():
+            return {"items": [item_json(item) for item in result.items], "cursor": from_bytes(result.cursor)}
         case trilith.BatchResult():
             return {"applied": result.applied, "results": results_json(result.results)}
         case trilith.TxnResult():
@@ -153,7 +229,7 @@ def reply_json(reply: Any) -> Any:
 
 
 def value_json(item: trilith.Item) -> Any:
-    return {"value": from_bytes(item.value), "content": item.content}
+    return {"value": from_bytes(item.value), "content": item.content, "size": item.size}
 
 
 def item_json(item: trilith.Item) -> Any:
@@ -161,8 +237,22 @@ def item_json(item: trilith.Item) -> Any:
 
 
 def change_json(change: trilith.Change) -> Any:
+    match change.kind:
+        case "complete":
+            return {"kind": "synced"}
+        case "restart":
+            return {"kind": "restart"}
+        case "clear":
+            return {"kind": "clear", "first_slot": change.slots[0], "last_slot": change.slots[-1]}
     value = {} if change.item is None else value_json(change.item)
-    return {"kind": change.kind, "key": from_bytes(change.key), **value}
+    before = {} if change.before is None else {"before": from_bytes(change.before.value)}
+    return {
+        "kind": change.kind,
+        "key": from_bytes(change.key),
+        "revision": change.revision,
+        **value,
+        **before,
+    }
 
 
 def failure(row: Any) -> _retry.Failure:
@@ -177,7 +267,7 @@ def decide(row: dict[str, Any]) -> str:
     for each in [*row["earlier"], row["failure"]]:
         history.record(failure(each))
     function = _retry.final_error if row.get("at_deadline") else _retry.decide
-    decision = function(row["effect"] == "sequenced", history, failure(row["failure"]))
+    decision = function(row["effect"], history, failure(row["failure"]))
     if isinstance(decision, int):
         return f"{decision} ms"
     return decision if isinstance(decision, str) else type(decision).__name__
@@ -192,15 +282,15 @@ def error_fields(row: dict[str, Any]) -> Any:
 
 
 def write_forked(endpoints: str, key: str, count: int) -> None:
-    """Writes keys in this process and in a forked one, which share a client."""
+    """Writes keys in this process and in a forked one, which share a client but not its lock."""
     client = trilith.Client(endpoints)
-    client.get(key)
+    lock = client.lock(f"lock/{key}")
     child = os.fork()
     for number in range(count):
         client.put(f"{key}{'parent' if child else 'child'}{number}", "v")
     if not child:
-        os._exit(0)
-    sys.exit(os.waitpid(child, 0)[1] != 0)
+        os._exit(lock.held or not lock.lost.is_set() or lock.release())
+    sys.exit(os.waitpid(child, 0)[1] != 0 or not lock.release())
 
 
 def client_activity(own: set[Any]) -> int:
@@ -248,11 +338,14 @@ class Driver:
         except trilith.Error as error:
             self.print(number, **result_json(error))
         except (TimeoutError, asyncio.TimeoutError):
-            operations = [call, *call.get("operations", []), *call.get("then", []), *call.get("else", [])]
-            is_write = any(each["op"] in WRITES for each in operations)
+            parts = [call, *call.get("operations", []), *call.get("then", []), *call.get("else", [])]
+            is_write = any(each["op"] in WRITES for each in parts)
             self.print(number, error="OutcomeUnknown" if is_write else "Cancelled", message="cancelled")
         except NotImplementedError:
             self.print(number, error="Unsupported", message=call["op"])
+        except Exception as error:
+            # Without a result, the test would wait for its timeout.
+            self.print(number, error=type(error).__name__, message=str(error))
 
     async def result(self, call: dict[str, Any]) -> Any:
         match call["op"]:
@@ -269,35 +362,59 @@ class Driver:
                 arguments = [sys.executable, __file__, self.endpoints, call["key"], str(call["n"])]
                 await asyncio.to_thread(subprocess.run, arguments, check=True, stdout=sys.stderr)
                 return None
-        if call["id"] % 2 or "cancel_after_ms" in call:
+            case "held":
+                return LOCKS[call["handle"]].held
+        if self.uses_asyncio(call):
             return await self.run_asyncio(call)
         return await asyncio.get_running_loop().run_in_executor(self.threads, self.run_blocking, call)
 
+    def uses_asyncio(self, call: dict[str, Any]) -> bool:
+        if call["op"] in ("lost", "release"):
+            return isinstance(LOCKS[call["handle"]], trilith.aio.Lock)
+        # A blocking call cannot be cancelled.
+        return bool(call.get("async", call["id"] % 2)) or "cancel_after_ms" in call
+
     def run_blocking(self, call: dict[str, Any]) -> Any:
-        result = start(self.blocking.table(call.get("table", "")), call)
-        if isinstance(result, trilith.Watch):
-            with result as changes:
-                self.print(call["id"], watching=True)
-                found: list[Any] = []
-                while len(found) < call["events"]:
-                    found += [change_json(each) for each in [next(changes)] if each.kind in KINDS]
-                return found
-        if call["op"] == "command":
-            return reply_json(result)
-        return [item_json(item) for item in result] if isinstance(result, Iterator) else result_json(result)
+        result = start(self.blocking, call)
+        match call["op"]:
+            case "watch":
+                with result:
+                    self.print(call["id"], watching=True)
+                    events = [change_json(next(result)) for _ in range(call["events"])]
+                    return {"events": events, "token": from_bytes(result.token)}
+            case "observe":
+                with closing(result):
+                    leaders = [next(result)]
+                    self.print(call["id"], watching=True)
+                    leaders += [next(result) for _ in range(1, call["events"])]
+                    return [result_json(leader) for leader in leaders]
+            case "lock_scope":
+                with result as lock:
+                    return lock.token
+        return (
+            [item_json(item) for item in result] if isinstance(result, Iterator) else call_json(call, result)
+        )
 
     async def run_asyncio(self, call: dict[str, Any]) -> Any:
-        result = start(self.asyncio.table(call.get("table", "")), call)
-        if isinstance(result, trilith.aio.Watch):
-            async with result as changes:
-                self.print(call["id"], watching=True)
-                found: list[Any] = []
-                while len(found) < call["events"]:
-                    found += [change_json(each) for each in [await anext(changes)] if each.kind in KINDS]
-                return found
+        result = start(self.asyncio, call)
+        match call["op"]:
+            case "watch":
+                async with result:
+                    self.print(call["id"], watching=True)
+                    events = [change_json(await anext(result)) for _ in range(call["events"])]
+                    return {"events": events, "token": from_bytes(result.token)}
+            case "observe":
+                async with aclosing(result):
+                    leaders = [await anext(result)]
+                    self.print(call["id"], watching=True)
+                    leaders += [await anext(result) for _ in range(1, call["events"])]
+                    return [result_json(leader) for leader in leaders]
+            case "lock_scope":
+                async with await result as lock:
+                    return lock.token
         if isinstance(result, AsyncIterator):
             return [item_json(item) async for item in result]
-        return (reply_json if call["op"] == "command" else result_json)(await result)
+        return call_json(call, await result)
 
 
 if __name__ == "__main__":

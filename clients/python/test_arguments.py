@@ -12,6 +12,12 @@ NO_NODE = "127.0.0.1:9"
 
 
 class Arguments(unittest.TestCase):
+    def test_a_ttl_must_be_finite(self):
+        db = trilith.Client(NO_NODE, deadline=0.05)
+        for ttl in [float("inf"), float("nan")]:
+            self.assertRaises(trilith.InvalidArgument, db.try_lock, "k", ttl=ttl)
+            self.assertRaises(trilith.InvalidArgument, db.put, "k", "v", ttl=ttl)
+
     def test_invalid_values_and_options_are_rejected(self):
         db = trilith.Client(NO_NODE, deadline=0.05)
         calls = [
@@ -30,6 +36,15 @@ class Arguments(unittest.TestCase):
             lambda: db.command(["GET", "k"]),
             lambda: db.scan(prefix=None),
             lambda: db.query("i", equals="a", start="b"),
+            lambda: db.query("i", one_of="ab"),
+            lambda: db.get("k", paths="$.a"),
+            lambda: db.scan(limits=5),
+            lambda: db.watch(key="a", prefix="b"),
+            lambda: db.watch(prefixes="a"),
+            lambda: db.put_json("k", {"a": b"bytes"}),
+            lambda: db.txn([("k", trilith.Matches(None))]),
+            lambda: db.delete_prefix(None),
+            lambda: db.try_lock("k", wait=None),
             lambda: db.table(None),
             lambda: trilith.Client(NO_NODE, ca="ca.crt"),
         ]
@@ -48,7 +63,7 @@ class Arguments(unittest.TestCase):
         for call in (lambda writes: db.txn([], writes), lambda writes: db.batch(writes, atomic=True)):
             with mock.patch.object(_lists, "Attempts", wraps=_lists.Attempts) as attempts:
                 self.assertRaises(trilith.Error, call, iter([trilith.Add("n", 1)]))
-            self.assertTrue(attempts.call_args.args[1])
+            self.assertEqual(attempts.call_args.args[1], "sequenced")
 
     def test_a_printed_client_has_no_password(self):
         db = trilith.Client(NO_NODE, user="ann", password="marked")

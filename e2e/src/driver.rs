@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -100,6 +101,21 @@ impl Driver {
         Ok(Call { results })
     }
 
+    /// Stops the driver with SIGSTOP.
+    pub async fn pause(&self) -> anyhow::Result<()> {
+        crate::process::pause(self.process_id().await?)
+    }
+
+    /// Continues a paused driver.
+    pub async fn resume(&self) -> anyhow::Result<()> {
+        Ok(kill_process(self.process_id().await?, Signal::CONT)?)
+    }
+
+    /// Kills the driver with SIGKILL, so that it releases nothing.
+    pub async fn kill(&self) -> anyhow::Result<()> {
+        Ok(self.process.lock().await.kill().await?)
+    }
+
     /// Ends the standard input of the driver, and checks that it exits successfully.
     pub async fn finish(&self) -> anyhow::Result<()> {
         drop(self.input.lock().await.take());
@@ -109,10 +125,15 @@ impl Driver {
         ensure!(status.success(), "the driver exited with {status}");
         Ok(())
     }
+
+    async fn process_id(&self) -> anyhow::Result<Pid> {
+        let id = self.process.lock().await.id().context("the driver has exited")?;
+        Pid::from_raw(i32::try_from(id)?).context("the driver has no process id")
+    }
 }
 
 impl Call {
-    /// The next result. A watch first has the result `true`, when its position is certain.
+    /// The next result. A watch or an observer first has the result `true`, when its position is certain.
     pub async fn result(&mut self) -> anyhow::Result<Result<Value, CallError>> {
         let line = tokio::time::timeout(TIMEOUT, self.results.recv()).await;
         let mut line = line.context("the driver does not respond")?.context("the driver has exited")?;

@@ -26,6 +26,14 @@ pub struct Process {
     _input: Option<ChildStdin>,
 }
 
+/// Stops a child process with SIGSTOP, and waits until all its threads have stopped. The signal alone is
+/// not enough: until one thread has been scheduled to receive it, the others still serve requests.
+pub(crate) fn pause(child: Pid) -> anyhow::Result<()> {
+    kill_process(child, Signal::STOP)?;
+    waitid(WaitId::Pid(child), WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
+    Ok(())
+}
+
 impl Process {
     /// Starts a program. Its output is appended to `log`.
     pub fn start(name: &str, command: &[String], log: &Path) -> anyhow::Result<Self> {
@@ -50,13 +58,9 @@ impl Process {
         kill_process(self.id()?, signal).with_context(|| format!("cannot signal {}", self.name))
     }
 
-    /// Stops the process with SIGSTOP, and waits until all its threads have stopped. The signal alone is
-    /// not enough: until one thread has been scheduled to receive it, the others still serve requests.
+    /// Stops the process with SIGSTOP, and waits until all its threads have stopped.
     pub fn pause(&self) -> anyhow::Result<()> {
-        self.signal(Signal::STOP)?;
-        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        waitid(WaitId::Pid(self.id()?), options).with_context(|| format!("cannot wait for {}", self.name))?;
-        Ok(())
+        pause(self.id()?).with_context(|| format!("cannot pause {}", self.name))
     }
 
     /// Continues a paused process.

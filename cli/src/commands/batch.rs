@@ -205,7 +205,7 @@ fn show(line: u64, key: &[u8], answer: &OperationResult, out: &mut Output) -> io
     match answer {
         OperationResult::Get(Some(item)) => out.row(&[&item.key], Some(&item.value[..])),
         OperationResult::Exists(exists) => out.row(&[key], Some(exists.to_string().as_bytes())),
-        OperationResult::Get(None) | OperationResult::Put(_) | OperationResult::Delete(_) => Ok(()),
+        _ => Ok(()),
     }
 }
 
@@ -216,6 +216,9 @@ fn line_json<'a>(line: u64, key: &'a [u8], answer: &'a OperationResult) -> LineJ
             ResultJson::Get { item: item.as_ref().map(|item| json::item(item, true)) }
         }
         OperationResult::Put(put) => ResultJson::Put { applied: put.applied, version: put.version },
+        OperationResult::Add(change) | OperationResult::Patch(change) => {
+            ResultJson::Put { applied: change.applied, version: change.version }
+        }
         OperationResult::Delete(deleted) => ResultJson::Delete { deleted: deleted.deleted },
         OperationResult::Exists(exists) => ResultJson::Exists { exists: *exists },
     };

@@ -21,7 +21,7 @@ Examples:
   trilith put session abc --ttl 30m
   trilith put logo --file logo.png
   gzip < app.log | trilith put log         # the value is standard input
-  trilith put lock me --if-absent          # exit status 3 if the key exists
+  trilith put owner me --if-absent         # exit status 3 if the key exists
   trilith put counter 8 --if-version 41    # only if the version is still 41";
 
 /// Write a key.

@@ -111,7 +111,7 @@ impl Shell {
             };
             worst = worst.more_severe(exit);
             if exit != Exit::Done {
-                let status = exit as u8;
+                let status = exit.status();
                 if !self.keep_going {
                     note(format_args!("stopped at line {line}: exit status {status}"));
                     return Ok(exit);
@@ -133,7 +133,7 @@ fn exit_on_interrupt_while_reading() -> io::Result<watch::Sender<Option<Exit>>> 
             let worst: Option<Exit> = *status.borrow();
             if let Some(worst) = worst {
                 note("interrupted");
-                std::process::exit(worst.more_severe(Exit::Failed) as i32);
+                std::process::exit(worst.more_severe(Exit::Failed).status().into());
             }
         }
     });
@@ -234,6 +234,7 @@ async fn run_command(words: Vec<OsString>, global: &Global) -> Exit {
         ),
         Command::Shell(_) => Some("the shell is already running"),
         Command::Dev(_) => Some("`trilith dev` does not work in the shell: run it in another terminal"),
+        Command::Lock(_) => Some("`trilith lock` does not work in the shell: run it as a command of its own"),
         Command::Import(_) | Command::Export(_) => {
             Some("import and export do not work in the shell: run them as commands of their own")
         }

@@ -24,6 +24,9 @@ const maxLineBytes = 64 << 20
 
 type object = map[string]any
 
+// locks has each *trilith.Lock under its handle.
+var locks sync.Map
+
 var errUnsupported = errors.New("the client does not have this operation")
 
 // driver answers requests concurrently.
@@ -76,9 +79,14 @@ func (d *driver) run(request *request) {
 	if request.CancelAfterMs != nil {
 		cancelled, cancel := context.WithCancel(ctx)
 		defer cancel()
-		timer := time.AfterFunc(time.Duration(*request.CancelAfterMs)*time.Millisecond, cancel)
+		timer := time.AfterFunc(duration(request.CancelAfterMs), cancel)
 		defer timer.Stop()
 		ctx = cancelled
+	}
+	if request.DeadlineMs != nil {
+		limited, cancel := context.WithTimeout(ctx, duration(request.DeadlineMs))
+		defer cancel()
+		ctx = limited
 	}
 	result, err := d.call(ctx, request)
 	answer := outcome(result, err)
@@ -100,8 +108,19 @@ func (d *driver) call(ctx context.Context, r *request) (any, error) {
 	switch r.Op {
 	case "get":
 		item, err := table.Get(ctx, key, r.getOptions()...)
-		return itemOf(item), err
+		if item == nil || string(r.JSON) != "true" {
+			return itemOf(item), err
+		}
+		var decoded json.RawMessage
+		err = item.JSON(&decoded)
+		shown := itemOf(item)
+		shown["json"] = decoded
+		return shown, err
 	case "put":
+		if r.JSON != nil {
+			put, err := table.PutJSON(ctx, key, r.jsonValue(), r.putOptions()...)
+			return object{"applied": put.Applied, "version": put.Version}, err
+		}
 		put, err := table.Put(ctx, key, r.Value, r.putOptions()...)
 		return object{"applied": put.Applied, "version": put.Version}, err
 	case "delete":
@@ -110,8 +129,8 @@ func (d *driver) call(ctx context.Context, r *request) (any, error) {
 	case "exists":
 		return table.Exists(ctx, key)
 	case "add":
-		added, err := table.Add(ctx, key, r.By)
-		return object{"number": added.Number, "version": added.Version}, err
+		added, err := table.Add(ctx, key, r.By, r.addOptions()...)
+		return object{"applied": added.Applied, "number": added.Number, "version": added.Version}, err
 	case "patch":
 		patched, err := table.Patch(ctx, key, r.patch(), r.conditions()...)
 		return object{"applied": patched.Applied, "version": patched.Version}, err
@@ -126,10 +145,53 @@ func (d *driver) call(ctx context.Context, r *request) (any, error) {
 		return object{"succeeded": done.Succeeded, "results": resultsOf(branch, done.Results)}, err
 	case "command":
 		return r.command(ctx, table)
+	case "delete_prefix":
+		return table.DeletePrefix(ctx, string(r.Prefix))
 	case "scan":
+		if r.Page {
+			return pageOf(table.ScanPage(ctx, r.scanOptions()...))
+		}
 		return collect(table.Scan(ctx, r.scanOptions()...))
 	case "query":
+		if r.Page {
+			return pageOf(table.QueryPage(ctx, r.Index, r.queryOptions()...))
+		}
 		return collect(table.Query(ctx, r.Index, r.queryOptions()...))
+	case "count":
+		return table.Count(ctx, r.Index, r.queryOptions()...)
+	case "lock", "campaign", "lock_scope":
+		return r.lock(ctx, table)
+	case "held":
+		return lockOf(r.Handle).Held(), nil
+	case "lost":
+		select {
+		case <-lockOf(r.Handle).Done():
+			return true, nil
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	case "release":
+		return lockOf(r.Handle).Release(ctx)
+	case "leader":
+		leader, err := table.Election(key).Leader(ctx)
+		return leaderOf(leader), err
+	case "observe":
+		return d.observe(ctx, table, r)
+	case "create_table":
+		options := trilith.TableOptions{
+			Partitions: r.Partitions, DefaultTTL: duration(r.DefaultTTLMs), JSONOnly: r.JSONOnly,
+		}
+		_, err := d.client.CreateTable(ctx, r.Table, options)
+		return nil, err
+	case "list_tables":
+		return d.client.ListTables(ctx)
+	case "delete_table":
+		return nil, d.client.DeleteTable(ctx, r.Table)
+	case "create_index":
+		index := trilith.Index{Name: r.Index, Path: r.Path, Type: indexTypes[r.Type], Unique: r.Unique}
+		return nil, table.CreateIndex(ctx, index)
+	case "delete_index":
+		return nil, table.DeleteIndex(ctx, r.Index)
 	case "watch":
 		return d.watch(ctx, table, r)
 	case "slot":
@@ -152,28 +214,34 @@ func (d *driver) watch(ctx context.Context, table *trilith.Table, r *request) (a
 	}
 	defer watch.Close()
 	d.answer(object{"id": r.ID, "watching": true})
-	names := map[trilith.EventKind]string{
-		trilith.EventPut: "put", trilith.EventDelete: "delete", trilith.EventExpire: "expire",
-		trilith.EventClear: "clear", trilith.EventItem: "item",
-	}
 	events := []object{}
-	for event, err := range watch.Events() {
+	if r.Events > 0 {
+		for event, err := range watch.Events() {
+			if err != nil {
+				return nil, err
+			}
+			if events = append(events, eventOf(event)); len(events) == r.Events {
+				break
+			}
+		}
+	}
+	return object{"events": events, "token": text(watch.Token())}, nil
+}
+
+func (d *driver) observe(ctx context.Context, table *trilith.Table, r *request) (any, error) {
+	var leaders []object
+	for leader, err := range table.Election(string(r.Key)).Observe(ctx) {
 		if err != nil {
 			return nil, err
 		}
-		name, isChange := names[event.Kind]
-		if !isChange {
-			continue
+		if leaders = append(leaders, leaderOf(leader)); len(leaders) == 1 {
+			d.answer(object{"id": r.ID, "watching": true})
 		}
-		shown := object{"kind": name, "key": text(event.Key)}
-		if event.Item != nil {
-			shown["value"], shown["content"] = text(event.Item.Value), contents[event.Item.Content]
-		}
-		if events = append(events, shown); len(events) >= r.Events {
+		if len(leaders) >= r.Events {
 			break
 		}
 	}
-	return events, nil
+	return leaders, nil
 }
 
 // goroutinesOfClient counts the goroutines that run code of the client for calls that have ended.

@@ -1,14 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"iter"
-	"maps"
-	"slices"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -17,9 +13,8 @@ import (
 	"trilith.dev/client/internal/conformance"
 )
 
-var contents = map[trilith.Content]string{
-	trilith.Bytes: "bytes", trilith.Text: "text", trilith.JSON: "json", trilith.Hash: "hash",
-	trilith.List: "list", trilith.Set: "set", trilith.SortedSet: "sorted_set", trilith.Stream: "stream",
+var indexTypes = map[string]trilith.IndexType{
+	"number": trilith.IndexNumber, "bool": trilith.IndexBool, "timestamp": trilith.IndexTimestamp,
 }
 
 // request has the fields of all operations.
@@ -28,10 +23,7 @@ type request struct {
 	ID            json.RawMessage
 	Table         string
 	CancelAfterMs *int64 `json:"cancel_after_ms"`
-
-	By        int64
-	Merge     string
-	JSONPatch string `json:"json_patch"`
+	DeadlineMs    *int64 `json:"deadline_ms"`
 
 	Operations []operation
 	Atomic     bool
@@ -44,12 +36,29 @@ type request struct {
 	Reverse            bool
 	KeysOnly           bool `json:"keys_only"`
 	Filter             string
+	SnapshotMs         *int64 `json:"snapshot_ms"`
+	Cursor             text
+	Page               bool
 
 	Index            string
 	Equals, From, To *string
+	In               []string
+	Missing          bool
 
-	WithItems bool `json:"with_items"`
-	Events    int
+	WithItems          bool `json:"with_items"`
+	Events             int
+	Token              text
+	Before             bool
+	RestartIfCompacted bool `json:"restart_if_compacted"`
+
+	Handle string
+	WaitMs *int64 `json:"wait_ms"`
+
+	Partitions   uint32
+	DefaultTTLMs *int64 `json:"default_ttl_ms"`
+	JSONOnly     bool   `json:"json_only"`
+	Path, Type   string
+	Unique       bool
 
 	Effect     string
 	Earlier    []failure
@@ -60,13 +69,19 @@ type request struct {
 
 // operation is an operation on a key, alone or in a batch or transaction.
 type operation struct {
-	Op      string
-	Key     text
-	Value   text
-	TTLMs   *int64 `json:"ttl_ms"`
-	Content string
-	Stale   bool
-	Paths   []string
+	Op        string
+	Key       text
+	Value     text
+	TTLMs     *int64 `json:"ttl_ms"`
+	Content   string
+	Stale     bool
+	Paths     []string
+	TouchMs   *int64 `json:"touch_ms"`
+	By        int64
+	Merge     string
+	JSONPatch string `json:"json_patch"`
+	// The value of a put, or whether a get decodes its value.
+	JSON json.RawMessage
 	// A condition, or the list of compares of a transaction.
 	If json.RawMessage
 }
@@ -89,13 +104,28 @@ func (o *operation) conditions() []trilith.Condition {
 	}
 }
 
-func (o *operation) putOptions() []trilith.PutOption {
-	var options []trilith.PutOption
+func (o *operation) jsonValue() any {
+	decoder := json.NewDecoder(bytes.NewReader(o.JSON))
+	decoder.UseNumber()
+	var value any
+	if err := decoder.Decode(&value); err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func (o *operation) addOptions() []trilith.AddOption {
+	var options []trilith.AddOption
 	for _, condition := range o.conditions() {
 		options = append(options, condition)
 	}
-	if o.TTLMs != nil {
-		options = append(options, trilith.TTL(time.Duration(*o.TTLMs)*time.Millisecond))
+	return with(options, o.TTLMs != nil, trilith.TTL(duration(o.TTLMs)))
+}
+
+func (o *operation) putOptions() []trilith.PutOption {
+	var options []trilith.PutOption
+	for _, option := range o.addOptions() {
+		options = append(options, option)
 	}
 	switch o.Content {
 	case "json":
@@ -108,10 +138,8 @@ func (o *operation) putOptions() []trilith.PutOption {
 
 func (o *operation) getOptions() []trilith.GetOption {
 	options := []trilith.GetOption{trilith.Paths(o.Paths)}
-	if o.Stale {
-		options = append(options, trilith.Stale)
-	}
-	return options
+	options = with(options, o.TouchMs != nil, trilith.Touch(duration(o.TouchMs)))
+	return with(options, o.Stale, trilith.Stale)
 }
 
 func operationsOf(operations []operation) []trilith.Operation {
@@ -119,9 +147,17 @@ func operationsOf(operations []operation) []trilith.Operation {
 	for index, o := range operations {
 		switch key := string(o.Key); o.Op {
 		case "get":
-			converted[index] = trilith.Get(key)
+			converted[index] = trilith.Get(key, o.getOptions()...)
 		case "put":
-			converted[index] = trilith.Put(key, o.Value, o.putOptions()...)
+			if o.JSON != nil {
+				converted[index] = trilith.PutJSON(key, o.jsonValue(), o.putOptions()...)
+			} else {
+				converted[index] = trilith.Put(key, o.Value, o.putOptions()...)
+			}
+		case "add":
+			converted[index] = trilith.Add(key, o.By, o.addOptions()...)
+		case "patch":
+			converted[index] = trilith.Patch(key, o.patch(), o.conditions()...)
 		case "delete":
 			converted[index] = trilith.Delete(key, o.conditions()...)
 		case "exists":
@@ -151,6 +187,10 @@ func (r *request) batch(ctx context.Context, table *trilith.Table) (any, error) 
 func (r *request) txn() trilith.Txn {
 	txn := trilith.Txn{Then: operationsOf(r.Then), Else: operationsOf(r.Else)}
 	for _, compare := range parse[[]map[string]json.RawMessage](r.If) {
+		if handle := compare["guard"]; handle != nil {
+			txn.If = append(txn.If, lockOf(parse[string](handle)).Guard())
+			continue
+		}
 		key := string(parse[text](compare["key"]))
 		switch {
 		case compare["absent"] != nil:
@@ -159,6 +199,10 @@ func (r *request) txn() trilith.Txn {
 			txn.If = append(txn.If, trilith.KeyExists(key))
 		case compare["version"] != nil:
 			txn.If = append(txn.If, trilith.VersionIs(key, parse[uint64](compare["version"])))
+		case compare["version_below"] != nil:
+			txn.If = append(txn.If, trilith.VersionBelow(key, parse[uint64](compare["version_below"])))
+		case compare["matches"] != nil:
+			txn.If = append(txn.If, trilith.Matches(key, parse[string](compare["matches"])))
 		default:
 			txn.If = append(txn.If, trilith.ValueIs(key, parse[text](compare["value"])))
 		}
@@ -181,59 +225,99 @@ func (r *request) command(ctx context.Context, table *trilith.Table) (any, error
 	return replyOf(reply), err
 }
 
-func (r *request) patch() trilith.Patch {
-	if r.JSONPatch != "" {
-		return trilith.JSONPatch(r.JSONPatch)
+func (o *operation) patch() trilith.PatchDocument {
+	if o.JSONPatch != "" {
+		return trilith.JSONPatch(o.JSONPatch)
 	}
-	return trilith.MergePatch(r.Merge)
+	return trilith.MergePatch(o.Merge)
+}
+
+// lock runs the calls that acquire a lock.
+func (r *request) lock(ctx context.Context, table *trilith.Table) (any, error) {
+	key, wait := string(r.Key), duration(r.WaitMs)
+	options := with([]trilith.LockOption{}, r.TTLMs != nil, trilith.TTL(duration(r.TTLMs)))
+	var lock *trilith.Lock
+	var err error
+	switch {
+	case r.Op == "campaign" && r.WaitMs == nil:
+		lock, err = table.Election(key).Campaign(ctx, r.Value, options...)
+	case r.Op == "campaign":
+		lock, err = table.Election(key).TryCampaign(ctx, r.Value, wait, options...)
+	case r.WaitMs == nil:
+		lock, err = table.Lock(ctx, key, append(options, trilith.Value(r.Value))...)
+	default:
+		lock, err = table.TryLock(ctx, key, wait, append(options, trilith.Value(r.Value))...)
+	}
+	if lock == nil {
+		return nil, err
+	}
+	if r.Op == "lock_scope" {
+		return lock.Token(), lock.Close()
+	}
+	locks.Store(r.Handle, lock)
+	return lock.Token(), nil
+}
+
+func lockOf(handle string) *trilith.Lock {
+	lock, _ := locks.Load(handle)
+	return lock.(*trilith.Lock)
+}
+
+// withPageOptions adds the options that scans and queries have in common.
+func withPageOptions[Option any](options []Option, r *request) []Option {
+	options = with(options, r.Limit != nil, trilith.Limit(valueOf(r.Limit)))
+	options = with(options, r.Reverse, trilith.Reverse)
+	options = with(options, r.KeysOnly, trilith.KeysOnly)
+	options = with(options, r.Stale, trilith.Stale)
+	options = with(options, r.SnapshotMs != nil, trilith.Snapshot(duration(r.SnapshotMs)))
+	return with(options, r.Cursor != nil, trilith.Cursor(r.Cursor))
 }
 
 func (r *request) scanOptions() []trilith.ScanOption {
-	options := []trilith.ScanOption{
+	return withPageOptions([]trilith.ScanOption{
 		trilith.Start(r.Start), trilith.End(r.End), trilith.Prefix(r.Prefix), trilith.Filter(r.Filter),
-	}
-	if r.Limit != nil {
-		options = append(options, trilith.Limit(*r.Limit))
-	}
-	if r.Reverse {
-		options = append(options, trilith.Reverse)
-	}
-	if r.KeysOnly {
-		options = append(options, trilith.KeysOnly)
-	}
-	return options
+		trilith.Paths(r.Paths),
+	}, r)
 }
 
 func (r *request) queryOptions() []trilith.QueryOption {
-	var options []trilith.QueryOption
-	if r.Equals != nil {
-		options = append(options, trilith.Equals(*r.Equals))
-	}
-	if r.Prefix != nil {
-		options = append(options, trilith.Prefix(r.Prefix))
-	}
-	if r.From != nil {
-		options = append(options, trilith.From(*r.From))
-	}
-	if r.To != nil {
-		options = append(options, trilith.To(*r.To))
-	}
-	if r.Limit != nil {
-		options = append(options, trilith.Limit(*r.Limit))
-	}
-	if r.Reverse {
-		options = append(options, trilith.Reverse)
+	options := withPageOptions([]trilith.QueryOption{}, r)
+	options = with(options, r.Equals != nil, trilith.Equals(valueOf(r.Equals)))
+	options = with(options, r.In != nil, trilith.In(r.In))
+	options = with(options, r.Prefix != nil, trilith.Prefix(r.Prefix))
+	options = with(options, r.From != nil, trilith.From(valueOf(r.From)))
+	options = with(options, r.To != nil, trilith.To(valueOf(r.To)))
+	return with(options, r.Missing, trilith.Missing)
+}
+
+func (r *request) watchOptions() []trilith.WatchOption {
+	options := []trilith.WatchOption{trilith.After(r.Token)}
+	options = with(options, r.Key != nil, trilith.Key(r.Key))
+	options = with(options, r.Prefix != nil, trilith.Prefix(r.Prefix))
+	options = with(options, r.Start != nil, trilith.Start(r.Start))
+	options = with(options, r.End != nil, trilith.End(r.End))
+	options = with(options, r.WithItems, trilith.WithItems)
+	options = with(options, r.KeysOnly, trilith.KeysOnly)
+	options = with(options, r.Before, trilith.WithBefore)
+	return with(options, r.RestartIfCompacted, trilith.RestartIfCompacted)
+}
+
+// with adds an option if the request has it.
+func with[Option any](options []Option, isGiven bool, option any) []Option {
+	if isGiven {
+		return append(options, option.(Option))
 	}
 	return options
 }
 
-func (r *request) watchOptions() []trilith.WatchOption {
-	options := []trilith.WatchOption{trilith.Prefix(r.Prefix)}
-	if r.WithItems {
-		options = append(options, trilith.WithItems)
+func valueOf[T any](field *T) (value T) {
+	if field != nil {
+		value = *field
 	}
-	return options
+	return value
 }
+
+func duration(ms *int64) time.Duration { return time.Duration(valueOf(ms)) * time.Millisecond }
 
 func (r *request) decide() string {
 	earlier := make([]conformance.Failure, len(r.Earlier))
@@ -241,7 +325,7 @@ func (r *request) decide() string {
 		earlier[index] = conformance.Failure(failure)
 	}
 	last := conformance.Failure(r.Failure)
-	return conformance.Decide(r.Effect == "sequenced", earlier, last, r.AtDeadline)
+	return conformance.Decide(r.Effect, earlier, last, r.AtDeadline)
 }
 
 // failure is "not_sent", "no_response" or a status.
@@ -285,113 +369,4 @@ func parse[T any](encoded json.RawMessage) T {
 		panic(err)
 	}
 	return value
-}
-
-// outcome is the answer for a result or an error.
-func outcome(result any, err error) object {
-	if err == nil {
-		return object{"ok": result}
-	}
-	answer := object{"error": "Internal", "message": err.Error()}
-	var failed *trilith.Error
-	switch {
-	case errors.As(err, &failed):
-		answer["error"], answer["code"] = failed.Kind, failed.Code
-	case errors.Is(err, context.Canceled):
-		answer["error"] = "Cancelled"
-	case errors.Is(err, errUnsupported):
-		answer["error"] = "Unsupported"
-	}
-	return answer
-}
-
-func resultsOf(operations []operation, results []trilith.Result) []object {
-	answers := make([]object, len(results))
-	for index, result := range results {
-		var value any
-		switch operations[index].Op {
-		case "get":
-			value = itemOf(result.Item)
-		case "put":
-			value = object{"applied": result.OK, "version": result.Version}
-		case "delete":
-			value = object{"deleted": result.OK, "version": result.Version}
-		default:
-			value = result.OK
-		}
-		answers[index] = outcome(value, result.Err)
-	}
-	return answers
-}
-
-func replyOf(reply any) any {
-	elements := []any{}
-	switch reply := reply.(type) {
-	case []byte:
-		return text(reply)
-	case string:
-		return object{"status": reply}
-	case int64:
-		return object{"integer": fmt.Sprint(reply)}
-	case float64:
-		return object{"number": fmt.Sprint(reply)}
-	case *trilith.Error:
-		return object{"error": reply.Message}
-	case []any:
-		for _, element := range reply {
-			elements = append(elements, replyOf(element))
-		}
-	case map[string]any:
-		for _, key := range slices.Sorted(maps.Keys(reply)) {
-			elements = append(elements, []any{text(key), replyOf(reply[key])})
-		}
-	default:
-		return reply
-	}
-	return elements
-}
-
-func itemOf(item *trilith.Item) any {
-	if item == nil {
-		return nil
-	}
-	shown := object{"value": text(item.Value), "version": item.Version}
-	if item.TTL > 0 {
-		shown["ttl_ms"] = item.TTL.Milliseconds()
-	}
-	return shown
-}
-
-func collect(items iter.Seq2[*trilith.Item, error]) (any, error) {
-	collected := []object{}
-	for item, err := range items {
-		if err != nil {
-			return nil, err
-		}
-		shown := object{"key": text(item.Key), "value": text(item.Value), "version": item.Version}
-		shown["content"] = contents[item.Content]
-		collected = append(collected, shown)
-	}
-	return collected, nil
-}
-
-// describe returns the name of an error and its fields.
-func describe(err error) object {
-	var failed *trilith.Error
-	if !errors.As(err, &failed) {
-		panic(err)
-	}
-	fields := object{"error": failed.Kind, "operation": failed.Operation}
-	switch failed.Kind {
-	case trilith.ErrUnknownTable:
-		fields["table"] = failed.Table
-	case trilith.ErrUniqueViolation:
-		fields["index"], fields["key"] = failed.Index, text(failed.Key)
-	case trilith.ErrOverLimit:
-		fields["what"], fields["limit"], fields["actual"] = failed.What, failed.Limit, failed.Actual
-	case trilith.ErrCompacted:
-		fields["partition"] = failed.Partition
-		fields["requested"], fields["oldest"] = failed.Requested, failed.Oldest
-	}
-	return fields
 }

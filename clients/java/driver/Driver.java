@@ -1,31 +1,36 @@
 package dev.trilith;
 
+import static dev.trilith.DriverArguments.*;
+import static dev.trilith.DriverResults.*;
+
 import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonNull;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import com.google.gson.JsonPrimitive;
+import dev.trilith.RetryPolicy.Effect;
 import dev.trilith.RetryPolicy.Failure;
 import dev.trilith.RetryPolicy.FailureKind;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
-import java.nio.ByteBuffer;
-import java.nio.charset.CharacterCodingException;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.Base64;
-import java.util.HexFormat;
 import java.util.List;
 import java.util.Locale;
+import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
+import java.util.function.Function;
 import java.util.stream.Stream;
 
 /**
@@ -36,6 +41,30 @@ import java.util.stream.Stream;
 final class Driver {
     private final Trilith db;
     private final PrintStream output = new PrintStream(System.out, true, StandardCharsets.UTF_8);
+    private final Map<String, Handle> handles = new ConcurrentHashMap<>();
+
+    /** A lock, and whether the API with futures has acquired it. */
+    private record Handle(Lock lock, boolean isAsync) {}
+
+    /** One call, and the API that runs it. */
+    private record Call(JsonObject fields, Trilith db, Table table, boolean isAsync) {
+        <T> T read(Function<Table, T> blocking, Function<AsyncTable, CompletableFuture<T>> async) {
+            return isAsync ? Table.read(async.apply(table.async())) : blocking.apply(table);
+        }
+
+        <T> T write(Function<Table, T> blocking, Function<AsyncTable, CompletableFuture<T>> async) {
+            return isAsync ? Table.write(async.apply(table.async())) : blocking.apply(table);
+        }
+
+        JsonElement change(Consumer<Table> blocking, Function<AsyncTable, CompletableFuture<?>> async) {
+            if (isAsync) {
+                Table.write(async.apply(table.async()));
+            } else {
+                blocking.accept(table);
+            }
+            return JsonNull.INSTANCE;
+        }
+    }
 
     private Driver(Trilith db) {
         this.db = db;
@@ -85,7 +114,7 @@ final class Driver {
         var answer = new JsonObject();
         answer.add("id", call.get("id"));
         try {
-            answer.add("ok", result(call));
+            answer.add("ok", result(withApi(call)));
         } catch (CancellationException e) {
             addError(answer, "Cancelled", e);
         } catch (UnsupportedOperationException e) {
@@ -102,255 +131,225 @@ final class Driver {
         output.println(answer);
     }
 
-    private JsonElement result(JsonObject call) {
-        Table table = call.has("table") ? db.table(call.get("table").getAsString()) : db;
-        return switch (call.get("op").getAsString()) {
-            case "get" -> item(table.get(bytes(call, "key"), getOptions(call)));
-            case "put" -> write(table.put(bytes(call, "key"), bytes(call, "value"), putOptions(call)));
-            case "delete" -> delete(table.delete(bytes(call, "key"), conditions(call)));
-            case "exists" -> new JsonPrimitive(table.exists(bytes(call, "key")));
+    private Call withApi(JsonObject call) {
+        Trilith client = call.has("deadline_ms") ? db.withDeadline(millis(call, "deadline_ms")) : db;
+        Table table = call.has("table") ? client.table(text(call, "table")) : client;
+        boolean isAsync = call.has("async") ? isSet(call, "async") : call.get("id").getAsLong() % 2 == 1;
+        return new Call(call, client, table, isAsync);
+    }
+
+    private JsonElement result(Call api) {
+        JsonObject call = api.fields;
+        byte[] key = bytes(call, "key");
+        String index = text(call, "index");
+        String name = api.table.blocking.name;
+        return switch (text(call, "op")) {
+            case "get" -> {
+                GetOption[] options = getOptions(call);
+                Optional<Item> found = api.read(it -> it.get(key, options), it -> it.get(key, options));
+                JsonElement json = item(found);
+                if (found.isPresent() && isSet(call, "json")) {
+                    json.getAsJsonObject().add("json", JsonParser.parseString(found.get().json()));
+                }
+                yield json;
+            }
+            case "put" -> write(put(api, key, putOptions(call)));
+            case "delete" -> delete(api.write(
+                    it -> it.delete(key, conditions(call)), it -> it.delete(key, conditions(call))));
+            case "delete_prefix" -> {
+                byte[] prefix = bytes(call, "prefix");
+                long deleted = api.write(it -> it.deletePrefix(prefix), it -> it.deletePrefix(prefix));
+                yield new JsonPrimitive(deleted);
+            }
+            case "exists" -> {
+                boolean exists = api.read(it -> it.exists(key), it -> it.exists(key));
+                yield new JsonPrimitive(exists);
+            }
             case "add" -> {
-                AddResult added = table.add(bytes(call, "key"), call.get("by").getAsLong());
-                yield object("number", added.number(), "version", added.version());
+                long by = call.get("by").getAsLong();
+                PutOption[] options = putOptions(call);
+                yield add(api.write(it -> it.add(key, by, options), it -> it.add(key, by, options)));
             }
-            case "patch" -> {
-                Patch patch = call.has("merge")
-                        ? Patch.merge(call.get("merge").getAsString())
-                        : Patch.json(call.get("json_patch").getAsString());
-                yield write(table.patch(bytes(call, "key"), patch, conditions(call)));
-            }
+            case "patch" -> write(api.write(
+                    it -> it.patch(key, patch(call), conditions(call)),
+                    it -> it.patch(key, patch(call), conditions(call))));
             case "batch" -> {
                 List<Operation> operations = operations(call, "operations");
-                BatchResult batch =
-                        isSet(call, "atomic") ? table.batchAtomic(operations) : table.batch(operations);
+                BatchResult batch = isSet(call, "atomic")
+                        ? api.write(it -> it.batchAtomic(operations), it -> it.batchAtomic(operations))
+                        : api.write(it -> it.batch(operations), it -> it.batch(operations));
                 JsonElement results = results(call.get("operations"), batch.results());
                 yield object("applied", batch.applied(), "results", results);
             }
             case "txn" -> {
-                TxnResult txn = table.txn(txn(call));
-                JsonElement operations = call.get(txn.succeeded() ? "then" : "else");
-                yield object("succeeded", txn.succeeded(), "results", results(operations, txn.results()));
+                Txn txn = txn(call, handle -> handles.get(handle).lock);
+                TxnResult result = api.write(it -> it.txn(txn), it -> it.txn(txn));
+                JsonElement operations = call.get(result.succeeded() ? "then" : "else");
+                yield object(
+                        "succeeded", result.succeeded(), "results", results(operations, result.results()));
             }
             case "command" -> {
                 List<JsonElement> words = call.getAsJsonArray("arguments").asList();
-                Object[] arguments = words.stream().skip(1).map(Driver::argument).toArray();
-                yield reply(table.command(words.get(0).getAsString(), arguments));
+                String command = words.get(0).getAsString();
+                Object[] arguments = words.stream().skip(1).map(DriverArguments::argument).toArray();
+                yield reply(api.write(
+                        it -> it.command(command, arguments), it -> it.command(command, arguments)));
             }
-            case "scan" -> items(table.scan(scanOptions(call)));
-            case "query" -> items(table.query(call.get("index").getAsString(), queryOptions(call)));
-            case "watch" -> watch(table, call);
-            case "slot" -> new JsonPrimitive(Trilith.slot(bytes(call, "key")));
+            case "scan" -> {
+                ScanOptions options = scanOptions(call);
+                yield isSet(call, "page")
+                        ? page(api.read(it -> it.scanPage(options), it -> it.scanPage(options)))
+                        : items(api.isAsync ? all(api.table.async().scan(options)) : api.table.scan(options));
+            }
+            case "query" -> query(api, index, queryOptions(call));
+            case "count" -> {
+                QueryOptions options = queryOptions(call);
+                long count = api.read(it -> it.count(index, options), it -> it.count(index, options));
+                yield new JsonPrimitive(count);
+            }
+            case "watch" -> watch(api, watchOptions(call));
+            case "lock", "campaign" -> {
+                Optional<Lock> lock = text(call, "op").equals("lock") ? lock(api, key) : campaign(api, key);
+                lock.ifPresent(held -> handles.put(text(call, "handle"), new Handle(held, api.isAsync)));
+                yield lock.isPresent() ? new JsonPrimitive(lock.get().token()) : JsonNull.INSTANCE;
+            }
+            case "held" -> new JsonPrimitive(handles.get(text(call, "handle")).lock.isHeld());
+            case "lost" -> {
+                Table.read(handles.get(text(call, "handle")).lock.lost());
+                yield new JsonPrimitive(true);
+            }
+            case "release" -> {
+                Handle handle = handles.get(text(call, "handle"));
+                Lock lock = handle.lock;
+                yield new JsonPrimitive(handle.isAsync ? Table.write(lock.releaseAsync()) : lock.release());
+            }
+            case "lock_scope" -> {
+                try (Lock lock = lock(api, key).orElseThrow()) {
+                    yield new JsonPrimitive(lock.token());
+                }
+            }
+            case "leader" -> leader(api.read(
+                    it -> it.election(key).leader(), it -> it.election(key).leaderAsync()));
+            case "observe" -> observe(api, key);
+            case "create_table" -> api.change(
+                    it -> api.db.createTable(name, tableOptions(call)),
+                    it -> api.db.createTableAsync(name, tableOptions(call)));
+            case "list_tables" -> {
+                List<String> names = api.read(it -> api.db.listTables(), it -> api.db.listTablesAsync());
+                yield array(names.stream().map(JsonPrimitive::new));
+            }
+            case "delete_table" -> api.change(
+                    it -> api.db.deleteTable(name), it -> api.db.deleteTableAsync(name));
+            case "create_index" -> api.change(
+                    it -> it.createIndex(index, text(call, "path"), indexOptions(call)),
+                    it -> it.createIndex(index, text(call, "path"), indexOptions(call)));
+            case "delete_index" -> api.change(it -> it.deleteIndex(index), it -> it.deleteIndex(index));
+            case "slot" -> new JsonPrimitive(Trilith.slot(key));
             case "decide" -> new JsonPrimitive(decision(call));
             case "error" -> error(call.getAsJsonObject("status"));
+            case "memory" -> new JsonPrimitive(threadsInClient());
             default -> throw new UnsupportedOperationException("unknown call: " + call);
         };
     }
 
-    private JsonElement watch(Table table, JsonObject call) {
-        var options = new WatchOptions().prefix(bytes(call, "prefix"));
-        if (isSet(call, "with_items")) {
-            options.withItems();
+    private static WriteResult put(Call api, byte[] key, PutOption[] options) {
+        if (api.fields.has("json")) {
+            String json = api.fields.get("json").toString();
+            return api.write(it -> it.putJson(key, json, options), it -> it.putJson(key, json, options));
         }
-        int count = call.get("events").getAsInt();
+        byte[] value = bytes(api.fields, "value");
+        return api.write(it -> it.put(key, value, options), it -> it.put(key, value, options));
+    }
+
+    private static JsonElement query(Call api, String index, QueryOptions options) {
+        if (isSet(api.fields, "page")) {
+            return page(api.read(it -> it.queryPage(index, options), it -> it.queryPage(index, options)));
+        }
+        return items(
+                api.isAsync ? all(api.table.async().query(index, options)) : api.table.query(index, options));
+    }
+
+    private static Stream<Item> all(Pages pages) {
+        return Stream.generate(() -> Table.read(pages.next()))
+                .takeWhile(page -> !page.isEmpty())
+                .flatMap(List::stream);
+    }
+
+    private JsonElement watch(Call api, WatchOptions options) {
+        int count = api.fields.get("events").getAsInt();
         var events = new JsonArray();
-        try (Watch watch = table.watch(options)) {
-            output.println(object("id", call.get("id"), "watching", true));
+        byte[] token = new byte[0];
+        try (Watch watch = api.read(it -> it.watch(options), it -> it.watch(options))) {
+            output.println(object("id", api.fields.get("id"), "watching", true));
             while (events.size() < count) {
-                List<Event> next = watch.next().events();
-                next.stream().limit(count - events.size()).map(Driver::event).forEach(events::add);
+                Changes changes = api.isAsync ? Table.read(watch.nextAsync()) : watch.next();
+                List<JsonElement> next = events(changes);
+                // The token of a response is the position after all its events.
+                if (events.size() + next.size() <= count && changes.token().length > 0) {
+                    token = changes.token();
+                }
+                next.stream().limit(count - events.size()).forEach(events::add);
             }
         }
-        return events;
+        return object("events", events, "token", json(token));
     }
 
-    private static GetOption[] getOptions(JsonObject call) {
-        List<GetOption> options = new ArrayList<>();
-        if (isSet(call, "stale")) {
-            options.add(GetOption.stale());
+    private static Optional<Lock> lock(Call api, byte[] key) {
+        LockOption[] options = lockOptions(api.fields);
+        if (!api.fields.has("wait_ms")) {
+            return Optional.of(api.read(it -> it.lock(key, options), it -> it.lock(key, options)));
         }
-        if (call.has("paths")) {
-            List<JsonElement> paths = call.getAsJsonArray("paths").asList();
-            options.add(GetOption.paths(paths.stream().map(JsonElement::getAsString).toArray(String[]::new)));
+        Duration wait = millis(api.fields, "wait_ms");
+        return api.read(it -> it.tryLock(key, wait, options), it -> it.tryLock(key, wait, options));
+    }
+
+    private static Optional<Lock> campaign(Call api, byte[] key) {
+        boolean isText = api.fields.get("value").isJsonPrimitive();
+        String value = isText ? api.fields.remove("value").getAsString() : "";
+        LockOption[] options = lockOptions(api.fields);
+        if (!api.fields.has("wait_ms")) {
+            return Optional.of(api.read(
+                    it -> it.election(key).campaign(value, options),
+                    it -> it.election(key).campaignAsync(value, options)));
         }
-        return options.toArray(GetOption[]::new);
+        Duration wait = millis(api.fields, "wait_ms");
+        return api.read(
+                it -> it.election(key).tryCampaign(value, wait, options),
+                it -> it.election(key).tryCampaignAsync(value, wait, options));
     }
 
-    private static PutOption[] putOptions(JsonObject call) {
-        List<PutOption> options = new ArrayList<>(List.of(conditions(call)));
-        if (call.has("ttl_ms")) {
-            options.add(PutOption.ttl(Duration.ofMillis(call.get("ttl_ms").getAsLong())));
-        }
-        if (call.has("content")) {
-            boolean isJson = call.get("content").getAsString().equals("json");
-            options.add(isJson ? PutOption.json() : PutOption.text());
-        }
-        return options.toArray(PutOption[]::new);
-    }
-
-    private static Condition[] conditions(JsonObject call) {
-        return call.has("if") ? new Condition[] {condition(call.getAsJsonObject("if"))} : new Condition[0];
-    }
-
-    private static Condition condition(JsonObject condition) {
-        if (condition.has("version")) {
-            return Condition.version(condition.get("version").getAsLong());
-        }
-        return condition.has("absent") ? Condition.absent() : Condition.exists();
-    }
-
-    private static List<Operation> operations(JsonObject call, String name) {
-        return objects(call.get(name)).map(Driver::operation).toList();
-    }
-
-    private static Operation operation(JsonObject call) {
-        byte[] key = bytes(call, "key");
-        return switch (call.get("op").getAsString()) {
-            case "get" -> Operation.get(key);
-            case "put" -> Operation.put(key, bytes(call, "value"), putOptions(call));
-            case "delete" -> Operation.delete(key, conditions(call));
-            default -> Operation.exists(key);
-        };
-    }
-
-    private static Txn txn(JsonObject call) {
-        var txn = new Txn()
-                .then(operations(call, "then").toArray(Operation[]::new))
-                .otherwise(operations(call, "else").toArray(Operation[]::new));
-        objects(call.get("if")).forEach(condition -> {
-            byte[] key = bytes(condition, "key");
-            if (condition.has("value")) {
-                txn.whenValue(key, bytes(condition, "value"));
-            } else {
-                txn.when(key, condition(condition));
+    private JsonElement observe(Call api, byte[] key) {
+        var leaders = new JsonArray();
+        try (LeaderWatch watch = api.table.election(key).observe()) {
+            while (leaders.size() < api.fields.get("events").getAsInt()) {
+                leaders.add(leader(api.isAsync ? Table.read(watch.nextAsync()) : watch.next()));
+                if (leaders.size() == 1) {
+                    output.println(object("id", api.fields.get("id"), "watching", true));
+                }
             }
-        });
-        return txn;
-    }
-
-    private static ScanOptions scanOptions(JsonObject call) {
-        var options = new ScanOptions()
-                .range(bytes(call, "start"), bytes(call, "end"))
-                .prefix(bytes(call, "prefix"));
-        if (call.has("limit")) {
-            options.limit(call.get("limit").getAsLong());
         }
-        if (isSet(call, "reverse")) {
-            options.reverse();
-        }
-        if (isSet(call, "keys_only")) {
-            options.keysOnly();
-        }
-        if (call.has("filter")) {
-            options.filter(call.get("filter").getAsString());
-        }
-        return options;
+        return leaders;
     }
 
-    private static QueryOptions queryOptions(JsonObject call) {
-        var options = new QueryOptions();
-        if (call.has("equals")) {
-            options.equalTo(call.get("equals").getAsString());
-        } else if (call.has("prefix")) {
-            options.prefix(call.get("prefix").getAsString());
-        } else {
-            options.range(text(call, "from"), text(call, "to"));
-        }
-        if (call.has("limit")) {
-            options.limit(call.get("limit").getAsLong());
-        }
-        if (isSet(call, "reverse")) {
-            options.reverse();
-        }
-        return options;
-    }
-
-    private static Object argument(JsonElement argument) {
-        boolean isNumber = argument.isJsonPrimitive() && argument.getAsJsonPrimitive().isNumber();
-        return isNumber ? argument.getAsBigDecimal() : bytes(argument);
-    }
-
-    private static JsonElement reply(Reply reply) {
-        return switch (reply.kind()) {
-            case NULL -> JsonNull.INSTANCE;
-            case DATA -> json(reply.bytes());
-            case STATUS -> object("status", reply.text());
-            case INTEGER -> object("integer", Long.toString(reply.integer()));
-            case NUMBER -> object("number", Double.toString(reply.number()));
-            case BOOLEAN -> new JsonPrimitive(reply.bool());
-            case ARRAY -> array(reply.list().stream().map(Driver::reply));
-            case MAP -> array(reply.entries().stream()
-                    .map(entry -> array(Stream.of(reply(entry.getKey()), reply(entry.getValue())))));
-            case ERROR -> object("error", reply.error().orElseThrow().getMessage());
-        };
-    }
-
-    private static JsonElement item(Optional<Item> found) {
-        if (found.isEmpty()) {
-            return JsonNull.INSTANCE;
-        }
-        Item item = found.get();
-        JsonObject json = object("value", json(item.value()), "version", item.version());
-        item.ttl().ifPresent(ttl -> json.addProperty("ttl_ms", ttl.toMillis()));
-        return json;
-    }
-
-    private static JsonElement items(Stream<Item> items) {
-        return array(items.map(item -> object("key", json(item.key()), "value", json(item.value()),
-                "version", item.version(), "content", content(item))));
-    }
-
-    private static String content(Item item) {
-        return item.content().name().toLowerCase(Locale.ROOT);
-    }
-
-    private static JsonElement write(WriteResult result) {
-        return object("applied", result.applied(), "version", result.version());
-    }
-
-    private static JsonElement delete(DeleteResult result) {
-        return object("deleted", result.deleted(), "version", result.version());
-    }
-
-    private static JsonElement event(Event event) {
-        String kind = event.kind().name().toLowerCase(Locale.ROOT);
-        JsonObject json = object("kind", kind, "key", json(event.key()));
-        event.item().ifPresent(item -> json.add("value", json(item.value())));
-        event.item().ifPresent(item -> json.addProperty("content", content(item)));
-        return json;
-    }
-
-    private static JsonElement results(JsonElement operations, List<OperationResult> results) {
-        var list = new JsonArray();
-        List<JsonObject> calls = objects(operations).toList();
-        for (int index = 0; index < results.size(); index++) {
-            OperationResult result = results.get(index);
-            var json = new JsonObject();
-            if (result.error().isPresent()) {
-                TrilithException error = result.error().get();
-                addError(json, error.getClass().getSimpleName(), error);
-            } else {
-                json.add("ok", switch (calls.get(index).get("op").getAsString()) {
-                    case "get" -> item(result.item());
-                    case "put" -> write(result.put());
-                    case "delete" -> delete(result.delete());
-                    default -> new JsonPrimitive(result.exists());
-                });
-            }
-            list.add(json);
-        }
-        return list;
+    /** The number of threads that run code of the client. Those of the driver do not count. */
+    private static long threadsInClient() {
+        return Thread.getAllStackTraces().values().stream()
+                .map(stack -> Stream.of(stack).map(StackTraceElement::getClassName).toList())
+                .filter(classes -> classes.stream().anyMatch(name -> name.startsWith("dev.trilith.")))
+                .filter(classes -> !classes.contains(Driver.class.getName()))
+                .count();
     }
 
     private static String decision(JsonObject call) {
-        boolean isWrite = call.get("effect").getAsString().equals("sequenced");
+        Effect effect = Effect.valueOf(text(call, "effect").toUpperCase(Locale.ROOT));
         var history = new RetryPolicy.History();
         call.getAsJsonArray("earlier").forEach(earlier -> history.record(failure(earlier)));
         Failure failure = failure(call.get("failure"));
         history.record(failure);
         if (isSet(call, "at_deadline")) {
-            return RetryPolicy.finalError(isWrite, history, failure).getClass().getSimpleName();
+            return RetryPolicy.finalError(effect, history, failure).getClass().getSimpleName();
         }
-        RetryPolicy.Decision decision = RetryPolicy.decide(isWrite, history, failure);
+        RetryPolicy.Decision decision = RetryPolicy.decide(effect, history, failure);
         if (decision.error() != null) {
             return decision.error().getClass().getSimpleName();
         }
@@ -391,62 +390,5 @@ final class Driver {
             json.addProperty("oldest", compacted.oldest());
         }
         return json;
-    }
-
-    private static void addError(JsonObject json, String name, RuntimeException error) {
-        json.addProperty("error", name);
-        json.addProperty("message", error.getMessage());
-    }
-
-    /** An object with these names and values. */
-    private static JsonObject object(Object... members) {
-        var json = new JsonObject();
-        for (int index = 0; index < members.length; index += 2) {
-            Object value = members[index + 1];
-            json.add((String) members[index], value instanceof JsonElement element ? element
-                    : value instanceof Boolean flag ? new JsonPrimitive(flag)
-                    : value instanceof Number number ? new JsonPrimitive(number)
-                    : new JsonPrimitive((String) value));
-        }
-        return json;
-    }
-
-    private static JsonElement array(Stream<JsonElement> elements) {
-        var list = new JsonArray();
-        elements.forEach(list::add);
-        return list;
-    }
-
-    private static Stream<JsonObject> objects(JsonElement list) {
-        List<JsonElement> elements = list == null ? List.of() : list.getAsJsonArray().asList();
-        return elements.stream().map(JsonElement::getAsJsonObject);
-    }
-
-    private static boolean isSet(JsonObject call, String name) {
-        return call.has(name) && call.get(name).getAsBoolean();
-    }
-
-    private static String text(JsonObject call, String name) {
-        return call.has(name) ? call.get(name).getAsString() : null;
-    }
-
-    private static byte[] bytes(JsonObject call, String name) {
-        return call.has(name) ? bytes(call.get(name)) : new byte[0];
-    }
-
-    /** Bytes are text, or an object with hexadecimal digits if they are not valid UTF-8. */
-    private static byte[] bytes(JsonElement value) {
-        return value.isJsonObject()
-                ? HexFormat.of().parseHex(value.getAsJsonObject().get("hex").getAsString())
-                : value.getAsString().getBytes(StandardCharsets.UTF_8);
-    }
-
-    private static JsonElement json(byte[] bytes) {
-        try {
-            var text = StandardCharsets.UTF_8.newDecoder().decode(ByteBuffer.wrap(bytes));
-            return new JsonPrimitive(text.toString());
-        } catch (CharacterCodingException e) {
-            return object("hex", HexFormat.of().formatHex(bytes));
-        }
     }
 }

@@ -1,13 +1,17 @@
 import dev.trilith.BatchResult;
 import dev.trilith.Changes;
 import dev.trilith.Condition;
+import dev.trilith.Election;
 import dev.trilith.Item;
+import dev.trilith.Lock;
 import dev.trilith.Operation;
 import dev.trilith.PutOption;
 import dev.trilith.Reply;
 import dev.trilith.ScanOptions;
 import dev.trilith.Trilith;
 import dev.trilith.TrilithException;
+import dev.trilith.Txn;
+import dev.trilith.TxnResult;
 import dev.trilith.Watch;
 import dev.trilith.WatchOptions;
 import dev.trilith.WriteResult;
@@ -28,6 +32,12 @@ public class Tour {
         assert greeting.text().equals("hello");
         assert db.get("tour/nothing").isEmpty();
 
+        // [json]
+        // The client takes and returns JSON as text. With Jackson: mapper.writeValueAsString(user).
+        db.putJson("tour/user", "{\"name\":\"Ann\",\"age\":31}");
+        String user = db.get("tour/user").orElseThrow().json();
+        assert user.contains("\"age\":31");
+
         // [condition]
         db.put("tour/stock", "5", Condition.absent());
         Item stock = db.get("tour/stock").orElseThrow();
@@ -43,10 +53,19 @@ public class Tour {
                 Operation.put("tour/a", "1"), Operation.put("tour/b", "2"), Operation.get("tour/a")));
         assert batch.results().get(2).item().isPresent();
 
+        // [txn]
+        db.put("tour/{bank}/a", "100");
+        TxnResult transfer = db.txn(new Txn()
+                .whenMatches("tour/{bank}/a", "$ >= 10")
+                .then(Operation.add("tour/{bank}/a", -10), Operation.add("tour/{bank}/b", 10)));
+        assert transfer.succeeded() && transfer.results().get(0).add().number() == 90;
+
         // [scan]
         try (Stream<Item> items = db.scan(new ScanOptions().prefix("tour/"))) {
             assert items.anyMatch(item -> item.keyText().equals("tour/stock"));
         }
+        long deleted = db.deletePrefix("tour/{bank}/");
+        assert deleted == 2;
 
         // [watch]
         try (Watch watch = db.watch(new WatchOptions().prefix("tour/"))) {
@@ -56,6 +75,21 @@ public class Tour {
                 changes = watch.next(); // A response without events only reports the position.
             }
             assert changes.events().get(0).keyText().equals("tour/greeting");
+        }
+
+        // [lock]
+        try (Lock lock = db.lock("tour/{report}/lock")) {
+            // The write is applied only if this client still holds the lock.
+            Txn publish = new Txn().when(lock.guard()).then(Operation.put("tour/{report}/result", "done"));
+            TxnResult published = db.txn(publish);
+            assert published.succeeded();
+        }
+
+        // [election]
+        Election election = db.election("tour/leader");
+        try (Lock leadership = election.campaign("server-1")) {
+            // A leader works until leadership.lost() completes, or until it resigns.
+            assert leadership.isHeld() && election.leader().orElseThrow().text().equals("server-1");
         }
 
         // [command]

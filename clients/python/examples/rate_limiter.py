@@ -2,8 +2,8 @@
 
     python rate_limiter.py
 
-Each user has a counter for the current time window. One transaction counts a request, so no request
-is missed, whichever process handles it. Old counters expire by themselves.
+Each user has a counter for the current time window. One atomic addition counts a request, so no
+request is missed, whichever process handles it. Old counters expire by themselves.
 """
 
 import time
@@ -24,12 +24,7 @@ class RateLimiter:
         """Counts a request, and returns whether the user may make it."""
         window = int(time.time()) // self.seconds
         counter = f"requests/{user}/{window}"
-        counted = self.client.txn(
-            when=[(counter, "absent")],
-            then=[trilith.Put(counter, "1", ttl=2 * self.seconds)],
-            otherwise=[trilith.Add(counter)],
-        )
-        return counted.succeeded or counted.results[0].number <= self.limit
+        return self.client.add(counter, ttl=2 * self.seconds).number <= self.limit
 
 
 # [main]

@@ -6,16 +6,17 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use trilith_client::{
-    Client, Condition, Error, Interest, Keys, Operation, Options, PutOptions, ScanOptions, WatchOptions,
+    Client, Compare, Condition, Error, Interest, ItemExt as _, Keys, LockOptions, Operation, PutOptions,
+    ScanOptions, Table, Txn, WatchOptions,
 };
 
 #[tokio::main]
 async fn main() -> trilith_client::Result<()> {
     // [connect]
-    let endpoints = std::env::var("TRILITH_ENDPOINT").unwrap_or_else(|_| "127.0.0.1:7400".to_owned());
-    let endpoints = endpoints.split(',').map(str::to_owned).collect();
-    let client = Client::connect(endpoints, Options::default()).await?;
+    // The nodes in TRILITH_ENDPOINT, or 127.0.0.1:7400.
+    let client = Client::from_env().await?;
     let table = client.table("default");
 
     // [values]
@@ -48,6 +49,14 @@ async fn main() -> trilith_client::Result<()> {
         result?;
     }
 
+    // [txn]
+    table.put("tour/{bank}/a", "100", PutOptions::default()).await?;
+    let transfer = Txn::new()
+        .when(Compare::matches("tour/{bank}/a", "$ >= 10"))
+        .then(Operation::add("tour/{bank}/a", -10))
+        .then(Operation::add("tour/{bank}/b", 10));
+    assert!(table.txn(transfer).await?.succeeded);
+
     // [scan]
     let mut scan = table.scan(ScanOptions { prefix: "tour/".into(), ..ScanOptions::default() });
     while let Some(page) = scan.next_page().await {
@@ -55,6 +64,8 @@ async fn main() -> trilith_client::Result<()> {
             assert!(item.key.starts_with(b"tour/"));
         }
     }
+    let deleted = table.delete_prefix("tour/{bank}/").await?;
+    assert_eq!(deleted, 2);
 
     // [watch]
     let interests = vec![Interest::new(0, Keys::Prefix("tour/".into()))];
@@ -69,6 +80,23 @@ async fn main() -> trilith_client::Result<()> {
     };
     assert_eq!(event.key, "tour/greeting");
 
+    // [lock]
+    let lock = table.lock("tour/{report}/lock", LockOptions::default()).await?;
+    // The guard refuses the write if the lock has been lost.
+    let write = Operation::put("tour/{report}/result", "done", PutOptions::default());
+    assert!(table.txn(Txn::new().when(lock.guard()).then(write)).await?.succeeded);
+    lock.release().await?;
+
+    // [election]
+    let election = table.election("tour/scheduler");
+    let leadership = election.campaign("worker-1", Duration::from_secs(10)).await?;
+    assert!(election.leader().await?.is_some_and(|leader| leader.value == "worker-1"));
+    tokio::select! {
+        () = leadership.lost() => eprintln!("no longer the leader"),
+        result = table.add("tour/runs", 1) => drop(result?),
+    }
+    leadership.release().await?;
+
     // [command]
     table.command(["RPUSH", "tour/jobs", "resize"]).await?;
     let job = table.command(["LPOP", "tour/jobs"]).await?;
@@ -79,6 +107,22 @@ async fn main() -> trilith_client::Result<()> {
         // No node responded in time. The write may have been applied, or may still be.
         Err(Error::OutcomeUnknown(_)) => drop(table.get("tour/order").await?),
         result => assert!(result?.applied),
+    }
+    // [end]
+    store_json(&table).await
+}
+
+async fn store_json(table: &Table) -> trilith_client::Result<()> {
+    // [json]
+    #[derive(Serialize, Deserialize)]
+    struct User {
+        name: String,
+        age: u32,
+    }
+    let ada = User { name: "Ada".to_owned(), age: 36 };
+    table.put_json("tour/user", &ada, PutOptions::default()).await?;
+    if let Some(item) = table.get("tour/user").await? {
+        assert_eq!(item.json::<User>()?.name, "Ada");
     }
     // [end]
     Ok(())

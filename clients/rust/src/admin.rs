@@ -50,7 +50,7 @@ impl From<admin::Effect> for Effect {
 impl Client {
     /// The admin API of the cluster, through any node.
     pub fn admin(&self) -> Admin {
-        Admin { client: self.clone(), target: Target::Any, deadline: self.shared().options.deadline }
+        Admin { client: self.clone(), target: Target::Any, deadline: self.deadline() }
     }
 
     /// The admin API of the node at this address, for calls that concern only this node: creating

@@ -14,7 +14,7 @@ use crate::attempts::{Attempts, Target, attempt_once, unary};
 use crate::client::Client;
 use crate::core::kv_client;
 use crate::error::Error;
-use crate::operation::{Operation, OperationResult, result_of};
+use crate::operation::{Operation, OperationResult};
 use crate::retry::{AttemptFailure, Effect};
 
 mod progress;
@@ -89,6 +89,10 @@ pub(crate) async fn atomic(
     deadline: Duration,
 ) -> Result<BatchOutcome, Error> {
     operations.iter().try_for_each(Operation::check)?;
+    if operations.iter().any(Operation::is_transaction) {
+        let why = "an atomic batch cannot contain an add with a TTL: use a transaction";
+        return Err(Error::InvalidArgument(why.to_owned()));
+    }
     let attempts = Attempts::new(client, target(table, &operations), effect(&operations), deadline);
     let answer = unary(attempts, |attempt| {
         let operations = operations.iter().map(|operation| operation.to_wire("", None)).collect();
@@ -96,7 +100,10 @@ pub(crate) async fn atomic(
         async move { kv_client(attempt.channel.clone()).batch(attempt.request(message)).await }
     })
     .await?;
-    let results = answer.results.into_iter().map(|r| result_of(r).map_err(|f| Error::from_failure(&f)));
+    let results = operations
+        .iter()
+        .zip(answer.results)
+        .map(|(operation, result)| operation.result(result).map_err(|failure| Error::from_failure(&failure)));
     Ok(BatchOutcome { results: results.collect(), applied: answer.applied })
 }
 

@@ -1,15 +1,19 @@
 //! The client of a cluster. The module of each other handle adds the method that creates it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::channels::socket_path;
 use crate::core::Core;
 use crate::error::Error;
 use crate::map_watcher::MapWatcher;
-use crate::options::Options;
+use crate::options::{Options, variable};
 use crate::probe::ProbeError;
 use crate::route::Address;
 use crate::sequence::Sequences;
+
+/// The gRPC listener of a node on this machine.
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:7400";
 
 /// A client of one cluster. Clones are cheap. They share the connections, the partition map and the
 /// sequence numbers of writes. One client per process is enough.
@@ -22,6 +26,7 @@ use crate::sequence::Sequences;
 pub struct Client {
     core: Arc<Core>,
     sequences: Sequences,
+    deadline: Duration,
     _map_watcher: Option<Arc<MapWatcher>>,
 }
 
@@ -52,6 +57,15 @@ impl Client {
         Err(Error::Unreachable { endpoints: endpoints.join(", "), why: last_error })
     }
 
+    /// Connects to the nodes in `TRILITH_ENDPOINT`, separated by commas, or else to `127.0.0.1:7400`.
+    /// The options are those of [`Options::from_env`].
+    pub async fn from_env() -> Result<Self, Error> {
+        let endpoints = variable("TRILITH_ENDPOINT").unwrap_or_else(|| DEFAULT_ENDPOINT.into());
+        let endpoints =
+            endpoints.to_string_lossy().split(',').map(|endpoint| endpoint.trim().to_owned()).collect();
+        Self::connect(endpoints, Options::from_env()?).await
+    }
+
     /// Creates a client without connecting. The first calls open the connections and wait for a
     /// node until their deadline. Must be called inside a Tokio runtime.
     pub fn connect_lazy(endpoints: Vec<String>, options: Options) -> Result<Self, Error> {
@@ -68,6 +82,13 @@ impl Client {
         Self { sequences: Sequences::new_client(), ..self.clone() }
     }
 
+    /// The same client with another deadline for each call.
+    #[must_use]
+    pub fn with_deadline(mut self, deadline: Duration) -> Self {
+        self.deadline = deadline;
+        self
+    }
+
     /// Rejects endpoints that may contain a secret. Errors and logs can then show all others. A password
     /// with a comma spans several endpoints, so this check comes before that of any single one.
     pub fn check_no_secret(endpoints: &[String]) -> Result<(), Error> {
@@ -76,6 +97,10 @@ impl Client {
             return Err(Error::BadEndpoint { endpoint: proto::redact::HIDDEN.to_owned(), why });
         }
         Ok(())
+    }
+
+    pub(crate) fn deadline(&self) -> Duration {
+        self.deadline
     }
 
     pub(crate) fn sequences(&self) -> &Sequences {
@@ -98,6 +123,7 @@ impl Client {
 
     fn start(core: Arc<Core>) -> Self {
         let map_watcher = core.options.watch_map.then(|| Arc::new(MapWatcher::start(&core)));
-        Self { core, sequences: Sequences::new_client(), _map_watcher: map_watcher }
+        let deadline = core.options.deadline;
+        Self { core, sequences: Sequences::new_client(), deadline, _map_watcher: map_watcher }
     }
 }

@@ -98,5 +98,5 @@ fn the_errors_are_those_of_the_contract() {
         assert!(row["error"] == name(&error).as_str() && has_fields, "{row}: {error:?}");
         names.insert(name(&error));
     }
-    assert_eq!(names.len(), 21, "an error of the contract has no row: {names:?}");
+    assert_eq!(names.len(), 22, "an error of the contract has no row: {names:?}");
 }

@@ -1,5 +1,6 @@
 //! The errors of the client. All conversions from protocol failures are here.
 
+use proto::v1::unsuitable::Why;
 use proto::v1::{Failure, error_detail::Detail};
 use tonic::Code;
 
@@ -93,6 +94,9 @@ pub enum Error {
     /// of the table.
     #[error("{0}")]
     Unsuitable(String),
+    /// The key holds a collection. Only [`crate::Table::command`] reads and changes its elements.
+    #[error("{0}")]
+    WrongType(String),
     /// A Redis command has replied with an error. It has changed nothing, but a script keeps the
     /// writes before its error.
     #[error("{message}")]
@@ -160,6 +164,19 @@ impl Error {
         )
     }
 
+    /// Whether a call that waits without a limit continues after this error.
+    pub(crate) fn is_transient(&self) -> bool {
+        self.is_unreachable() || matches!(self, Self::ResourceExhausted(_))
+    }
+
+    /// The error of a single operation. An add with a TTL is a transaction only in the protocol.
+    pub(crate) fn without_rollback(self) -> Self {
+        match self {
+            Self::RolledBack { cause, .. } => *cause,
+            error => error,
+        }
+    }
+
     /// Converts a protocol failure, without the history of the call.
     pub(crate) fn from_failure(failure: &Failure) -> Self {
         let cause = Self::from_reason(failure);
@@ -191,6 +208,7 @@ impl Error {
             Some(Detail::NotLeader(_) | Detail::WrongEpoch(_) | Detail::RetryAfter(_)) => {
                 Self::Unavailable(message)
             }
+            Some(Detail::Unsuitable(detail)) if detail.why() == Why::WrongType => Self::WrongType(message),
             Some(Detail::Unsuitable(_)) => Self::Unsuitable(message),
             Some(Detail::ConditionNotMet(_)) => Self::ConditionNotMet,
             Some(Detail::IndexNotReady(_)) => Self::FailedPrecondition(message),

@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::ResultKind;
 use proto::failure::mismatched_result;
+use proto::v1::compare::That;
 use proto::v1::condition::Is;
 use proto::v1::modify_request::Change;
-use proto::v1::{self, ContentKind, DeleteResponse, Item, PutResponse, Retry};
+use proto::v1::{self, ContentKind, DeleteResponse, Item, ModifyResponse, PutResponse, Retry};
 
 use crate::error::Error;
 
@@ -53,6 +54,16 @@ pub struct PutOptions {
     pub content: ContentKind,
 }
 
+/// The options of an add. It can have a TTL or a condition, but not both.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct AddOptions {
+    /// The TTL of the counter if this add creates it. None: the table's default. An add with a TTL
+    /// cannot be in an atomic batch: use a transaction.
+    pub ttl: Option<Duration>,
+    /// The condition of the write.
+    pub condition: Option<Condition>,
+}
+
 /// One operation on one key.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Operation {
@@ -60,6 +71,8 @@ pub enum Operation {
     Get {
         /// The key.
         key: Bytes,
+        /// The options.
+        options: GetOptions,
     },
     /// Writes a key.
     Put {
@@ -82,6 +95,24 @@ pub enum Operation {
         /// The key.
         key: Bytes,
     },
+    /// Adds to an integer value.
+    Add {
+        /// The key.
+        key: Bytes,
+        /// The number to add.
+        by: i64,
+        /// The options.
+        options: AddOptions,
+    },
+    /// Changes parts of a JSON value.
+    Patch {
+        /// The key.
+        key: Bytes,
+        /// The change.
+        patch: Patch,
+        /// The condition of the write.
+        condition: Option<Condition>,
+    },
 }
 
 /// The result of an operation.
@@ -95,22 +126,31 @@ pub enum OperationResult {
     Delete(DeleteResponse),
     /// Whether the key exists.
     Exists(bool),
+    /// The result of an add, with the new number.
+    Add(ModifyResponse),
+    /// The result of a patch.
+    Patch(ModifyResponse),
 }
 
-impl PutOptions {
-    /// Rejects a TTL of zero. Other stores take it for "never", but the item would expire at once.
+impl AddOptions {
+    /// Rejects options that cannot be sent.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        match self.ttl {
-            Some(Duration::ZERO) => Err(Error::InvalidArgument("a TTL must be greater than zero".to_owned())),
-            _ => Ok(()),
+        if self.ttl.is_some() && self.condition.is_some() {
+            return Err(Error::InvalidArgument("an add cannot have both a TTL and a condition".to_owned()));
         }
+        check_ttl(self.ttl)
     }
 }
 
 impl Operation {
     /// Reads a key.
     pub fn get(key: impl Into<Bytes>) -> Self {
-        Self::Get { key: key.into() }
+        Self::get_with(key, GetOptions::default())
+    }
+
+    /// Reads a key or parts of its value.
+    pub fn get_with(key: impl Into<Bytes>, options: GetOptions) -> Self {
+        Self::Get { key: key.into(), options }
     }
 
     /// Writes a key.
@@ -128,30 +168,65 @@ impl Operation {
         Self::Exists { key: key.into() }
     }
 
+    /// Adds to an integer value. A missing item counts as 0.
+    pub fn add(key: impl Into<Bytes>, by: i64) -> Self {
+        Self::add_with(key, by, AddOptions::default())
+    }
+
+    /// Adds to an integer value, with a TTL or a condition.
+    pub fn add_with(key: impl Into<Bytes>, by: i64, options: AddOptions) -> Self {
+        Self::Add { key: key.into(), by, options }
+    }
+
+    /// Changes parts of a JSON value.
+    pub fn patch(key: impl Into<Bytes>, patch: Patch, condition: Option<Condition>) -> Self {
+        Self::Patch { key: key.into(), patch, condition }
+    }
+
     /// The key of the operation.
     pub fn key(&self) -> &Bytes {
         match self {
-            Self::Get { key } | Self::Put { key, .. } | Self::Delete { key, .. } | Self::Exists { key } => {
-                key
-            }
+            Self::Get { key, .. }
+            | Self::Put { key, .. }
+            | Self::Delete { key, .. }
+            | Self::Exists { key }
+            | Self::Add { key, .. }
+            | Self::Patch { key, .. } => key,
         }
     }
 
     /// Whether the operation is a write.
     pub fn is_write(&self) -> bool {
-        matches!(self, Self::Put { .. } | Self::Delete { .. })
+        !matches!(self, Self::Get { .. } | Self::Exists { .. })
     }
 
     /// The approximate size in a request.
     pub fn size(&self) -> usize {
         const OVERHEAD_BYTES: usize = 64;
-        let value = if let Self::Put { value, .. } = self { value.len() } else { 0 };
-        self.key().len() + value + OVERHEAD_BYTES
+        let content = match self {
+            Self::Put { value, .. } | Self::Patch { patch: Patch::Merge(value) | Patch::Json(value), .. } => {
+                value.len()
+            }
+            Self::Get { options, .. } => options.paths.iter().map(String::len).sum(),
+            Self::Add { key, .. } if self.is_transaction() => 2 * key.len() + OVERHEAD_BYTES,
+            Self::Add { .. } | Self::Delete { .. } | Self::Exists { .. } => 0,
+        };
+        self.key().len() + content + OVERHEAD_BYTES
+    }
+
+    /// Whether the protocol needs a transaction for this operation.
+    pub(crate) fn is_transaction(&self) -> bool {
+        matches!(self, Self::Add { options: AddOptions { ttl: Some(_), .. }, .. })
     }
 
     /// Rejects invalid options.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        if let Self::Put { options, .. } = self { options.check() } else { Ok(()) }
+        match self {
+            Self::Get { options, .. } => check_ttl(options.touch),
+            Self::Put { options, .. } => check_ttl(options.ttl),
+            Self::Add { options, .. } => options.check(),
+            Self::Delete { .. } | Self::Exists { .. } | Self::Patch { .. } => Ok(()),
+        }
     }
 
     /// Converts to the protocol message. In a batch or a transaction, `table` and `retry` belong to
@@ -159,13 +234,37 @@ impl Operation {
     pub(crate) fn to_wire(&self, table: &str, retry: Option<Retry>) -> v1::Operation {
         let (table, key) = (table.to_owned(), self.key().clone());
         match self {
-            Self::Get { .. } => v1::GetRequest { table, key, ..v1::GetRequest::default() }.into(),
-            Self::Exists { .. } => v1::ExistsRequest { table, key, stale: false }.into(),
+            Self::Get { options, .. } => get_request(table, key, options).into(),
+            Self::Exists { .. } => v1::ExistsRequest { table, key, ..Default::default() }.into(),
             Self::Put { value, options, .. } => put_request(table, key, value.clone(), options, retry).into(),
             Self::Delete { condition, .. } => {
                 let condition = condition.map(Into::into);
                 v1::DeleteRequest { table, key, condition, retry }.into()
             }
+            Self::Add { by, options, .. } => match options.ttl {
+                Some(ttl) => add_with_ttl_request(table, key, *by, ttl, retry).into(),
+                None => modify_request(table, key, Change::Add(*by), options.condition, retry).into(),
+            },
+            Self::Patch { patch, condition, .. } => {
+                modify_request(table, key, patch.clone().into(), *condition, retry).into()
+            }
+        }
+    }
+
+    /// Converts the protocol result of this operation.
+    pub(crate) fn result(&self, result: v1::Result) -> Result<OperationResult, v1::Failure> {
+        match (result.result, self) {
+            (Some(ResultKind::Get(got)), _) => Ok(OperationResult::Get(got.item)),
+            (Some(ResultKind::Put(put)), _) => Ok(OperationResult::Put(put)),
+            (Some(ResultKind::Delete(deleted)), _) => Ok(OperationResult::Delete(deleted)),
+            (Some(ResultKind::Exists(exists)), _) => Ok(OperationResult::Exists(exists.exists)),
+            (Some(ResultKind::Modify(added)), Self::Add { .. }) => Ok(OperationResult::Add(added)),
+            (Some(ResultKind::Modify(patched)), Self::Patch { .. }) => Ok(OperationResult::Patch(patched)),
+            (Some(ResultKind::Txn(txn)), Self::Add { by, .. }) => {
+                add_with_ttl_response(txn, *by).map(OperationResult::Add)
+            }
+            (Some(ResultKind::Failure(failure)), _) => Err(failure),
+            _ => Err(mismatched_result()),
         }
     }
 }
@@ -197,7 +296,7 @@ pub(crate) fn get_request(table: String, key: Bytes, options: &GetOptions) -> v1
         key,
         stale: options.stale,
         paths: options.paths.clone(),
-        touch_ms: options.touch.map_or(0, to_ms),
+        touch_ms: options.touch.map_or(0, |ttl| to_ms(ttl).max(1)),
         ..v1::GetRequest::default()
     }
 }
@@ -221,15 +320,50 @@ pub(crate) fn put_request(
     }
 }
 
-/// Converts a protocol result.
-pub(crate) fn result_of(result: v1::Result) -> Result<OperationResult, v1::Failure> {
-    match result.result {
-        Some(ResultKind::Get(got)) => Ok(OperationResult::Get(got.item)),
-        Some(ResultKind::Put(put)) => Ok(OperationResult::Put(put)),
-        Some(ResultKind::Delete(deleted)) => Ok(OperationResult::Delete(deleted)),
-        Some(ResultKind::Exists(exists)) => Ok(OperationResult::Exists(exists.exists)),
-        Some(ResultKind::Failure(failure)) => Err(failure),
+/// The protocol message of a change that depends on the current value.
+pub(crate) fn modify_request(
+    table: String,
+    key: Bytes,
+    change: Change,
+    condition: Option<Condition>,
+    retry: Option<Retry>,
+) -> v1::ModifyRequest {
+    let condition = condition.map(Into::into);
+    v1::ModifyRequest { table, key, change: Some(change), condition, retry, ..v1::ModifyRequest::default() }
+}
+
+/// The transaction that creates a counter with a TTL, or adds to it if it exists.
+pub(crate) fn add_with_ttl_request(
+    table: String,
+    key: Bytes,
+    by: i64,
+    ttl: Duration,
+    retry: Option<Retry>,
+) -> v1::TxnRequest {
+    let options = PutOptions { ttl: Some(ttl), ..PutOptions::default() };
+    let then = vec![Operation::put(key.clone(), by.to_string(), options).to_wire("", None)];
+    let otherwise = vec![Operation::add(key.clone(), by).to_wire("", None)];
+    let compares = vec![v1::Compare { key, that: Some(That::Absent(true)) }];
+    v1::TxnRequest { table, compares, then, otherwise, retry }
+}
+
+/// Converts the response to [`add_with_ttl_request`].
+pub(crate) fn add_with_ttl_response(txn: v1::TxnResponse, by: i64) -> Result<ModifyResponse, v1::Failure> {
+    match txn.results.into_iter().next().and_then(|result| result.result) {
+        Some(ResultKind::Modify(added)) => Ok(added),
+        Some(ResultKind::Put(PutResponse { applied, version })) => {
+            let size = by.to_string().len() as u64;
+            Ok(ModifyResponse { applied, version, number: by, size, ..ModifyResponse::default() })
+        }
         _ => Err(mismatched_result()),
+    }
+}
+
+/// Rejects a TTL of zero. Other stores take it for "never", but the item would expire at once.
+pub(crate) fn check_ttl(ttl: Option<Duration>) -> Result<(), Error> {
+    match ttl {
+        Some(Duration::ZERO) => Err(Error::InvalidArgument("a TTL must be greater than zero".to_owned())),
+        _ => Ok(()),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The options of a client.
 
+use std::ffi::OsString;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,8 @@ use rustls::pki_types::ServerName;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
+
+use crate::error::Error;
 
 /// How often the file of a secret is read again.
 const FILE_INTERVAL: Duration = Duration::from_secs(10);
@@ -52,16 +55,27 @@ pub struct Options {
 }
 
 impl Options {
-    /// Connects as the user whose `KVUser` Secret is mounted to this folder. Without a `ca.crt`, the
-    /// cluster has no certificates and is open. Then the client is anonymous, because a secret is only
-    /// sent over TLS.
+    /// The default options, with the user in the folder `TRILITH_USER_FOLDER` if that variable is set.
+    /// See [`Options::from_secret`].
+    pub fn from_env() -> Result<Self, Error> {
+        let Some(folder) = variable("TRILITH_USER_FOLDER").map(PathBuf::from) else {
+            return Ok(Self::default());
+        };
+        Self::from_secret(&folder).map_err(|error| {
+            Error::InvalidArgument(format!("cannot read the user in {}: {error}", folder.display()))
+        })
+    }
+
+    /// Connects as the user whose `KVUser` Secret is mounted to this folder. It must contain `username`
+    /// and `password`. Without a `ca.crt`, the cluster has no certificates and is open. Then the client is
+    /// anonymous, because a secret is only sent over TLS.
     pub fn from_secret(folder: &Path) -> io::Result<Self> {
         let name = std::fs::read_to_string(folder.join("username"))?;
+        let credentials = Credentials::from_file(name.trim_end(), &folder.join("password"))?;
         let ca = folder.join("ca.crt");
         if !ca.try_exists()? {
             return Ok(Self::default());
         }
-        let credentials = Credentials::from_file(name.trim_end(), &folder.join("password"))?;
         Ok(Self { credentials: Some(credentials), tls: Some(Tls::Ca(ca)), ..Self::default() })
     }
 
@@ -69,6 +83,11 @@ impl Options {
     pub(crate) fn is_local_only(&self) -> bool {
         self.credentials.is_some() && self.tls.is_none()
     }
+}
+
+/// An environment variable. An empty one counts as not set.
+pub(crate) fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
 /// The name and the secret of a user.
@@ -185,7 +204,7 @@ mod tests {
         std::fs::create_dir_all(&folder).unwrap();
         assert!(Options::from_secret(&folder).is_err(), "the Secret is not mounted");
         let mut found = Vec::new();
-        for (file, text) in [("password", "s"), ("username", "ann"), ("ca.crt", "")] {
+        for (file, text) in [("username", "ann"), ("password", "s"), ("ca.crt", "")] {
             std::fs::write(folder.join(file), text).unwrap();
             let options = Options::from_secret(&folder).ok();
             found.push(options.map(|options| (options.credentials.is_some(), options.tls.is_some())));

@@ -37,7 +37,7 @@ pub(crate) trait Paged: Clone + Send + Sync + 'static {
 pub struct Page {
     /// The items, in order.
     pub items: Vec<Item>,
-    /// The cursor to continue after these items. Empty at the end.
+    /// The cursor to continue after these items, also in another process. Empty at the end.
     pub cursor: Bytes,
 }
 

@@ -17,7 +17,7 @@ use self::node_stream::{NodeStream, Queued, Reply};
 use crate::attempts::{Attempt, Attempts, Target, timed_out};
 use crate::client::Client;
 use crate::error::Error;
-use crate::operation::{Operation, OperationResult, result_of};
+use crate::operation::{Operation, OperationResult};
 use crate::retry::{AttemptFailure, Effect};
 use crate::route::Address;
 
@@ -63,7 +63,7 @@ impl Client {
     /// A pipeline of operations on a table, for high throughput: see [`Pipeline`].
     pub fn pipeline(&self, table: &str) -> Pipeline {
         let (client, options) = (self.clone(), &self.shared().options);
-        let (deadline, bound) = (options.deadline, options.max_in_flight.clamp(1, Semaphore::MAX_PERMITS));
+        let (deadline, bound) = (self.deadline(), options.max_in_flight.clamp(1, Semaphore::MAX_PERMITS));
         let permits = Arc::new(Semaphore::new(bound));
         let shared = Shared { client, table: table.into(), deadline, permits, streams: Mutex::default() };
         Pipeline { shared: Arc::new(shared) }
@@ -83,14 +83,14 @@ impl Pipeline {
         let mut attempt_sent = shared.send(&operation, attempts.next()?, permit);
         let outcome = async move {
             loop {
-                let failure = match shared.outcome(attempt_sent).await {
+                let failure = match shared.outcome(&operation, attempt_sent).await {
                     Ok(answer) => {
                         attempts.succeeded();
                         return Ok(answer);
                     }
                     Err(failure) => failure,
                 };
-                attempts.after_failure(&failure).await?;
+                attempts.after_failure(&failure).await.map_err(Error::without_rollback)?;
                 attempt_sent = shared.send(&operation, attempts.next()?, None);
             }
         };
@@ -130,10 +130,14 @@ impl Shared {
         SentAttempt { stream: None, address, timeout: attempt.timeout, result: answer }
     }
 
-    async fn outcome(&self, sent: SentAttempt) -> Result<OperationResult, AttemptFailure> {
+    async fn outcome(
+        &self,
+        operation: &Operation,
+        sent: SentAttempt,
+    ) -> Result<OperationResult, AttemptFailure> {
         let SentAttempt { stream, address, timeout, result: response } = sent;
         match tokio::time::timeout(timeout, response).await {
-            Ok(Ok(Ok(result))) => result_of(result).map_err(AttemptFailure::Rejected),
+            Ok(Ok(Ok(result))) => operation.result(result).map_err(AttemptFailure::Rejected),
             Ok(Ok(Err(failure))) => Err(failure),
             Ok(Err(_)) => Err(AttemptFailure::NotSent(format!(
                 "the stream to {address} ended before the operation was sent"

@@ -6,17 +6,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::Reply;
 use proto::v1::modify_request::Change;
-use proto::v1::{
-    DeleteRequest, DeleteResponse, ExistsRequest, Item, ModifyRequest, ModifyResponse, PutResponse, QueryPlan,
-};
+use proto::v1::{DeleteRequest, DeleteResponse, ExistsRequest, Item, ModifyResponse, PutResponse, QueryPlan};
 
+use crate::admin::Admin;
 use crate::attempts::{Attempts, Target, unary};
 use crate::batch::{self, BatchOutcome};
 use crate::client::Client;
 use crate::command;
 use crate::core::kv_client;
 use crate::error::Error;
-use crate::operation::{Condition, GetOptions, Operation, Patch, PutOptions, get_request, put_request};
+use crate::operation::{
+    AddOptions, Condition, GetOptions, Operation, OperationResult, Patch, PutOptions, add_with_ttl_request,
+    add_with_ttl_response, check_ttl, get_request, modify_request, put_request,
+};
 use crate::query::{self, Query, QueryOptions};
 use crate::retry::Effect;
 use crate::scan::{Scan, ScanOptions};
@@ -34,7 +36,7 @@ pub struct Table {
 impl Client {
     /// The keys of a table. An empty name means `default`.
     pub fn table(&self, name: &str) -> Table {
-        Table { client: self.clone(), name: name.into(), deadline: self.shared().options.deadline }
+        Table { client: self.clone(), name: name.into(), deadline: self.deadline() }
     }
 }
 
@@ -68,7 +70,17 @@ impl Table {
 
     /// Adds to an integer value atomically. The response has the new number. A missing item counts as 0.
     pub async fn add(&self, key: impl Into<Bytes>, by: i64) -> Result<ModifyResponse, Error> {
-        self.modify(key.into(), Change::Add(by), None).await
+        self.add_with(key, by, AddOptions::default()).await
+    }
+
+    /// Adds to an integer value, with a condition or with a TTL for a new counter.
+    pub async fn add_with(
+        &self,
+        key: impl Into<Bytes>,
+        by: i64,
+        options: AddOptions,
+    ) -> Result<ModifyResponse, Error> {
+        self.add_bytes(key.into(), by, options).await
     }
 
     /// Changes parts of a JSON value atomically. The response says whether the condition held.
@@ -90,15 +102,16 @@ impl Table {
         self.delete_bytes(key.into(), condition).await
     }
 
+    /// Deletes all keys with a prefix, which must not be empty. Returns their number.
+    ///
+    /// This is not atomic. The first error ends the call, and keys that are written meanwhile may remain.
+    pub async fn delete_prefix(&self, prefix: impl Into<Bytes>) -> Result<u64, Error> {
+        self.delete_prefix_bytes(prefix.into()).await
+    }
+
     /// Checks whether a key exists.
     pub async fn exists(&self, key: impl Into<Bytes>) -> Result<bool, Error> {
-        let key = key.into();
-        let response = unary(self.attempts(&key, Effect::ReadOnly), |attempt| {
-            let message = ExistsRequest { table: self.name.to_string(), key: key.clone(), stale: false };
-            async move { kv_client(attempt.channel.clone()).exists(attempt.request(message)).await }
-        })
-        .await?;
-        Ok(response.exists)
+        self.exists_bytes(key.into(), false).await
     }
 
     /// Runs many independent operations. The list may have any length: it is split by partition and
@@ -171,6 +184,7 @@ impl Table {
     // These are not generic, so that an application compiles each call only once.
 
     async fn get_bytes(&self, key: Bytes, options: GetOptions) -> Result<Option<Item>, Error> {
+        check_ttl(options.touch)?;
         let response = unary(self.attempts(&key, Effect::ReadOnly), |attempt| {
             let message = get_request(self.name.to_string(), key.clone(), &options);
             async move { kv_client(attempt.channel.clone()).get(attempt.request(message)).await }
@@ -180,7 +194,7 @@ impl Table {
     }
 
     async fn put_bytes(&self, key: Bytes, value: Bytes, options: PutOptions) -> Result<PutResponse, Error> {
-        options.check()?;
+        check_ttl(options.ttl)?;
         unary(self.attempts(&key, Effect::Sequenced), |attempt| {
             let retry = attempt.retry.clone();
             let message = put_request(self.name.to_string(), key.clone(), value.clone(), &options, retry);
@@ -202,24 +216,69 @@ impl Table {
         .await
     }
 
-    async fn modify(
+    async fn delete_prefix_bytes(&self, prefix: Bytes) -> Result<u64, Error> {
+        if prefix.is_empty() {
+            return Err(Error::InvalidArgument("the prefix must not be empty".to_owned()));
+        }
+        let mut scan = self.scan(ScanOptions { prefix, keys_only: true, ..ScanOptions::default() });
+        let mut deleted = 0;
+        while let Some(page) = scan.next_page().await {
+            let deletes = page?.items.into_iter().map(|item| Operation::delete(item.key, None)).collect();
+            for result in self.batch(deletes).await.results {
+                deleted += u64::from(matches!(result?, OperationResult::Delete(delete) if delete.deleted));
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// With `await_deletion`, the node delays its response for a moment while the key exists.
+    pub(crate) async fn exists_bytes(&self, key: Bytes, await_deletion: bool) -> Result<bool, Error> {
+        let response = unary(self.attempts(&key, Effect::ReadOnly), |attempt| {
+            let message = ExistsRequest {
+                table: self.name.to_string(),
+                key: key.clone(),
+                stale: false,
+                await_deletion,
+            };
+            async move { kv_client(attempt.channel.clone()).exists(attempt.request(message)).await }
+        })
+        .await?;
+        Ok(response.exists)
+    }
+
+    async fn add_bytes(&self, key: Bytes, by: i64, options: AddOptions) -> Result<ModifyResponse, Error> {
+        options.check()?;
+        let Some(ttl) = options.ttl else {
+            return self.modify(key, Change::Add(by), options.condition).await;
+        };
+        let response = unary(self.attempts(&key, Effect::Sequenced), |attempt| {
+            let message =
+                add_with_ttl_request(self.name.to_string(), key.clone(), by, ttl, attempt.retry.clone());
+            async move { kv_client(attempt.channel.clone()).txn(attempt.request(message)).await }
+        })
+        .await
+        .map_err(Error::without_rollback)?;
+        add_with_ttl_response(response, by).map_err(|failure| Error::from_failure(&failure))
+    }
+
+    pub(crate) async fn modify(
         &self,
         key: Bytes,
         change: Change,
         condition: Option<Condition>,
     ) -> Result<ModifyResponse, Error> {
         unary(self.attempts(&key, Effect::Sequenced), |attempt| {
-            let message = ModifyRequest {
-                table: self.name.to_string(),
-                key: key.clone(),
-                change: Some(change.clone()),
-                condition: condition.map(Into::into),
-                retry: attempt.retry.clone(),
-                ..ModifyRequest::default()
-            };
+            let retry = attempt.retry.clone();
+            let message =
+                modify_request(self.name.to_string(), key.clone(), change.clone(), condition, retry);
             async move { kv_client(attempt.channel.clone()).modify(attempt.request(message)).await }
         })
         .await
+    }
+
+    /// The admin API, with the deadline of this table.
+    pub(crate) fn admin(&self) -> Admin {
+        self.client.admin().with_deadline(self.deadline)
     }
 
     fn attempts(&self, key: &Bytes, effect: Effect) -> Attempts {

@@ -11,7 +11,7 @@ use crate::attempts::{Attempts, Target, unary};
 use crate::client::Client;
 use crate::core::kv_client;
 use crate::error::Error;
-use crate::operation::{Operation, OperationResult, result_of};
+use crate::operation::{Operation, OperationResult};
 use crate::retry::Effect;
 
 /// A condition on a key.
@@ -65,6 +65,12 @@ impl Compare {
     /// The key has this value.
     pub fn value_equals(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         Self { key: key.into(), that: That::ValueEquals(value.into()) }
+    }
+
+    /// The key's value is JSON that matches this filter, such as `$ >= 10` or `$.balance >= 10`.
+    /// Numbers are compared exactly. A missing key matches no filter.
+    pub fn matches(key: impl Into<Bytes>, filter: impl Into<String>) -> Self {
+        Self { key: key.into(), that: That::Matches(filter.into()) }
     }
 }
 
@@ -138,6 +144,10 @@ pub(crate) async fn run(
         async move { kv_client(attempt.channel.clone()).txn(attempt.request(message)).await }
     })
     .await?;
-    let results = response.results.into_iter().map(|r| result_of(r).map_err(|f| Error::from_failure(&f)));
+    let operations = if response.succeeded { &txn.then } else { &txn.otherwise };
+    let results = operations
+        .iter()
+        .zip(response.results)
+        .map(|(operation, result)| operation.result(result).map_err(|failure| Error::from_failure(&failure)));
     Ok(TxnOutcome { succeeded: response.succeeded, results: results.collect::<Result<_, _>>()? })
 }

@@ -26,6 +26,8 @@ use crate::store::Store;
 pub enum Step {
     Run,
     Reject(Failure),
+    /// Returns this result without running it.
+    Respond(Box<v1::Result>),
     /// Closes its connections without running it.
     DisconnectBefore,
     /// Runs it and closes its connections before responding.
@@ -62,6 +64,7 @@ struct State {
     default_step: Mutex<Option<Step>>,
     received: Mutex<Vec<OperationKind>>,
     frames: Mutex<Vec<usize>>,
+    stale_flags: Mutex<Vec<bool>>,
     timeouts: Mutex<Vec<Option<Duration>>>,
     disconnector: Disconnector,
 }
@@ -76,6 +79,7 @@ impl Node {
             default_step: Mutex::default(),
             received: Mutex::default(),
             frames: Mutex::default(),
+            stale_flags: Mutex::default(),
             timeouts: Mutex::default(),
             disconnector: scissors,
         });
@@ -116,6 +120,11 @@ impl Node {
         self.state.frames.lock().clone()
     }
 
+    /// Whether each scan and query since the last call was stale.
+    pub fn take_stale_flags(&self) -> Vec<bool> {
+        std::mem::take(&mut *self.state.stale_flags.lock())
+    }
+
     /// The timeout of each unary call.
     pub fn timeouts(&self) -> Vec<Option<Duration>> {
         self.state.timeouts.lock().clone()
@@ -134,6 +143,7 @@ impl State {
         match step {
             Step::Run => self.store.apply(operation),
             Step::Reject(failure) => failure.into(),
+            Step::Respond(result) => *result,
             Step::DisconnectBefore => {
                 self.disconnector.cut();
                 std::future::pending().await
@@ -180,6 +190,7 @@ impl Service {
     /// Returns pages of two keys, with the last key as the cursor. Each page takes a step of the
     /// script.
     fn pages(&self, request: v1::ScanRequest) -> ResponseStream<ScanResponse> {
+        self.0.stale_flags.lock().push(request.stale);
         let after = |key: &bytes::Bytes| request.cursor.is_empty() || *key > request.cursor;
         let keys: Vec<_> = self.0.store.keys().into_iter().filter(after).collect();
         let limit = if request.limit == 0 { usize::MAX } else { request.limit as usize };
@@ -231,8 +242,9 @@ macro_rules! kv {
 
             async fn query(
                 &self,
-                _: Request<v1::QueryRequest>,
+                request: Request<v1::QueryRequest>,
             ) -> Result<Response<Self::QueryStream>, Status> {
+                self.0.stale_flags.lock().push(request.get_ref().stale);
                 Err(Status::unimplemented("queries are not scripted"))
             }
 

@@ -1,5 +1,5 @@
-// A tour of the client. It needs a cluster, for example that of `make run`. `docs/developing/clients.md` shows the same
-// tour in all languages.
+// A tour of the client. It needs a cluster, for example that of `make run`.
+// `docs/developing/clients.md` shows the same tour in all languages.
 
 import assert from 'node:assert/strict';
 
@@ -13,6 +13,11 @@ const db = await connect();
 await db.put('tour/greeting', 'hello', { ttlMs: 60_000 });
 assert.equal((await db.get('tour/greeting'))?.text, 'hello');
 assert.equal(await db.get('tour/nothing'), null);
+
+// [json]
+await db.putJson('tour/user', { name: 'Ann', age: 31 });
+const user = (await db.get('tour/user'))?.json<{ name: string; age: number }>();
+assert.equal(user?.age, 31);
 
 // [condition]
 await db.put('tour/stock', '5', { if: { absent: true } });
@@ -34,10 +39,23 @@ const { results } = await db.batch([
 ]);
 for (const result of results) if (result instanceof Error) throw result;
 
+// [txn]
+const [a, b] = ['tour/{bank}/a', 'tour/{bank}/b'];
+await db.put(a, '100');
+const transfer = await db.txn({
+  if: [{ key: a, matches: '$ >= 10' }],
+  then: [
+    { add: a, by: -10 },
+    { add: b, by: 10 },
+  ],
+});
+assert(transfer.succeeded && transfer.results[0].number === 90n);
+
 // [scan]
 for await (const item of db.scan({ prefix: 'tour/' })) {
   assert(item.key.toString().startsWith('tour/'));
 }
+assert.equal(await db.deletePrefix('tour/{bank}/'), 2);
 
 // [watch]
 const watch = db.watch({ prefix: 'tour/' });
@@ -47,6 +65,23 @@ for await (const event of watch) {
   assert(event.kind === 'put' && event.item.text === 'bye');
   break;
 }
+
+// [lock]
+const lock = await db.lock('tour/{report}/lock');
+try {
+  // The write is applied only if this client still holds the lock.
+  const then = [{ put: 'tour/{report}/result', value: 'done' }];
+  assert((await db.txn({ if: [lock.guard], then })).succeeded);
+} finally {
+  await lock.release();
+}
+
+// [election]
+const election = db.election('tour/leader');
+const leadership = await election.campaign('server-1');
+assert.equal(String((await election.leader())?.value), 'server-1');
+// A leader works until `leadership.signal` aborts, or until it resigns.
+await leadership.release();
 
 // [command]
 await db.command(['RPUSH', 'tour/jobs', 'resize']);

@@ -3,11 +3,13 @@
 
 import { isUint8Array } from 'node:util/types';
 
+import type { TableOptions } from './client.js';
 import { InvalidArgumentError } from './errors.js';
-import type { Condition, PutOptions } from './operation.js';
+import type { LockOptions, TryLockOptions } from './lock.js';
+import type { AddOptions, Condition, GetOptions, PutJsonOptions, PutOptions } from './operation.js';
 import type { CallOptions, Options } from './options.js';
 import type { PageOptions } from './pages.js';
-import type { GetOptions, QueryOptions, ScanOptions } from './table.js';
+import type { CountOptions, IndexOptions, QueryCondition, QueryOptions, ScanOptions } from './table.js';
 import type { WatchOptions } from './watch.js';
 
 /** Throws if a value is not valid for the argument with this name. */
@@ -26,6 +28,10 @@ function integer(min: bigint, max: bigint): Check {
     const isInteger = typeof value === 'bigint' || Number.isSafeInteger(value);
     return isInteger && (value as bigint) >= min && (value as bigint) <= max;
   });
+}
+
+function choice(...names: string[]): Check {
+  return is(`one of ${names.join(', ')}`, (value) => names.includes(value as string));
 }
 
 function list(element: Check): Check {
@@ -74,7 +80,7 @@ const isText = (value: unknown) => typeof value === 'string' && value.isWellForm
 
 export const text = is('a well-formed string', isText);
 export const bytes = is(
-  'a well-formed string or a Uint8Array: convert other values first, as with JSON.stringify',
+  'a well-formed string or a Uint8Array: store other values with putJson',
   (value) => isText(value) || isUint8Array(value),
 );
 export const addend = integer(-(2n ** 63n), 2n ** 63n - 1n);
@@ -90,7 +96,8 @@ const ttl: Check = (value, name) => {
 };
 
 /** `JSON.stringify` turns `NaN` into `null`, with which a patch deletes a member, and a `Map` into `{}`. */
-const json: Check = (value, name) => {
+export const json: Check = (value, name) => {
+  if (value === undefined) throw new TypeError(`${name} is missing`);
   if (typeof value === 'string') return text(value, name);
   JSON.stringify(value, function (this: Record<string, unknown>, member, part: unknown) {
     const original = this[member];
@@ -107,17 +114,17 @@ const compare = oneOf(
   [{ absent: onlyTrue, key: bytes }],
   [{ exists: onlyTrue, key: bytes }],
   [{ version, key: bytes }],
+  [{ versionBelow: version, key: bytes }],
   [{ value: bytes, key: bytes }],
+  [{ matches: text, key: bytes }],
 );
 const call: Fields<CallOptions> = {
   deadlineMs: amount,
   signal: is('an AbortSignal', (value) => 'aborted' in Object(value)),
 };
-const put: Fields<PutOptions> = {
-  ttlMs: ttl,
-  content: is('bytes, text or json', (value) => value === 'bytes' || value === 'text' || value === 'json'),
-  if: condition,
-};
+const get: Fields<GetOptions> = { stale: flag, paths: list(text), touchMs: ttl };
+const write: Fields<PutJsonOptions & AddOptions> = { ttlMs: ttl, if: condition };
+const put: Fields<PutOptions> = { ...write, content: choice('bytes', 'text', 'json') };
 const page: Fields<PageOptions> = {
   ...call,
   limit: amount,
@@ -125,16 +132,31 @@ const page: Fields<PageOptions> = {
   keysOnly: flag,
   stale: flag,
   snapshotMs: amount,
+  cursor: bytes,
 };
 const range = { start: bytes, end: bytes, prefix: bytes };
+const query: Fields<QueryCondition> = {
+  equals: text,
+  in: list(text),
+  prefix: text,
+  from: text,
+  to: text,
+  missing: flag,
+};
+const queryGroups: (keyof QueryCondition)[][] = [['equals'], ['in'], ['prefix'], ['from', 'to'], ['missing']];
+const campaign = { ...call, ttlMs: ttl };
 
 export const patch = oneOf([{ merge: json }], [{ json }]);
 export const operations = list(
   oneOf(
-    [{ get: bytes }],
+    [{ get: bytes }, get],
     [{ exists: bytes }],
     [{ put: bytes, value: bytes }, put],
+    [{ putJson: bytes, value: json }, write],
     [{ delete: bytes }, { if: condition }],
+    [{ add: bytes }, { ...write, by: addend }],
+    [{ merge: json, patch: bytes }, { if: condition }],
+    [{ json, patch: bytes }, { if: condition }],
   ),
 );
 export const txn = options({ if: list(compare), then: operations, else: operations });
@@ -144,21 +166,43 @@ export const command = list(
   }),
 );
 export const callOptions = options(call);
-export const getOptions = options<GetOptions>({ ...call, stale: flag, paths: list(text) });
+export const getOptions = options({ ...call, ...get });
+export const writeOptions = options({ ...call, ...write });
 export const putOptions = options({ ...call, ...put });
 export const conditionOptions = options<CallOptions & { if: Condition }>({ ...call, if: condition });
 export const batchOptions = options({ ...call, atomic: flag });
 export const scanOptions = options<ScanOptions>({ ...page, ...range, filter: text, paths: list(text) });
-export const queryOptions = options<QueryOptions>(
-  { ...page, equals: text, in: list(text), prefix: text, from: text, to: text, missing: flag },
-  ['equals'],
-  ['in'],
-  ['prefix'],
-  ['from', 'to'],
-  ['missing'],
-);
+export const queryOptions = options<QueryOptions>({ ...page, ...query }, ...queryGroups);
+export const countOptions = options<CountOptions>({ ...call, ...query, stale: flag }, ...queryGroups);
+export const campaignOptions = options(campaign);
+export const tryCampaignOptions = options({ ...campaign, waitMs: amount });
+export const lockOptions = options<LockOptions>({ ...campaign, value: bytes });
+export const tryLockOptions = options<TryLockOptions>({ ...campaign, value: bytes, waitMs: amount });
+export const tableOptions = options<TableOptions>({
+  ...call,
+  partitions: is(
+    'a positive integer',
+    (value) => typeof value === 'number' && value > 0 && value >>> 0 === value,
+  ),
+  defaultTtlMs: ttl,
+  jsonOnly: flag,
+});
+export const indexOptions = options<IndexOptions>({
+  ...call,
+  type: choice('string', 'number', 'bool', 'timestamp'),
+  unique: flag,
+});
 export const watchOptions = options<WatchOptions>(
-  { ...call, ...range, key: bytes, withItems: flag, token: bytes, restartIfCompacted: flag },
+  {
+    ...call,
+    ...range,
+    key: bytes,
+    withItems: flag,
+    keysOnly: flag,
+    before: flag,
+    token: bytes,
+    restartIfCompacted: flag,
+  },
   ['key'],
   ['prefix'],
   ['start', 'end'],
@@ -170,6 +214,7 @@ export const clientOptions = options<Options>({
   user: text,
   password: text,
   passwordFile: text,
+  userFolder: text,
   caFile: text,
   certificateFile: text,
   keyFile: text,

@@ -5,6 +5,7 @@ import type { Method, RetryMessage } from './messages.js';
 import type { CallOptions } from './options.js';
 import { REFRESH_TIMEOUT_MS } from './partition-map.js';
 import { AttemptFailure, AttemptHistory, type Effect, backoffMs, decide, finalError } from './retry.js';
+import { overloadDelayMs } from './throttle.js';
 
 /**
  * A write is not retried after this time. Nodes store responses for ten minutes by their own clocks, and the
@@ -17,13 +18,14 @@ const MAX_WRITE_AGE_MS = 5 * 60_000;
  */
 const RETRY_MARGIN_MS = 200;
 /** The maximum time of a timer of Node.js. */
-const MAX_TIMER_MS = 2 ** 31 - 1;
+export const MAX_TIMER_MS = 2 ** 31 - 1;
 
 /** The attempts of one call, from the first one to the result. They do what `retry.ts` decides. */
 export class Attempts {
   readonly history = new AttemptHistory();
   private readonly startedAt = performance.now();
   private readonly deadlineMs: number;
+  private readonly attemptTimeoutMs: number;
   private readonly signal: AbortSignal | undefined;
   /** The node of the last attempt. */
   private node: string | undefined;
@@ -35,11 +37,15 @@ export class Attempts {
   constructor(
     private readonly core: Core,
     private readonly effect: Effect,
-    { deadlineMs = core.settings.deadlineMs, signal }: CallOptions,
+    options: CallOptions & { attemptTimeoutMs?: number },
     /** The key whose leader is called. Without it, any node is. */
     private readonly target?: { table: string; key: Buffer },
   ) {
+    const { deadlineMs = core.settings.deadlineMs, attemptTimeoutMs, signal } = options;
     this.deadlineMs = effect === 'sequenced' ? Math.min(deadlineMs, MAX_WRITE_AGE_MS) : deadlineMs;
+    // After a timeout, a call that is not idempotent has no other attempt.
+    this.attemptTimeoutMs =
+      effect === 'not_idempotent' ? MAX_TIMER_MS : (attemptTimeoutMs ?? core.settings.attemptTimeoutMs);
     this.signal = signal;
   }
 
@@ -56,7 +62,7 @@ export class Attempts {
         const connection = await this.connect();
         const retry =
           sequence === undefined ? undefined : sequences.retry(sequence, this.history.ambiguous, this.ageMs);
-        const response = await connection.unary(method, request(retry), this.timeoutMs, this.signal);
+        const response = await this.send(connection, method, request(retry));
         const failure = response instanceof AttemptFailure ? response : check?.(response);
         if (failure === undefined) {
           this.core.connections.trust(connection.address);
@@ -71,7 +77,7 @@ export class Attempts {
 
   /** The timeout of the next attempt. */
   get timeoutMs(): number {
-    return Math.min(this.core.settings.attemptTimeoutMs, this.remainingMs);
+    return Math.min(this.attemptTimeoutMs, this.remainingMs);
   }
 
   /** Connects to the node for the next attempt. */
@@ -110,6 +116,24 @@ export class Attempts {
     this.throwIfCancelled();
   }
 
+  /** Makes an attempt, unless it is for a key on an overloaded node that has enough calls of this client. */
+  private async send<Request, Response>(
+    connection: Connection,
+    method: Method<Request, Response>,
+    request: Request,
+  ): Promise<Response | AttemptFailure> {
+    const throttle = this.target && this.core.connections.throttle(connection.address);
+    const rejection = throttle?.admit();
+    if (rejection) return rejection;
+    try {
+      const response = await connection.unary(method, request, this.timeoutMs, this.signal);
+      if (response instanceof AttemptFailure) throttle?.record(response);
+      return response;
+    } finally {
+      throttle?.end();
+    }
+  }
+
   private get ageMs(): number {
     return performance.now() - this.startedAt;
   }
@@ -136,7 +160,8 @@ export class Attempts {
     }
     // The machine may have disappeared, and a load balancer may lead to another one.
     if (failure.cause === 'no_response' && connection) connections.close(connection);
-    this.isBusy = failure.reason === 'retry_after';
+    // Another node would forward the call to an overloaded one, which costs both of them more.
+    this.isBusy = failure.reason === 'retry_after' && overloadDelayMs(failure) === undefined;
     if (typeof failure.cause === 'string' || settings.isLocalOnly) return;
     const leader = failure.cause.detail?.not_leader?.leader_address;
     if (leader && !connections.isSuspect(leader)) this.redirect = leader;

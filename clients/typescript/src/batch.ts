@@ -5,16 +5,8 @@ import { status } from '@grpc/grpc-js';
 import { Attempts } from './attempts.js';
 import type { Core } from './core.js';
 import { OutcomeUnknownError, OverLimitError, TrilithError, UnavailableError } from './errors.js';
-import { type Failure, type ResultMessage, methods } from './messages.js';
-import {
-  type Operation,
-  type ResultOf,
-  isWrite,
-  keyOf,
-  operationMessage,
-  resultOf,
-  sizeOf,
-} from './operation.js';
+import { type Failure, type ResultMessage, methods, unlessEmpty } from './messages.js';
+import type { EncodedOperation, Operation, ResultOf } from './operation.js';
 import type { CallOptions } from './options.js';
 import { AttemptFailure, finalError } from './retry.js';
 
@@ -34,11 +26,11 @@ type Result = ResultOf<Operation> | TrilithError;
 export async function runBatch(
   core: Core,
   table: string,
-  operations: readonly Operation[],
+  operations: readonly EncodedOperation[],
   { deadlineMs = core.settings.deadlineMs, signal }: CallOptions,
 ): Promise<Result[]> {
   const deadline = performance.now() + deadlineMs;
-  const run = async (part: readonly Operation[]): Promise<Result[]> => {
+  const run = async (part: readonly EncodedOperation[]): Promise<Result[]> => {
     const options = { deadlineMs: Math.max(0, deadline - performance.now()), signal };
     const results = await runRequest(core, table, part, options);
     // A key that the batch also writes cannot be read again: the read would see a later write.
@@ -73,7 +65,7 @@ export async function runBatch(
 async function runRequest(
   core: Core,
   table: string,
-  operations: readonly Operation[],
+  operations: readonly EncodedOperation[],
   options: CallOptions,
 ): Promise<Result[]> {
   const ids = operations.map(idOf);
@@ -87,7 +79,7 @@ async function runRequest(
   /** The number of attempts that failed only because of such an operation. */
   let partialFailures = 0;
 
-  const target = { table, key: keyOf(operations[0]!) };
+  const target = { table, key: operations[0]!.key };
   const attempts = new Attempts(core, hasWrites ? 'sequenced' : 'read_only', options, target);
   let error: TrilithError = new UnavailableError('the node returned no result');
   try {
@@ -96,8 +88,8 @@ async function runRequest(
       (retry) => ({
         table,
         // Nodes identify an operation by its index, so a finished one is replaced by a read.
-        operations: operations.map((operation, index) =>
-          operationMessage(isDone(index) ? { exists: keyOf(operation) } : operation),
+        operations: operations.map(({ key, message }, index) =>
+          isDone(index) ? { exists: { key: unlessEmpty(key) } } : message,
         ),
         retry,
       }),
@@ -146,15 +138,15 @@ async function runRequest(
       ? new UnavailableError(
           'the key could only be read after a later write of the batch may have been applied',
         )
-      : resultOf(result);
+      : operation.resultOf(result);
   });
 }
 
 /** Splits a list into requests within the limits. */
-function* split(operations: readonly Operation[]): Generator<readonly Operation[]> {
+function* split(operations: readonly EncodedOperation[]): Generator<readonly EncodedOperation[]> {
   let [start, bytes] = [0, 0];
   for (const [index, operation] of operations.entries()) {
-    const size = sizeOf(operation);
+    const size = operation.size;
     if (index > start && (index - start === MAX_OPERATIONS || bytes + size > MAX_BYTES)) {
       yield operations.slice(start, index);
       [start, bytes] = [index, 0];
@@ -165,8 +157,12 @@ function* split(operations: readonly Operation[]): Generator<readonly Operation[
 }
 
 /** The key of an operation as a string that can be compared. */
-function idOf(operation: Operation): string {
-  return keyOf(operation).toString('latin1');
+function idOf({ key }: EncodedOperation): string {
+  return key.toString('latin1');
+}
+
+function isWrite(operation: EncodedOperation): boolean {
+  return operation.isWrite;
 }
 
 function mismatch(): AttemptFailure {

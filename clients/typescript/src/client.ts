@@ -1,9 +1,21 @@
 import * as check from './arguments.js';
+import { Attempts } from './attempts.js';
 import { Core } from './core.js';
 import { UnavailableError } from './errors.js';
-import { type Options, settingsOf } from './options.js';
+import { methods, ttlMessage } from './messages.js';
+import { type CallOptions, type Options, settingsOf } from './options.js';
 import { AttemptFailure } from './retry.js';
 import { Table } from './table.js';
+
+/** The options of a new table. */
+export interface TableOptions extends CallOptions {
+  /** The number of partitions at first, which is also the minimum. Default: 1. */
+  partitions?: number;
+  /** The time to live of items that are written without one. Default: they do not expire. */
+  defaultTtlMs?: number;
+  /** Reject values that are not JSON. */
+  jsonOnly?: boolean;
+}
 
 /**
  * A client of one cluster, and the keys of its table `default`. One client per process is enough. It opens
@@ -25,8 +37,44 @@ export class Client extends Table {
     return new Table(this.core, name);
   }
 
-  /** Closes all connections after the active calls. A later call opens them again. */
+  /** Creates a table, and waits until its partitions have leaders. */
+  async createTable(name: string, options: TableOptions = {}): Promise<Table> {
+    const table = this.table(name);
+    check.tableOptions(options, 'options');
+    const { partitions, defaultTtlMs, jsonOnly } = options;
+    const values = jsonOnly ? { constraint: 'JSON_ONLY' as const } : undefined;
+    const request = {
+      name,
+      partitions,
+      options: { default_ttl_ms: ttlMessage(defaultTtlMs), values },
+      wait: true,
+    };
+    await new Attempts(this.core, 'not_idempotent', options).unary(methods.createTable, () => request);
+    this.core.map.expire();
+    return table;
+  }
+
+  /** The names of all tables, sorted. */
+  async listTables(options: CallOptions = {}): Promise<string[]> {
+    check.callOptions(options, 'options');
+    const attempts = new Attempts(this.core, 'read_only', options);
+    const { tables } = await attempts.unary(methods.listTables, () => ({}));
+    return tables.map(({ name }) => name).sort();
+  }
+
+  /** Deletes a table with all its items. */
+  async deleteTable(name: string, options: CallOptions = {}): Promise<void> {
+    check.text(name, 'name');
+    check.callOptions(options, 'options');
+    await new Attempts(this.core, 'not_idempotent', options).unary(methods.dropTable, () => ({ name }));
+  }
+
+  /**
+   * Closes all connections after the active calls. A later call opens them again. Locks are lost, and their
+   * keys expire: release them first.
+   */
   close() {
+    for (const lock of this.core.locks) lock.lose('its client was closed');
     this.core.connections.closeAll();
   }
 }

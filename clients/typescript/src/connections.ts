@@ -7,6 +7,7 @@ import { type ChannelCredentials, credentials } from '@grpc/grpc-js';
 import { Connection, hostOf } from './connection.js';
 import type { Settings } from './options.js';
 import { AttemptFailure } from './retry.js';
+import { Throttle } from './throttle.js';
 
 /**
  * How long a node is avoided after it did not respond, in milliseconds: at first, and at most. The time
@@ -20,6 +21,7 @@ interface Node {
   connection?: Connection;
   opening?: Promise<Connection | AttemptFailure>;
   suspicion?: { durationMs: number; until: number };
+  throttle: Throttle;
 }
 
 /**
@@ -60,6 +62,10 @@ export class Connections {
     return performance.now() < (this.nodes.get(address)?.suspicion?.until ?? 0);
   }
 
+  throttle(address: string): Throttle {
+    return this.node(address).throttle;
+  }
+
   /** Replaces a connection after its active calls. */
   close(connection: Connection) {
     const node = this.node(connection.address);
@@ -74,7 +80,7 @@ export class Connections {
 
   private node(address: string): Node {
     let node = this.nodes.get(address);
-    if (!node) this.nodes.set(address, (node = {}));
+    if (!node) this.nodes.set(address, (node = { throttle: new Throttle() }));
     return node;
   }
 

@@ -1,4 +1,5 @@
 import { Connections } from './connections.js';
+import type { Lock } from './lock.js';
 import type { Settings } from './options.js';
 import { PartitionMap } from './partition-map.js';
 import { Sequences } from './sequence.js';
@@ -8,6 +9,8 @@ export class Core {
   readonly connections: Connections;
   readonly map: PartitionMap;
   readonly sequences = new Sequences();
+  /** The locks that are held. */
+  readonly locks = new Set<Lock>();
 
   constructor(readonly settings: Settings) {
     this.connections = new Connections(settings);

@@ -64,7 +64,12 @@ export class AlreadyExistsError extends TrilithError {
  * The new or the stored value has the wrong type for this operation, or violates a constraint of the table.
  */
 export class UnsuitableError extends TrilithError {
-  readonly code = 'Unsuitable';
+  readonly code: 'Unsuitable' | 'WrongType' = 'Unsuitable';
+}
+
+/** The key holds a collection, which only `command` reads and changes. */
+export class WrongTypeError extends UnsuitableError {
+  override readonly code = 'WrongType';
 }
 
 /** The value is in a unique index, and another key with the same `{tag}` already has it. */

@@ -22,6 +22,7 @@ import {
   UniqueViolationError,
   UnknownTableError,
   UnsuitableError,
+  WrongTypeError,
   type TrilithError,
 } from './errors.js';
 import type { Failure } from './messages.js';
@@ -64,7 +65,7 @@ function errorOfReason({ code, message, detail }: Failure): TrilithError {
     case 'condition_not_met':
       return new ConditionNotMetError(message);
     case 'unsuitable':
-      return new UnsuitableError(message);
+      return new (detail.unsuitable!.why === 'WRONG_TYPE' ? WrongTypeError : UnsuitableError)(message);
     case 'index_not_ready':
     case 'wrong_cluster':
       return new FailedPreconditionError(message);

@@ -1,6 +1,6 @@
 // The client of Trilith. It sends each request to the leader of its key, and retries it where that is safe.
 //
-//   Client ─▶ Table ─▶ pages, watch, batch          the API
+//   Client ─▶ Table ─▶ pages, watch, batch, lock    the API
 //                          │
 //                          ▼
 //                      attempts ──▶ core: partition map, connections ──▶ a node
@@ -12,26 +12,35 @@
 // certainly not applied never does.
 
 export type { Bytes } from './bytes.js';
-export { Client, connect } from './client.js';
+export { Client, type TableOptions, connect } from './client.js';
 export type { Argument, Reply } from './command.js';
+export type { Election, Leader } from './election.js';
 export * from './errors.js';
 export type { Collection, Content, Item } from './item.js';
+export type { Lock, LockOptions, TryLockOptions } from './lock.js';
 export type {
+  AddOptions,
+  AddResult,
   Condition,
   DeleteResult,
+  GetOptions,
   Operation,
+  Patch,
+  PutJsonOptions,
   PutOptions,
   PutResult,
   ResultOf,
   ResultsOf,
 } from './operation.js';
-export { type CallOptions, type Options, optionsFromSecret } from './options.js';
+export type { CallOptions, Options } from './options.js';
+export type { Page, PageOptions } from './pages.js';
 export { slot } from './slot.js';
 export type {
   BatchResult,
   Compare,
-  GetOptions,
-  Patch,
+  CountOptions,
+  IndexOptions,
+  QueryCondition,
   QueryOptions,
   ScanOptions,
   Table,

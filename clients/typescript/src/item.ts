@@ -1,3 +1,5 @@
+import { isUtf8 } from 'node:buffer';
+
 import type { ItemMessage } from './messages.js';
 
 /** What a value is. It is stored with the item, and does not change how it is stored. */
@@ -15,14 +17,17 @@ export class Item {
   readonly content: Content | Collection;
   /** The remaining time to live. Undefined: the item does not expire. */
   readonly ttlMs: number | undefined;
+  /** The number of elements of a collection, or the length of a value that was left out. Otherwise 0. */
+  readonly size: number;
 
   /** @internal */
-  constructor({ key, value, version, content, ttl_ms }: ItemMessage) {
+  constructor({ key, value, version, content, ttl_ms, size }: ItemMessage) {
     this.key = key;
     this.value = value;
     this.version = BigInt(version);
     this.content = content.toLowerCase() as Content | Collection;
     this.ttlMs = ttl_ms === undefined ? undefined : Number(ttl_ms);
+    this.size = Number(size);
   }
 
   /** The value as UTF-8 text. */
@@ -33,5 +38,23 @@ export class Item {
   /** The value, parsed as JSON. */
   json<T = unknown>(): T {
     return JSON.parse(this.text) as T;
+  }
+
+  /**
+   * The form for `JSON.stringify`. The version is text, because it has 64 bits. Bytes that are not UTF-8 are
+   * in `keyBase64` or `valueBase64`.
+   */
+  toJSON(): object {
+    const { key, value, version, content, ttlMs, size } = this;
+    const member = (name: string, bytes: Buffer) =>
+      isUtf8(bytes) ? { [name]: bytes.toString() } : { [`${name}Base64`]: bytes.toString('base64') };
+    return {
+      ...member('key', key),
+      ...member('value', value),
+      version: String(version),
+      content,
+      ttlMs,
+      size,
+    };
   }
 }

@@ -41,6 +41,10 @@ export const methods = {
   query: method<QueryRequest, PageResponse>('KV', 'Query'),
   watch: method<WatchRequest, WatchResponse>('KV', 'Watch'),
   map: method<object, MapResponse>('Admin', 'Map'),
+  createTable: method<CreateTableRequest, object>('Admin', 'CreateTable'),
+  alterTable: method<AlterTableRequest, object>('Admin', 'AlterTable'),
+  dropTable: method<{ name: string }, object>('Admin', 'DropTable'),
+  listTables: method<object, { tables: { name: string }[] }>('Admin', 'ListTables'),
 };
 
 /** Returns `undefined` instead of a default value. */
@@ -51,6 +55,11 @@ export function unlessDefault<T extends string | number | boolean>(value: T | un
 /** Converts bytes for a request. */
 export function unlessEmpty(bytes: Bytes | undefined): Buffer | undefined {
   return bytes?.length ? toBuffer(bytes) : undefined;
+}
+
+/** Converts a time to live. It is never 0, which has a special meaning in the protocol. */
+export function ttlMessage(ttlMs: number | undefined): number | undefined {
+  return ttlMs === undefined ? undefined : Math.max(1, Math.round(ttlMs));
 }
 
 /** A 64-bit integer. */
@@ -79,6 +88,7 @@ export interface ItemMessage {
   version: Long;
   content: ContentMessage | 'HASH' | 'LIST' | 'SET' | 'SORTED_SET' | 'STREAM';
   ttl_ms?: Long;
+  size: Long;
 }
 
 interface KeyRequest {
@@ -90,6 +100,7 @@ interface KeyRequest {
 export interface GetRequest extends KeyRequest {
   stale?: boolean | undefined;
   paths?: readonly string[] | undefined;
+  touch_ms?: number | undefined;
 }
 
 export interface GetResponse {
@@ -119,13 +130,16 @@ export interface DeleteResponse {
   version: Long;
 }
 
-export type ExistsRequest = KeyRequest;
+export interface ExistsRequest extends KeyRequest {
+  await_deletion?: boolean;
+}
 
 export interface ExistsResponse {
   exists: boolean;
 }
 
 export interface ModifyRequest extends KeyRequest {
+  renew?: { lifetime: { ttl_ms: number }; keep_version: boolean };
   add?: Long;
   merge_patch?: Buffer;
   json_patch?: Buffer;
@@ -140,7 +154,12 @@ export interface ModifyResponse {
 }
 
 export type OperationMessage =
-  { get: GetRequest } | { put: PutRequest } | { delete: DeleteRequest } | { exists: ExistsRequest };
+  | { get: GetRequest }
+  | { put: PutRequest }
+  | { delete: DeleteRequest }
+  | { exists: ExistsRequest }
+  | { modify: ModifyRequest }
+  | { txn: TxnRequest };
 
 export interface ResultMessage {
   result: string;
@@ -148,6 +167,8 @@ export interface ResultMessage {
   put?: PutResponse;
   delete?: DeleteResponse;
   exists?: ExistsResponse;
+  modify?: ModifyResponse;
+  txn?: TxnResponse;
   failure?: Failure;
 }
 
@@ -168,11 +189,13 @@ export interface CompareMessage {
   absent?: boolean;
   exists?: boolean;
   version_equals?: Long;
+  version_below?: Long;
   value_equals?: Buffer;
+  matches?: string;
 }
 
 export interface TxnRequest {
-  table: string;
+  table?: string;
   compares: CompareMessage[];
   then: OperationMessage[];
   otherwise: OperationMessage[];
@@ -231,11 +254,14 @@ export interface QueryRequest extends PageRequest {
   prefix?: string;
   range?: { from?: string | undefined; to?: string | undefined };
   missing?: boolean;
+  count?: boolean;
 }
 
 export interface PageResponse {
   items: ItemMessage[];
   cursor: Buffer;
+  /** Only in the response to a query. */
+  count?: Long;
 }
 
 export interface WatchRequest {
@@ -247,6 +273,8 @@ export interface WatchRequest {
       key?: Buffer;
       prefix?: Buffer;
       range?: { start?: Buffer | undefined; end?: Buffer | undefined };
+      without_values?: boolean | undefined;
+      before?: boolean | undefined;
     }[];
     progress_ms: number;
   };
@@ -256,6 +284,8 @@ export interface EventMessage {
   kind: 'PUT' | 'DELETE' | 'EXPIRE' | 'CLEAR' | 'ITEM';
   key: Buffer;
   item: ItemMessage | null;
+  before: ItemMessage | null;
+  revision: Long;
   first_slot: number;
   last_slot: number;
 }
@@ -270,6 +300,19 @@ export interface MapResponse {
   tables: { table: number; name: string; buckets: number }[];
   partitions: { table: number; first_bucket: number; last_bucket: number; epoch: Long; leader: Buffer }[];
   nodes: { node: Buffer; state: string; addresses: { grpc: string } | null }[];
+}
+
+export interface CreateTableRequest {
+  name: string;
+  partitions?: number | undefined;
+  options: { default_ttl_ms?: number | undefined; values?: { constraint: 'JSON_ONLY' } | undefined };
+  wait: boolean;
+}
+
+export interface AlterTableRequest {
+  name: string;
+  add_indexes?: { name: string; path: string; type?: string | undefined; unique?: boolean | undefined }[];
+  drop_indexes?: string[];
 }
 
 /** The error of an operation. */
@@ -289,6 +332,7 @@ export interface ErrorDetail {
   over_limit?: { what: string; limit: Long; actual: Long };
   retry_after?: { milliseconds: Long };
   outcome_unknown?: { why: string };
+  unsuitable?: { why: string };
   unknown_table?: { table: string };
   bad_cursor?: { why: string };
   bad_token?: { why: string };

@@ -21,6 +21,11 @@ export interface Options {
   /** A file with the secret, instead of `password`. The client uses a changed secret within seconds. */
   passwordFile?: string;
   /**
+   * The folder to which Kubernetes mounts the Secret of a `KVUser`, with `username`, `password` and `ca.crt`.
+   * Without a `ca.crt`, the cluster has no certificates and is open, so the client is anonymous.
+   */
+  userFolder?: string;
+  /**
    * The certificate authorities of the nodes, in a PEM file. Enables TLS. Each new connection reads the file
    * again.
    */
@@ -55,14 +60,16 @@ export type Settings = Options &
     isLocalOnly: boolean;
   };
 
-/**
- * The options of the user whose `KVUser` Secret is mounted to a folder. Without a `ca.crt`, the cluster has
- * no certificates and is open, so the client is anonymous.
- */
-export function optionsFromSecret(folder: string): Options {
-  const user = readFileSync(join(folder, 'username'), 'utf8').trimEnd();
+/** The options of the user in a folder. A wrong folder must not lead to an anonymous client. */
+function optionsOfFolder(folder: string): Options {
   const [passwordFile, caFile] = [join(folder, 'password'), join(folder, 'ca.crt')];
-  return existsSync(caFile) ? { user, passwordFile, caFile } : {};
+  try {
+    const user = readFileSync(join(folder, 'username'), 'utf8').trimEnd();
+    readFileSync(passwordFile);
+    return existsSync(caFile) ? { user, passwordFile, caFile } : {};
+  } catch (cause) {
+    throw new InvalidArgumentError(`cannot read the user folder: ${(cause as Error).message}`, { cause });
+  }
 }
 
 /**
@@ -72,7 +79,8 @@ export function settingsOf(endpoints: string | readonly string[] | undefined, op
   check.clientOptions(options, 'options');
   const { TRILITH_ENDPOINT, TRILITH_USER_FOLDER } = process.env;
   const hasOwnAccess = options.user !== undefined || options.certificateFile !== undefined;
-  const found = TRILITH_USER_FOLDER && !hasOwnAccess ? optionsFromSecret(TRILITH_USER_FOLDER) : {};
+  const folder = options.userFolder ?? ((!hasOwnAccess && TRILITH_USER_FOLDER) || undefined);
+  const found = folder === undefined ? {} : optionsOfFolder(folder);
   const given: Options = Object.fromEntries(Object.entries(options).filter((each) => each[1] !== undefined));
   const addresses = [endpoints ?? (TRILITH_ENDPOINT || '127.0.0.1:7400')].flat().join(',');
   if (/[@?]/.test(addresses)) {

@@ -1,8 +1,9 @@
 import { Attempts } from './attempts.js';
+import type { Bytes } from './bytes.js';
 import type { ResponseStream } from './connection.js';
 import type { Core } from './core.js';
 import { Item } from './item.js';
-import { type Method, type PageRequest, type PageResponse, unlessDefault } from './messages.js';
+import { type Method, type PageRequest, type PageResponse, unlessDefault, unlessEmpty } from './messages.js';
 import type { CallOptions } from './options.js';
 import { AttemptFailure } from './retry.js';
 
@@ -21,15 +22,37 @@ export interface PageOptions extends CallOptions {
    * then the scan fails with a `SnapshotExpiredError`.
    */
   snapshotMs?: number;
+  /** Continue after the page with this cursor. The other options must be the same, except for `limit`. */
+  cursor?: Bytes;
 }
 
-/** Reads items page by page. If a node fails, another one continues after the last page that arrived. */
+/** One page of a scan or query. It can be short or empty although more items follow. */
+export interface Page {
+  items: Item[];
+  /** The option `cursor` for the next page, also in another process. Undefined: this is the last page. */
+  cursor: Buffer | undefined;
+}
+
+type Responses = AsyncGenerator<PageResponse, void, undefined>;
+
+export async function* itemsOf(responses: Responses): AsyncGenerator<Item, void, undefined> {
+  for await (const { items } of responses) for (const item of items) yield new Item(item);
+}
+
+export async function firstPage(responses: Responses): Promise<Page> {
+  for await (const { items, cursor } of responses) {
+    return { items: items.map((item) => new Item(item)), cursor: unlessEmpty(cursor) };
+  }
+  return { items: [], cursor: undefined };
+}
+
+/** Reads page by page. If a node fails, another one continues after the last page that arrived. */
 export async function* pages<Request extends PageRequest>(
   core: Core,
   method: Method<Request, PageResponse>,
   request: Request,
   options: PageOptions,
-): AsyncGenerator<Item, void, undefined> {
+): Responses {
   const { limit = Infinity } = options;
   const common = {
     reverse: unlessDefault(options.reverse),
@@ -38,7 +61,7 @@ export async function* pages<Request extends PageRequest>(
     snapshot_ms: unlessDefault(options.snapshotMs),
   };
   let left = limit;
-  let cursor: Buffer | undefined;
+  let cursor = unlessEmpty(options.cursor);
   let stream: ResponseStream<PageResponse> | undefined;
   try {
     while (left > 0) {
@@ -65,7 +88,7 @@ export async function* pages<Request extends PageRequest>(
         }
       }
       core.connections.trust(stream!.connection.address);
-      for (const item of page.items.slice(0, left)) yield new Item(item);
+      yield { ...page, items: page.items.slice(0, left) };
       left -= page.items.length;
       if (page.cursor.length === 0) return;
       cursor = page.cursor;

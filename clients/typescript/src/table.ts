@@ -4,51 +4,48 @@ import { runBatch } from './batch.js';
 import { type Bytes, toBuffer } from './bytes.js';
 import { type Argument, type Reply, encodeArgument, guessKey, replyOf } from './command.js';
 import type { Core } from './core.js';
-import { CommandError } from './errors.js';
+import { Election } from './election.js';
+import { CommandError, InternalError, InvalidArgumentError, TrilithError } from './errors.js';
+import { errorOf } from './failure.js';
 import { Item } from './item.js';
+import { type Lock, type LockOptions, type TryLockOptions, acquire } from './lock.js';
 import {
   type CompareMessage,
   type ModifyRequest,
+  type QueryRequest,
   type RetryMessage,
   methods,
   unlessDefault,
   unlessEmpty,
 } from './messages.js';
 import {
+  type AddOptions,
+  type AddResult,
   type Condition,
   type DeleteResult,
+  type EncodedOperation,
+  type GetOptions,
   type Operation,
+  type Patch,
+  type PutJsonOptions,
   type PutOptions,
   type PutResult,
   type ResultsOf,
+  addMessage,
+  addResult,
+  addResultOfTxn,
   conditionMessage,
-  isWrite,
-  keyOf,
-  operationMessage,
+  deleteResult,
+  encode,
+  getMessage,
+  patchMessage,
   putMessage,
-  resultOf,
-  resultsOf,
+  putResult,
 } from './operation.js';
 import type { CallOptions } from './options.js';
-import { type PageOptions, pages } from './pages.js';
+import { type Page, type PageOptions, firstPage, itemsOf, pages } from './pages.js';
 import type { Effect } from './retry.js';
 import { Watch, type WatchOptions } from './watch.js';
-
-export interface GetOptions extends CallOptions {
-  /** Read from any replica. The item may be out of date. */
-  stale?: boolean;
-  /**
-   * JSON paths to return instead of the whole value, such as `$.address.city`. If a single path selects
-   * nothing, the value is empty.
-   */
-  paths?: readonly string[];
-}
-
-/**
- * A change of parts of a JSON value: a Merge Patch (RFC 7396) or a JSON Patch (RFC 6902). A string is JSON
- * text, and other values are converted to it.
- */
-export type Patch = { merge: unknown } | { json: unknown };
 
 export interface BatchResult<O extends readonly Operation[]> {
   /** False if the batch was atomic and a condition did not hold. Nothing was written then. */
@@ -57,12 +54,17 @@ export interface BatchResult<O extends readonly Operation[]> {
   results: ResultsOf<O>;
 }
 
-/** A condition on a key: it does not exist, exists, or has this version or value. */
-export type Compare = { key: Bytes } & (Condition | { value: Bytes });
+/**
+ * A condition on a key: it does not exist, exists, has this version, a lower version or this value, or its
+ * JSON value matches a filter such as `$.balance >= 10`.
+ */
+export type Compare = { key: Bytes } & (
+  Condition | { versionBelow: bigint } | { value: Bytes } | { matches: string }
+);
 
 /**
- * A transaction: if all conditions hold, `then` is run, otherwise `else`. All keys must be in one slot, unless the
- * table allows any keys.
+ * A transaction: if all conditions hold, `then` is run, otherwise `else`. All keys must be in one slot,
+ * unless the table allows any keys.
  */
 export interface Txn<Then extends readonly Operation[], Else extends readonly Operation[]> {
   if?: readonly Compare[];
@@ -88,7 +90,7 @@ export interface ScanOptions extends PageOptions {
 }
 
 /** Which items of an index a query returns. Values are text, which is parsed as the type of the index. */
-export interface QueryOptions extends PageOptions {
+export interface QueryCondition {
   /** Items with this value. */
   equals?: string;
   /** Items with one of these values. */
@@ -103,6 +105,17 @@ export interface QueryOptions extends PageOptions {
   missing?: boolean;
 }
 
+export interface QueryOptions extends QueryCondition, PageOptions {}
+
+export interface CountOptions extends QueryCondition, CallOptions, Pick<PageOptions, 'stale'> {}
+
+export interface IndexOptions extends CallOptions {
+  /** The type of the indexed values. Values of other types are not in the index. Default: `string`. */
+  type?: 'string' | 'number' | 'bool' | 'timestamp';
+  /** Keys with the same `{tag}` must have different values. */
+  unique?: boolean;
+}
+
 /** The keys of a table. */
 export class Table {
   /** @internal */
@@ -113,16 +126,11 @@ export class Table {
   ) {}
 
   /** Reads an item. The read is linearizable: it sees every write that was acknowledged before. */
-  async get(key: Bytes, options: GetOptions = {}): Promise<Item | null> {
+  async get(key: Bytes, options: GetOptions & CallOptions = {}): Promise<Item | null> {
     check.bytes(key, 'key');
     check.getOptions(options, 'options');
-    const { item } = await this.attempts(key, 'read_only', options).unary(methods.get, () => ({
-      // A spread of `keyMessage` would take 3 % of the call's time.
-      table: this.name,
-      key: unlessEmpty(key),
-      stale: unlessDefault(options.stale),
-      paths: options.paths,
-    }));
+    const message = () => getMessage(this.name, key, options);
+    const { item } = await this.attempts(key, 'read_only', options).unary(methods.get, message);
     return item && new Item(item);
   }
 
@@ -131,30 +139,47 @@ export class Table {
     check.bytes(key, 'key');
     check.bytes(value, 'value');
     check.putOptions(options, 'options');
-    const { applied, version } = await this.attempts(key, 'sequenced', options).unary(
-      methods.put,
-      (retry) => ({
-        table: this.name,
-        ...putMessage(key, value, options),
-        retry,
-      }),
-    );
-    return { applied, version: BigInt(version) };
+    const message = (retry?: RetryMessage) => ({
+      table: this.name,
+      ...putMessage(key, value, options),
+      retry,
+    });
+    return putResult(await this.attempts(key, 'sequenced', options).unary(methods.put, message));
+  }
+
+  /** Writes a value as JSON. `json()` of the item returns it again. */
+  async putJson(key: Bytes, value: unknown, options: PutJsonOptions & CallOptions = {}): Promise<PutResult> {
+    check.json(value, 'value');
+    check.writeOptions(options, 'options');
+    return this.put(key, JSON.stringify(value), { ...options, content: 'json' });
   }
 
   /** Deletes a key. The result says whether it existed and whether the condition held. */
   async delete(key: Bytes, options: { if?: Condition } & CallOptions = {}): Promise<DeleteResult> {
     check.bytes(key, 'key');
     check.conditionOptions(options, 'options');
-    const { deleted, version } = await this.attempts(key, 'sequenced', options).unary(
-      methods.delete,
-      (retry) => ({
-        ...this.keyMessage(key),
-        condition: conditionMessage(options.if),
-        retry,
-      }),
-    );
-    return { deleted, version: BigInt(version) };
+    const condition = conditionMessage(options.if);
+    const message = (retry?: RetryMessage) => ({ ...this.keyMessage(key), condition, retry });
+    return deleteResult(await this.attempts(key, 'sequenced', options).unary(methods.delete, message));
+  }
+
+  /**
+   * Deletes all keys with a prefix, and returns their number. This is not atomic: it deletes page by page,
+   * and the first error ends it. The deadline applies to each page.
+   */
+  async deletePrefix(prefix: Bytes, options: CallOptions = {}): Promise<number> {
+    check.bytes(prefix, 'prefix');
+    check.callOptions(options, 'options');
+    if (prefix.length === 0) throw new InvalidArgumentError('the prefix must not be empty');
+    let deleted = 0;
+    for await (const { items } of this.scanPages({ ...options, prefix, keysOnly: true })) {
+      const deletes = items.map(({ key }) => ({ delete: key }));
+      for (const result of (await this.batch(deletes, options)).results) {
+        if (result instanceof TrilithError) throw result;
+        if (result.deleted) deleted += 1;
+      }
+    }
+    return deleted;
   }
 
   /** Checks whether a key exists. */
@@ -166,16 +191,14 @@ export class Table {
   }
 
   /** Adds to an integer value, and returns the result as `number`. A missing item counts as 0. */
-  async add(
-    key: Bytes,
-    by: bigint | number = 1,
-    options: CallOptions = {},
-  ): Promise<{ number: bigint; version: bigint }> {
+  async add(key: Bytes, by: bigint | number = 1, options: AddOptions & CallOptions = {}): Promise<AddResult> {
     check.bytes(key, 'key');
     check.addend(by, 'by');
-    check.callOptions(options, 'options');
-    const { number, version } = await this.modify(key, { add: String(by) }, options);
-    return { number: BigInt(number), version: BigInt(version) };
+    check.writeOptions(options, 'options');
+    const request = addMessage(key, by, options);
+    if ('modify' in request) return addResult(await this.modify(key, request.modify, options));
+    const message = (retry?: RetryMessage) => ({ table: this.name, ...request.txn, retry });
+    return addResultOfTxn(await this.attempts(key, 'sequenced', options).unary(methods.txn, message), by);
   }
 
   /** Changes parts of a JSON value atomically. The result says whether the condition held. */
@@ -183,16 +206,13 @@ export class Table {
     check.bytes(key, 'key');
     check.patch(patch, 'patch');
     check.conditionOptions(options, 'options');
-    const bytes = (json: unknown) => Buffer.from(typeof json === 'string' ? json : JSON.stringify(json));
-    const change = 'merge' in patch ? { merge_patch: bytes(patch.merge) } : { json_patch: bytes(patch.json) };
-    const condition = conditionMessage(options.if);
-    const { applied, version } = await this.modify(key, { ...change, condition }, options);
-    return { applied, version: BigInt(version) };
+    return putResult(await this.modify(key, patchMessage(key, patch, options.if), options));
   }
 
   /**
    * Runs many operations. The list may have any length, and operations on the same key keep their order. With
-   * `atomic`, all of them are run or none, and all keys must be in one slot, unless the table allows any keys.
+   * `atomic`, all of them are run or none, and all keys must be in one slot, unless the table allows any
+   * keys.
    */
   async batch<const O extends readonly Operation[]>(
     operations: O,
@@ -200,18 +220,25 @@ export class Table {
   ): Promise<BatchResult<O>> {
     check.operations(operations, 'operations');
     check.batchOptions(options, 'options');
+    const encoded = operations.map(encode);
     if (!options.atomic) {
-      const results = await runBatch(this.core, this.name, operations, options);
+      const results = await runBatch(this.core, this.name, encoded, options);
       return { applied: true, results: results as ResultsOf<O> };
     }
-    const attempts = this.attempts(operations[0] && keyOf(operations[0]), effectOf(operations), options);
-    const { applied, results } = await attempts.unary(methods.batch, (retry) => ({
+    if (encoded.some(({ message }) => 'txn' in message)) {
+      throw new InvalidArgumentError('an add with a TTL cannot be in an atomic batch: use a transaction');
+    }
+    const attempts = this.attempts(encoded[0]?.key, effectOf(encoded), options);
+    const response = await attempts.unary(methods.batch, (retry) => ({
       table: this.name,
-      operations: operations.map(operationMessage),
+      operations: encoded.map(({ message }) => message),
       atomic: true,
       retry,
     }));
-    return { applied, results: resultsOf(results) };
+    const results = response.results.map((result, index) =>
+      result.failure ? errorOf(result.failure) : encoded[index]!.resultOf(result),
+    );
+    return { applied: response.applied, results: results as ResultsOf<O> };
   }
 
   /**
@@ -224,20 +251,20 @@ export class Table {
   ): Promise<TxnResult<Then, Else>> {
     check.txn(txn, 'txn');
     check.callOptions(options, 'options');
-    const { if: compares = [], then = [], else: otherwise = [] } = txn;
+    const compares = txn.if ?? [];
+    const [then, otherwise] = [(txn.then ?? []).map(encode), (txn.else ?? []).map(encode)];
     const operations = [...then, ...otherwise];
-    const firstKey = compares[0]?.key ?? (operations[0] && keyOf(operations[0]));
-    const { succeeded, results } = await this.attempts(firstKey, effectOf(operations), options).unary(
-      methods.txn,
-      (retry) => ({
-        table: this.name,
-        compares: compares.map(compareMessage),
-        then: then.map(operationMessage),
-        otherwise: otherwise.map(operationMessage),
-        retry,
-      }),
-    );
-    return { succeeded, results: results.map(resultOf) } as TxnResult<Then, Else>;
+    const attempts = this.attempts(compares[0]?.key ?? operations[0]?.key, effectOf(operations), options);
+    const request = {
+      table: this.name,
+      compares: compares.map(compareMessage),
+      then: then.map(({ message }) => message),
+      otherwise: otherwise.map(({ message }) => message),
+    };
+    const response = await attempts.unary(methods.txn, (retry) => ({ ...request, retry }));
+    const run = response.succeeded ? then : otherwise;
+    const results = response.results.map((result, index) => run[index]!.resultOf(result));
+    return { succeeded: response.succeeded, results } as TxnResult<Then, Else>;
   }
 
   /**
@@ -258,6 +285,85 @@ export class Table {
 
   /** Reads items of the whole table in key order. */
   scan(options: ScanOptions = {}): AsyncGenerator<Item, void, undefined> {
+    return itemsOf(this.scanPages(options));
+  }
+
+  /** Reads one page of a scan, with at most `limit` items, and the cursor of the next one. */
+  async scanPage(options: ScanOptions = {}): Promise<Page> {
+    return firstPage(this.scanPages(options));
+  }
+
+  /**
+   * Reads items of the whole table that an index selects, in index order. Without a condition: all in the
+   * index.
+   */
+  query(index: string, options: QueryOptions = {}): AsyncGenerator<Item, void, undefined> {
+    check.queryOptions(options, 'options');
+    return itemsOf(pages(this.core, methods.query, this.queryMessage(index, options), options));
+  }
+
+  /** Reads one page of a query, with at most `limit` items, and the cursor of the next one. */
+  async queryPage(index: string, options: QueryOptions = {}): Promise<Page> {
+    check.queryOptions(options, 'options');
+    return firstPage(pages(this.core, methods.query, this.queryMessage(index, options), options));
+  }
+
+  /** Counts the items that an index selects. */
+  async count(index: string, options: CountOptions = {}): Promise<number> {
+    check.countOptions(options, 'options');
+    const request = { ...this.queryMessage(index, options), count: true };
+    for await (const { count } of pages(this.core, methods.query, request, options)) return Number(count);
+    throw new InternalError('a count had no response');
+  }
+
+  /** Watches changes as they happen. */
+  watch(options: WatchOptions = {}): Watch {
+    check.watchOptions(options, 'options');
+    return new Watch(this.core, this.name, options);
+  }
+
+  /** Acquires the lock with this key. Waits while another client holds it, and during outages. */
+  async lock(key: Bytes, options: LockOptions = {}): Promise<Lock> {
+    check.lockOptions(options, 'options');
+    return (await this.tryLock(key, { ...options, waitMs: Infinity }))!;
+  }
+
+  /** As `lock`, but returns null if another client still holds the lock after `waitMs`. */
+  async tryLock(key: Bytes, options: TryLockOptions = {}): Promise<Lock | null> {
+    check.bytes(key, 'key');
+    check.tryLockOptions(options, 'options');
+    return acquire(this, key, options);
+  }
+
+  /** The election whose leader holds the lock with this key. */
+  election(key: Bytes): Election {
+    check.bytes(key, 'key');
+    return new Election(this, toBuffer(key));
+  }
+
+  /**
+   * Creates an index of the JSON values at a path, such as `$.address.city`. It is built in the background.
+   * Until then, queries fail with a `FailedPreconditionError`.
+   */
+  async createIndex(name: string, path: string, options: IndexOptions = {}): Promise<void> {
+    check.text(name, 'name');
+    check.text(path, 'path');
+    check.indexOptions(options, 'options');
+    const type = options.type === 'string' ? undefined : options.type?.toUpperCase();
+    const index = { name, path, type, unique: unlessDefault(options.unique) };
+    const message = () => ({ name: this.name, add_indexes: [index] });
+    await this.attempts(undefined, 'idempotent', options).unary(methods.alterTable, message);
+  }
+
+  /** Deletes an index. The items stay. */
+  async deleteIndex(name: string, options: CallOptions = {}): Promise<void> {
+    check.text(name, 'name');
+    check.callOptions(options, 'options');
+    const message = () => ({ name: this.name, drop_indexes: [name] });
+    await this.attempts(undefined, 'not_idempotent', options).unary(methods.alterTable, message);
+  }
+
+  private scanPages(options: ScanOptions) {
     check.scanOptions(options, 'options');
     const { start, end, prefix, filter, paths } = options;
     const request = {
@@ -271,15 +377,10 @@ export class Table {
     return pages(this.core, methods.scan, request, options);
   }
 
-  /**
-   * Reads items of the whole table that an index selects, in index order. Without a condition: all in the
-   * index.
-   */
-  query(index: string, options: QueryOptions = {}): AsyncGenerator<Item, void, undefined> {
+  private queryMessage(index: string, condition: QueryCondition): QueryRequest {
     check.text(index, 'index');
-    check.queryOptions(options, 'options');
-    const { equals, in: values, prefix, from, to, missing } = options;
-    const request = {
+    const { equals, in: values, prefix, from, to, missing } = condition;
+    return {
       table: this.name,
       index,
       ...(equals !== undefined && { equals }),
@@ -288,17 +389,10 @@ export class Table {
       ...((from !== undefined || to !== undefined) && { range: { from, to } }),
       ...(missing && { missing }),
     };
-    return pages(this.core, methods.query, request, options);
   }
 
-  /** Watches changes as they happen. */
-  watch(options: WatchOptions = {}): Watch {
-    check.watchOptions(options, 'options');
-    return new Watch(this.core, this.name, options);
-  }
-
-  private async modify(key: Bytes, change: ModifyRequest, options: CallOptions) {
-    const message = (retry?: RetryMessage) => ({ ...this.keyMessage(key), ...change, retry });
+  private async modify(key: Bytes, request: ModifyRequest, options: CallOptions) {
+    const message = (retry?: RetryMessage) => ({ table: this.name, ...request, retry });
     return this.attempts(key, 'sequenced', options).unary(methods.modify, message);
   }
 
@@ -312,13 +406,15 @@ export class Table {
   }
 }
 
-function effectOf(operations: readonly Operation[]): Effect {
-  return operations.some(isWrite) ? 'sequenced' : 'read_only';
+function effectOf(operations: readonly EncodedOperation[]): Effect {
+  return operations.some(({ isWrite }) => isWrite) ? 'sequenced' : 'read_only';
 }
 
 function compareMessage(compare: Compare): CompareMessage {
   const key = unlessEmpty(compare.key);
   if ('version' in compare) return { key, version_equals: String(compare.version) };
+  if ('versionBelow' in compare) return { key, version_below: String(compare.versionBelow) };
+  if ('matches' in compare) return { key, matches: compare.matches };
   if ('value' in compare) return { key, value_equals: toBuffer(compare.value) };
   return 'absent' in compare ? { key, absent: true } : { key, exists: true };
 }

@@ -30,17 +30,30 @@ export interface WatchOptions extends CallOptions {
   end?: Bytes;
   /** Return all current items first, then their changes. */
   withItems?: boolean;
+  /** Return items without their values. */
+  keysOnly?: boolean;
+  /** Return the previous item of each change too. The table must record it. */
+  before?: boolean;
   /** Continue after the position of an earlier watch of this table. */
   token?: Uint8Array;
   /** Restart with all items if the changes after the position are no longer available, instead of failing. */
   restartIfCompacted?: boolean;
 }
 
+/** What the events of a key have in common. */
+interface KeyEvent {
+  key: Buffer;
+  /** Increases with each change of the key. */
+  revision: bigint;
+  /** The previous item, if there was one and the watch has the option `before`. */
+  before: Item | undefined;
+}
+
 /** A change of a table, or of the watch itself. */
 export type WatchEvent =
   /** The key was written. `item`: it existed when the watch started. */
-  | { kind: 'put' | 'item'; key: Buffer; item: Item }
-  | { kind: 'delete' | 'expire'; key: Buffer }
+  | ({ kind: 'put' | 'item'; item: Item } & KeyEvent)
+  | ({ kind: 'delete' | 'expire' } & KeyEvent)
   /** All keys in this range of slots were deleted. See `slot`. */
   | { kind: 'clear'; firstSlot: number; lastSlot: number }
   /** All current items have been returned. */
@@ -146,7 +159,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
   }
 
   private request(): WatchRequest {
-    const { key, prefix, start, end } = this.options;
+    const { key, prefix, start, end, keysOnly, before } = this.options;
     const range = { start: unlessEmpty(start), end: unlessEmpty(end) };
     return {
       begin: {
@@ -158,6 +171,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
             ...(key !== undefined && { key: toBuffer(key) }),
             ...(prefix !== undefined && { prefix: toBuffer(prefix) }),
             ...((range.start || range.end) && { range }),
+            without_values: unlessDefault(keysOnly),
+            before: unlessDefault(before),
           },
         ],
         progress_ms: PROGRESS_MS,
@@ -166,14 +181,15 @@ export class Watch implements AsyncIterable<WatchEvent> {
   }
 }
 
-function eventOf({ kind, key, item, first_slot, last_slot }: EventMessage): WatchEvent {
+function eventOf({ kind, key, item, before, revision, first_slot, last_slot }: EventMessage): WatchEvent {
+  const common = { key, revision: BigInt(revision), before: before ? new Item(before) : undefined };
   switch (kind) {
     case 'PUT':
     case 'ITEM':
-      return { kind: kind === 'PUT' ? 'put' : 'item', key, item: new Item(item!) };
+      return { kind: kind === 'PUT' ? 'put' : 'item', ...common, item: new Item(item!) };
     case 'DELETE':
     case 'EXPIRE':
-      return { kind: kind === 'DELETE' ? 'delete' : 'expire', key };
+      return { kind: kind === 'DELETE' ? 'delete' : 'expire', ...common };
     case 'CLEAR':
       return { kind: 'clear', firstSlot: first_slot, lastSlot: last_slot };
   }

@@ -184,7 +184,7 @@ impl Cluster {
 
     /// Waits until every running node has a table in its partition map. A node answers from its own
     /// copy of the map, which can be older than that of the node that created the table.
-    pub(super) async fn await_table(&self, table: &str) -> anyhow::Result<()> {
+    pub async fn await_table(&self, table: &str) -> anyhow::Result<()> {
         let client = self.client()?;
         until("all nodes know the table", async || {
             for node in self.running() {

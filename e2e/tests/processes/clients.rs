@@ -3,9 +3,14 @@
 //!
 //! ```text
 //!   languages    finds the clients that were built
+//!   apis         the blocking and the asynchronous API of a client
 //!   vectors      the tables in clients/contract
-//!   arguments    invalid calls, and passwords in endpoints
+//!   arguments    invalid calls and user folders, and passwords in endpoints
 //!   failures     scripted nodes that fail, and the requests that they receive
+//!   requests     options that only a scripted node sees, renewals that hang, and the throttle
+//!   calls        each ability and option on a real cluster
+//!   locks        locks and elections between languages
+//!   fencing      guarded writes while holders are paused and leaders are killed
 //!   comparison   random calls on a real cluster, with the same results in all languages
 //!   commands     Redis commands, their replies, and collections in scans and watches
 //!   faults       a killed and a paused node under load, and cancelled calls
@@ -13,13 +18,18 @@
 //!   security     TLS and users
 //! ```
 
+mod apis;
 mod arguments;
+mod calls;
 mod commands;
 mod comparison;
 mod examples;
 mod failures;
 mod faults;
+mod fencing;
 pub mod languages;
+mod locks;
+mod requests;
 mod security;
 mod vectors;
 
@@ -31,6 +41,7 @@ use futures::future::try_join_all;
 use serde_json::json;
 use tokio::process::Command;
 
+use apis::Api;
 use languages::Language;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -77,6 +88,30 @@ async fn clients_work_with_a_real_cluster() -> anyhow::Result<()> {
     cluster.finish()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-clients"]
+async fn clients_have_the_same_abilities_and_share_locks() -> anyhow::Result<()> {
+    let scenario = Scenario::start("clients: abilities")?;
+    let mut cluster = Cluster::form(ClusterOptions { partitions: 1, ..ClusterOptions::default() }).await?;
+    let mut apis = Vec::new();
+    for language in languages::all()? {
+        apis.extend(Api::start(&language, &cluster.endpoints(), &[])?);
+    }
+    try_join_all(apis.iter().map(|api| calls::check(&cluster, api))).await?;
+    scenario.log("all clients have all abilities");
+    let pairs = apis.iter().zip(apis.iter().cycle().skip(2));
+    tokio::try_join!(
+        calls::check_rare_events(&cluster, &apis),
+        try_join_all(apis.iter().map(|api| locks::is_renewed(&cluster, api))),
+        try_join_all(pairs.map(|(holder, waiter)| locks::is_handed_over(holder, waiter))),
+    )?;
+    scenario.log("watches restart, and locks are renewed and handed over");
+    fencing::run(&scenario, &mut cluster, &apis).await?;
+    locks::outlive_their_holders(&apis).await?;
+    scenario.log("waiters get the locks of killed holders");
+    cluster.finish()
+}
+
 /// Two processes that share a client after a fork must not use the same sequence numbers: the writes of
 /// one of them would be lost.
 async fn forked_processes_write(language: &Language, endpoints: &str) -> anyhow::Result<()> {
@@ -84,7 +119,9 @@ async fn forked_processes_write(language: &Language, endpoints: &str) -> anyhow:
     let driver = language.start(endpoints, &[])?;
     let prefix = format!("fork/{}/", language.name);
     match driver.call(json!({ "op": "fork", "key": prefix, "n": WRITES })).await? {
-        Err(error) if error.name == "Unsupported" => return driver.finish().await,
+        Err(error) if error.name == "Unsupported" && language.name != "python" => {
+            return driver.finish().await;
+        }
         result => result?,
     };
     let items = driver.call(json!({ "op": "scan", "prefix": prefix, "keys_only": true })).await??;
@@ -95,13 +132,10 @@ async fn forked_processes_write(language: &Language, endpoints: &str) -> anyhow:
 
 /// Checks that a client without calls has no tasks or threads left, and that its driver exits.
 async fn end(language: &Language, driver: &Driver) -> anyhow::Result<()> {
-    until("no task or thread is left", async || match driver.call(json!({ "op": "memory" })).await? {
-        Err(error) if error.name == "Unsupported" => Ok(()),
-        left => {
-            let left = left?;
-            ensure!(left == 0, "{} has {left}", language.name);
-            Ok(())
-        }
+    until("no task or thread is left", async || {
+        let left = driver.call(json!({ "op": "memory" })).await??;
+        ensure!(left == 0, "{} has {left}", language.name);
+        Ok(())
     })
     .await?;
     driver.finish().await

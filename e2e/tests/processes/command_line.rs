@@ -33,7 +33,26 @@ async fn commands_work_with_pipes_files_and_a_terminal() -> anyhow::Result<()> {
     scenario.log("dropping a table in a terminal requires its name");
     an_atomic_batch_is_all_or_nothing(&endpoints).await?;
     scenario.log("an atomic batch applies all lines or none");
+    keys_are_deleted_by_prefix(&endpoints).await?;
+    scenario.log("delete --prefix deletes only the keys with this prefix, also in the shell");
+    trilith(&endpoints, &["command", "RPUSH", "list", "a"]).await?.exited_with(0)?;
+    trilith(&endpoints, &["get", "list"]).await?.failed_with(1, "trilith command TYPE")?;
+    scenario.log("the error for a collection has a hint");
     cluster.finish()
+}
+
+async fn keys_are_deleted_by_prefix(endpoints: &str) -> anyhow::Result<()> {
+    for key in ["cart", "cart:1", "cart:2", "cart;"] {
+        trilith(endpoints, &["put", key, "x"]).await?.exited_with(0)?;
+    }
+    trilith(endpoints, &["delete", "--prefix", ""]).await?.failed_with(2, "must not be empty")?;
+    trilith(endpoints, &["delete", "--prefix", "cart:*"]).await?.failed_with(0, "taken literally")?;
+    let printed = trilith(endpoints, &["delete", "--prefix", "cart:"]).await?.success()?;
+    ensure!(printed == "deleted 2 keys\n", "{printed}");
+    let script = b"scan cart --keys-only\ndel --prefix cart -o json\n";
+    let printed = String::from_utf8(run_with_input(endpoints, &["shell"], script).await?.stdout)?;
+    ensure!(printed == "cart\ncart;\n{\"count\":2}\n", "{printed}");
+    Ok(())
 }
 
 async fn an_atomic_batch_is_all_or_nothing(endpoints: &str) -> anyhow::Result<()> {

@@ -3,6 +3,7 @@
 //! They are one program, because each program would be linked separately.
 
 mod any_keys;
+mod await_deletion;
 mod backup;
 mod bulk;
 mod clients;
@@ -18,6 +19,7 @@ mod health;
 mod json;
 mod kafka;
 mod kills;
+mod lock_command;
 mod measurements;
 mod model;
 mod new_user;

@@ -348,6 +348,10 @@ pub struct ExistsRequest {
     pub key: ::prost::bytes::Bytes,
     #[prost(bool, tag = "3")]
     pub stale: bool,
+    /// If the key exists, wait up to half a second until it is deleted or expires. Clients wait for a
+    /// lock in this way. Stale reads, batches and transactions do not wait.
+    #[prost(bool, tag = "4")]
+    pub await_deletion: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExistsResponse {
@@ -847,7 +851,7 @@ pub struct BatchResponse {
 pub struct Compare {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: ::prost::bytes::Bytes,
-    #[prost(oneof = "compare::That", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "compare::That", tags = "2, 3, 4, 5, 6, 7")]
     pub that: ::core::option::Option<compare::That>,
 }
 /// Nested message and enum types in `Compare`.
@@ -864,6 +868,10 @@ pub mod compare {
         VersionBelow(u64),
         #[prost(bytes, tag = "6")]
         ValueEquals(::prost::bytes::Bytes),
+        /// The value is JSON that matches this filter, as in a scan: `$ >= 10` or `$.balance >= 10`. A
+        /// missing key matches no filter.
+        #[prost(string, tag = "7")]
+        Matches(::prost::alloc::string::String),
     }
 }
 /// All or nothing: if an operation fails or its own condition does not hold, nothing is applied, and

@@ -68,6 +68,7 @@ pub struct AppliedState {
     feed: Arc<Feed>,
     removals: Mutex<Arc<Removals>>,
     waiters: Waiters,
+    deletion_waiters: Waiters,
     next_due_ms: AtomicU64,
     sessions: Mutex<SessionUsage>,
     /// The size of all commands that were applied since the start.
@@ -154,6 +155,11 @@ impl AppliedState {
     /// The blocking commands that wait for changes.
     pub fn waiters(&self) -> &Waiters {
         &self.waiters
+    }
+
+    /// The reads that wait for the deletion of a key.
+    pub fn deletion_waiters(&self) -> &Waiters {
+        &self.deletion_waiters
     }
 
     /// The earliest time at which an item may expire.
@@ -281,6 +287,7 @@ impl StateMachine {
             feed: Arc::new(Feed::default()),
             removals: Mutex::new(Arc::new(Removals::new(u64::MAX))),
             waiters: Waiters::default(),
+            deletion_waiters: Waiters::default(),
             next_due_ms: AtomicU64::new(u64::MAX),
             sessions: Mutex::default(),
             bytes: AtomicU64::new(0),
@@ -350,8 +357,12 @@ impl StateMachine {
         if let Some(seeds) = &self.split_children {
             seeded.iter().for_each(|seeded| seeds.register(seeded));
         }
+        let deleted = self.applied.deletion_waiters.awaited(changes.deleted_items());
         self.engine.write(changes)?;
         self.applied.publish(self.group, &mut self.state);
+        if !deleted.is_empty() {
+            self.applied.deletion_waiters.wake(&deleted);
+        }
         if let Some(seeds) = &self.split_children {
             seeded.into_iter().for_each(|seeded| seeds.create_replica(seeded));
         }

@@ -1,4 +1,4 @@
-//! Blocking commands that wait on the leader for a change of their keys.
+//! Requests that wait on the leader for a change of their keys: blocking commands, and clients of a lock.
 //!
 //! A waiter is only woken. The node of its client then sends the command again, if the client is still connected.
 //! So no element is popped for a client that has left while it waited.
@@ -52,6 +52,16 @@ impl Waiters {
                 woken.notify_one();
             }
         }
+    }
+
+    /// Those of the keys for which a request waits, with the number of such requests.
+    pub fn awaited<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> Vec<(Bytes, u64)> {
+        let queues = self.0.lock();
+        if queues.by_key.is_empty() {
+            return Vec::new();
+        }
+        let awaited = keys.filter_map(|key| queues.by_key.get_key_value(key));
+        awaited.map(|(key, queue)| (key.clone(), queue.len() as u64)).collect()
     }
 
     /// Whether a command waits for a key.

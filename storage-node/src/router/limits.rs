@@ -5,8 +5,9 @@ use proto::OperationKind;
 use proto::failure;
 use proto::v1::{
     BatchRequest, ContentKind, Failure, ModifyRequest, Operation, PutRequest, Renew, Replace, TxnRequest,
-    lifetime::Lasts, modify_request::Change,
+    compare::That, lifetime::Lasts, modify_request::Change,
 };
+use state_machine::json::filter::Filter;
 use state_machine::partition::{parts, patching};
 
 /// The size limits of a node.
@@ -129,6 +130,14 @@ impl Limits {
         }
         for compare in &txn.compares {
             self.check_key(&compare.key)?;
+            match &compare.that {
+                Some(That::Matches(filter)) => {
+                    Filter::parse(filter).map_err(|why| failure::invalid(why.to_string()))?;
+                }
+                Some(_) => {}
+                // A newer client may rely on it to guard the writes.
+                None => return Err(failure::invalid("this node does not support the type of a compare")),
+            }
         }
         let is_named = may_contain.is_some();
         self.check_list(&txn.then, may_contain, is_named.then_some("then"))?;

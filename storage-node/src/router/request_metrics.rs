@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tonic::Code;
 
 use super::context::Context;
+use super::local::reads::awaited_key;
 use super::operation_properties::{command_label, operation_label};
 use super::operations::{Parts, Router};
 use super::pages::PagedRead;
@@ -37,6 +38,8 @@ pub(super) struct RequestMetrics {
     key: Bytes,
     bytes: usize,
     began: Instant,
+    /// The request waits for a deletion, so its time is no latency.
+    waits: bool,
     span: Option<Box<Span>>,
     _in_flight: InFlight,
 }
@@ -63,7 +66,7 @@ impl RequestMetrics {
             OperationKind::Execute(execute) if !execute.atomic && execute.commands.len() > 1 => {
                 metrics.parts = execute.commands.iter().map(command_label).collect();
             }
-            _ => {}
+            _ => metrics.waits = awaited_key(kind).is_some(),
         }
         if router.parts.slow.is_on() {
             metrics.key = kind.first_key().cloned().unwrap_or_default();
@@ -98,6 +101,7 @@ impl RequestMetrics {
             key: Bytes::new(),
             bytes: 0,
             began: clock::now(),
+            waits: false,
         }
     }
 
@@ -118,6 +122,9 @@ impl RequestMetrics {
                     self.table.count(self.protocol, *kind, result);
                 }
                 self.record_duration(OutcomeLabel::Done, attempts);
+            }
+            ResultKind::Exists(_) if self.waits => {
+                self.table.count(self.protocol, self.kind, OutcomeLabel::Done);
             }
             // The time of a blocked command is no latency.
             ResultKind::Execute(response) if response.blocked.is_some() => {}

@@ -192,6 +192,7 @@ impl Fingerprint {
             Some(That::VersionEquals(version)) => self.add(16, *version, &[]),
             Some(That::VersionBelow(version)) => self.add(17, *version, &[]),
             Some(That::ValueEquals(value)) => self.add(18, 0, value),
+            Some(That::Matches(filter)) => self.add(18, 1, filter.as_bytes()),
         }
     }
 
@@ -262,6 +263,7 @@ mod tests {
             That::VersionEquals(1),
             That::VersionBelow(1),
             That::ValueEquals("1".into()),
+            That::Matches("1".into()),
         ];
         let copy = |replace, remove_source| {
             let (from, to) = ("k".into(), "l".into());
@@ -354,7 +356,7 @@ mod tests {
         let all: Vec<u8> = writes().iter().flat_map(|write| fingerprint(write).to_le_bytes()).collect();
         assert_eq!(
             (fingerprint(&OperationKind::Put(put("k", "v"))), crc32c::crc32c(&all)),
-            (0x891f_821a, 0xb9a9_f843)
+            (0x891f_821a, 0xaf34_0d4f)
         );
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::order_cache::OrderView;
-use crate::keys::KeyRange;
+use crate::keys::{self, KeyRange};
 
 pub mod order_cache;
 
@@ -46,6 +46,14 @@ impl Changes {
     /// Deletes all keys of a range.
     pub fn delete_range(&mut self, range: KeyRange) {
         self.changes.push(Change::DeleteRange(range));
+    }
+
+    /// The user keys of the items that are deleted one by one.
+    pub fn deleted_items(&self) -> impl Iterator<Item = &[u8]> {
+        self.changes.iter().filter_map(|change| match change {
+            Change::Delete(key) if keys::is_item(key) => Some(keys::user_key(key)),
+            _ => None,
+        })
     }
 
     /// The size of the changes.

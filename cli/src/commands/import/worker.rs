@@ -260,6 +260,7 @@ fn is_rejection(error: &Error) -> bool {
         Error::OverLimit { .. }
             | Error::InvalidArgument(_)
             | Error::Unsuitable(_)
+            | Error::WrongType(_)
             | Error::UniqueViolation { .. }
     ) || matches!(error, Error::Command { code, .. } if code == "ERR")
 }

@@ -19,7 +19,7 @@ pub const BUILT_IN: [(&str, &str); 4] = [
     ("quit", "Leave the shell, like Ctrl-D"),
 ];
 /// Commands that do not work in the shell.
-pub const UNSUPPORTED: [&str; 6] = ["shell", "dev", "completions", "import", "export", "login"];
+pub const UNSUPPORTED: [&str; 7] = ["shell", "dev", "completions", "import", "export", "lock", "login"];
 
 /// The grammar of the command line, without the name of the program. The shell has its own `help`.
 pub fn command() -> clap::Command {

@@ -64,7 +64,7 @@ impl Terminal {
     /// Prints the duration of a command, and its exit status if it is not 0.
     pub fn print_duration(&self, took: Duration, exit: Exit) {
         let milliseconds = took.as_secs_f64() * 1000.0;
-        let status = if exit == Exit::Done { String::new() } else { format!(", status {}", exit as u8) };
+        let status = if exit == Exit::Done { String::new() } else { format!(", status {}", exit.status()) };
         let (dim, plain) = if self.coloured { ("\x1b[2m", "\x1b[0m") } else { ("", "") };
         // A closed standard error is not a failure.
         let _ = writeln!(io::stderr(), "{dim}({milliseconds:.1} ms{status}){plain}");

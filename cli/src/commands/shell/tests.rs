@@ -64,6 +64,7 @@ async fn a_script_exits_with_the_status_of_the_command_that_stopped_it() {
     {
         assert_eq!(run(unsupported, false).await, Exit::Usage, "{unsupported}");
     }
+    assert_eq!(run("lock l -- true\n", false).await, Exit::Usage);
     // A script cannot confirm the drop.
     assert_eq!(run("table drop orders\n", false).await, Exit::Usage);
     // Standard input contains the next commands of the script.

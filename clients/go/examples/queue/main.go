@@ -37,7 +37,7 @@ func main() {
 
 // [example]
 func work(ctx context.Context, db *trilith.Client) error {
-	watch, err := db.Watch(ctx, trilith.Prefix("queue/"), trilith.WithItems)
+	watch, err := db.Watch(ctx, trilith.Prefix("queue/"), trilith.WithItems, trilith.RestartIfCompacted)
 	if err != nil {
 		return err
 	}

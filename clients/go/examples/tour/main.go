@@ -38,6 +38,18 @@ func tour(ctx context.Context) error {
 	item, err = db.Get(ctx, "tour/nothing")
 	check(err == nil && item == nil)
 
+	// [json]
+	type User struct {
+		Name string `json:"name"`
+		Age  int    `json:"age"`
+	}
+	if _, err = db.PutJSON(ctx, "tour/user", User{Name: "Ada", Age: 36}); err != nil {
+		return err
+	}
+	var user User
+	item, err = db.Get(ctx, "tour/user")
+	check(err == nil && item.JSON(&user) == nil && user.Name == "Ada")
+
 	// [condition]
 	if _, err = db.Put(ctx, "tour/stock", []byte("5"), trilith.IfAbsent()); err != nil {
 		return err
@@ -61,6 +73,41 @@ func tour(ctx context.Context) error {
 	)
 	check(err == nil && string(results[2].Item.Value) == "1")
 
+	// [txn]
+	a, b := "tour/{bank}/a", "tour/{bank}/b"
+	if _, err = db.Put(ctx, a, []byte("100")); err != nil {
+		return err
+	}
+	transfer, err := db.Txn(ctx, trilith.Txn{
+		If:   []trilith.Compare{trilith.Matches(a, "$ >= 10")},
+		Then: []trilith.Operation{trilith.Add(a, -10), trilith.Add(b, 10)},
+	})
+	check(err == nil && transfer.Succeeded && transfer.Results[0].Number == 90)
+
+	// [lock]
+	lock, err := db.Lock(ctx, "tour/{report}/lock")
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	// The write is refused if the lock was lost, for example during a long pause of this process.
+	written, err := db.Txn(ctx, trilith.Txn{
+		If:   []trilith.Compare{lock.Guard()},
+		Then: []trilith.Operation{trilith.Put("tour/{report}/result", []byte("done"))},
+	})
+	check(err == nil && written.Succeeded)
+
+	// [election]
+	election := db.Election("tour/leader")
+	leadership, err := election.Campaign(ctx, []byte("host-1"))
+	if err != nil {
+		return err
+	}
+	defer leadership.Close()
+	// This process leads until leadership.Done() is closed.
+	leader, err := election.Leader(ctx)
+	check(err == nil && string(leader.Value) == "host-1" && leader.Token == leadership.Token())
+
 	// [scan]
 	for item, err := range db.Scan(ctx, trilith.Prefix("tour/")) {
 		if err != nil {
@@ -68,6 +115,8 @@ func tour(ctx context.Context) error {
 		}
 		check(item.Version > 0)
 	}
+	deleted, err := db.DeletePrefix(ctx, "tour/{bank}/")
+	check(err == nil && deleted == 2)
 
 	// [watch]
 	watch, err := db.Watch(ctx, trilith.Prefix("tour/"))

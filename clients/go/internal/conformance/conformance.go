@@ -14,7 +14,7 @@ type Failure struct {
 var (
 	// Decide returns the name of the decision after the last failure of a call. At the deadline there
 	// is no further attempt.
-	Decide func(isWrite bool, earlier []Failure, last Failure, isAtDeadline bool) string
+	Decide func(effect string, earlier []Failure, last Failure, isAtDeadline bool) string
 	// ErrorOf returns the error for the status of a node.
 	ErrorOf func(Failure) error
 )

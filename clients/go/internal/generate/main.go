@@ -32,7 +32,9 @@ func main() {
 	for _, file := range set.File {
 		file.Service = nil
 		if file.GetName() == adminFile {
-			keepOnly(file, "MapRequest", "MapResponse")
+			keepOnly(file, "MapRequest", "MapResponse", "CreateTableRequest", "CreateTableResponse",
+				"AlterTableRequest", "AlterTableResponse", "DropTableRequest", "DropTableResponse",
+				"ListTablesRequest", "ListTablesResponse")
 		}
 		request.FileToGenerate = append(request.FileToGenerate, file.GetName())
 		parameters = append(parameters, "M"+file.GetName()+"="+goPackage)

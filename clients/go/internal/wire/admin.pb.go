@@ -765,6 +765,454 @@ func (x *MapResponse) GetUnreachableNodes() [][]byte {
 	return nil
 }
 
+type CreateTableRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Partitions    uint32                 `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	Replicas      uint32                 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	Buckets       uint32                 `protobuf:"varint,4,opt,name=buckets,proto3" json:"buckets,omitempty"`
+	Options       *TableOptions          `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
+	Owner         string                 `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`
+	Wait          bool                   `protobuf:"varint,7,opt,name=wait,proto3" json:"wait,omitempty"`
+	Indexes       []*IndexSettings       `protobuf:"bytes,20,rep,name=indexes,proto3" json:"indexes,omitempty"`
+	MaxPartitions uint32                 `protobuf:"varint,22,opt,name=max_partitions,json=maxPartitions,proto3" json:"max_partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateTableRequest) Reset() {
+	*x = CreateTableRequest{}
+	mi := &file_trilith_v1_admin_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateTableRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateTableRequest) ProtoMessage() {}
+
+func (x *CreateTableRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_admin_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateTableRequest.ProtoReflect.Descriptor instead.
+func (*CreateTableRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *CreateTableRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CreateTableRequest) GetPartitions() uint32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return 0
+}
+
+func (x *CreateTableRequest) GetReplicas() uint32 {
+	if x != nil {
+		return x.Replicas
+	}
+	return 0
+}
+
+func (x *CreateTableRequest) GetBuckets() uint32 {
+	if x != nil {
+		return x.Buckets
+	}
+	return 0
+}
+
+func (x *CreateTableRequest) GetOptions() *TableOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+func (x *CreateTableRequest) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *CreateTableRequest) GetWait() bool {
+	if x != nil {
+		return x.Wait
+	}
+	return false
+}
+
+func (x *CreateTableRequest) GetIndexes() []*IndexSettings {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+func (x *CreateTableRequest) GetMaxPartitions() uint32 {
+	if x != nil {
+		return x.MaxPartitions
+	}
+	return 0
+}
+
+type CreateTableResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Table         *TableEntry            `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateTableResponse) Reset() {
+	*x = CreateTableResponse{}
+	mi := &file_trilith_v1_admin_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateTableResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateTableResponse) ProtoMessage() {}
+
+func (x *CreateTableResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_admin_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateTableResponse.ProtoReflect.Descriptor instead.
+func (*CreateTableResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CreateTableResponse) GetTable() *TableEntry {
+	if x != nil {
+		return x.Table
+	}
+	return nil
+}
+
+type AlterTableRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Options       *TableOptions          `protobuf:"bytes,2,opt,name=options,proto3" json:"options,omitempty"`
+	Replicas      *uint32                `protobuf:"varint,3,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`
+	DropIndexes   []string               `protobuf:"bytes,20,rep,name=drop_indexes,json=dropIndexes,proto3" json:"drop_indexes,omitempty"`
+	AddIndexes    []*IndexSettings       `protobuf:"bytes,21,rep,name=add_indexes,json=addIndexes,proto3" json:"add_indexes,omitempty"`
+	Partitions    *uint32                `protobuf:"varint,14,opt,name=partitions,proto3,oneof" json:"partitions,omitempty"`
+	MaxPartitions *uint32                `protobuf:"varint,23,opt,name=max_partitions,json=maxPartitions,proto3,oneof" json:"max_partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AlterTableRequest) Reset() {
+	*x = AlterTableRequest{}
+	mi := &file_trilith_v1_admin_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlterTableRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlterTableRequest) ProtoMessage() {}
+
+func (x *AlterTableRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_admin_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlterTableRequest.ProtoReflect.Descriptor instead.
+func (*AlterTableRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *AlterTableRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AlterTableRequest) GetOptions() *TableOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+func (x *AlterTableRequest) GetReplicas() uint32 {
+	if x != nil && x.Replicas != nil {
+		return *x.Replicas
+	}
+	return 0
+}
+
+func (x *AlterTableRequest) GetDropIndexes() []string {
+	if x != nil {
+		return x.DropIndexes
+	}
+	return nil
+}
+
+func (x *AlterTableRequest) GetAddIndexes() []*IndexSettings {
+	if x != nil {
+		return x.AddIndexes
+	}
+	return nil
+}
+
+func (x *AlterTableRequest) GetPartitions() uint32 {
+	if x != nil && x.Partitions != nil {
+		return *x.Partitions
+	}
+	return 0
+}
+
+func (x *AlterTableRequest) GetMaxPartitions() uint32 {
+	if x != nil && x.MaxPartitions != nil {
+		return *x.MaxPartitions
+	}
+	return 0
+}
+
+type AlterTableResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Table         *TableEntry            `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AlterTableResponse) Reset() {
+	*x = AlterTableResponse{}
+	mi := &file_trilith_v1_admin_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlterTableResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlterTableResponse) ProtoMessage() {}
+
+func (x *AlterTableResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_admin_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlterTableResponse.ProtoReflect.Descriptor instead.
+func (*AlterTableResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *AlterTableResponse) GetTable() *TableEntry {
+	if x != nil {
+		return x.Table
+	}
+	return nil
+}
+
+type DropTableRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DropTableRequest) Reset() {
+	*x = DropTableRequest{}
+	mi := &file_trilith_v1_admin_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DropTableRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DropTableRequest) ProtoMessage() {}
+
+func (x *DropTableRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_admin_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DropTableRequest.ProtoReflect.Descriptor instead.
+func (*DropTableRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *DropTableRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type DropTableResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DropTableResponse) Reset() {
+	*x = DropTableResponse{}
+	mi := &file_trilith_v1_admin_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DropTableResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DropTableResponse) ProtoMessage() {}
+
+func (x *DropTableResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_admin_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DropTableResponse.ProtoReflect.Descriptor instead.
+func (*DropTableResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{12}
+}
+
+type ListTablesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTablesRequest) Reset() {
+	*x = ListTablesRequest{}
+	mi := &file_trilith_v1_admin_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTablesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTablesRequest) ProtoMessage() {}
+
+func (x *ListTablesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_admin_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTablesRequest.ProtoReflect.Descriptor instead.
+func (*ListTablesRequest) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{13}
+}
+
+type ListTablesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tables        []*TableEntry          `protobuf:"bytes,1,rep,name=tables,proto3" json:"tables,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTablesResponse) Reset() {
+	*x = ListTablesResponse{}
+	mi := &file_trilith_v1_admin_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTablesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTablesResponse) ProtoMessage() {}
+
+func (x *ListTablesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_trilith_v1_admin_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTablesResponse.ProtoReflect.Descriptor instead.
+func (*ListTablesResponse) Descriptor() ([]byte, []int) {
+	return file_trilith_v1_admin_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ListTablesResponse) GetTables() []*TableEntry {
+	if x != nil {
+		return x.Tables
+	}
+	return nil
+}
+
 var File_trilith_v1_admin_proto protoreflect.FileDescriptor
 
 const file_trilith_v1_admin_proto_rawDesc = "" +
@@ -841,7 +1289,43 @@ const file_trilith_v1_admin_proto_rawDesc = "" +
 	"partitions\x18\x04 \x03(\v2\x1a.trilith.v1.PartitionEntryR\n" +
 	"partitions\x12+\n" +
 	"\x05nodes\x18\x05 \x03(\v2\x15.trilith.v1.NodeEntryR\x05nodes\x12+\n" +
-	"\x11unreachable_nodes\x18\x06 \x03(\fR\x10unreachableNodes*@\n" +
+	"\x11unreachable_nodes\x18\x06 \x03(\fR\x10unreachableNodes\"\xb8\x02\n" +
+	"\x12CreateTableRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x02 \x01(\rR\n" +
+	"partitions\x12\x1a\n" +
+	"\breplicas\x18\x03 \x01(\rR\breplicas\x12\x18\n" +
+	"\abuckets\x18\x04 \x01(\rR\abuckets\x122\n" +
+	"\aoptions\x18\x05 \x01(\v2\x18.trilith.v1.TableOptionsR\aoptions\x12\x14\n" +
+	"\x05owner\x18\x06 \x01(\tR\x05owner\x12\x12\n" +
+	"\x04wait\x18\a \x01(\bR\x04wait\x123\n" +
+	"\aindexes\x18\x14 \x03(\v2\x19.trilith.v1.IndexSettingsR\aindexes\x12%\n" +
+	"\x0emax_partitions\x18\x16 \x01(\rR\rmaxPartitions\"C\n" +
+	"\x13CreateTableResponse\x12,\n" +
+	"\x05table\x18\x01 \x01(\v2\x16.trilith.v1.TableEntryR\x05table\"\xdb\x02\n" +
+	"\x11AlterTableRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x122\n" +
+	"\aoptions\x18\x02 \x01(\v2\x18.trilith.v1.TableOptionsR\aoptions\x12\x1f\n" +
+	"\breplicas\x18\x03 \x01(\rH\x00R\breplicas\x88\x01\x01\x12!\n" +
+	"\fdrop_indexes\x18\x14 \x03(\tR\vdropIndexes\x12:\n" +
+	"\vadd_indexes\x18\x15 \x03(\v2\x19.trilith.v1.IndexSettingsR\n" +
+	"addIndexes\x12#\n" +
+	"\n" +
+	"partitions\x18\x0e \x01(\rH\x01R\n" +
+	"partitions\x88\x01\x01\x12*\n" +
+	"\x0emax_partitions\x18\x17 \x01(\rH\x02R\rmaxPartitions\x88\x01\x01B\v\n" +
+	"\t_replicasB\r\n" +
+	"\v_partitionsB\x11\n" +
+	"\x0f_max_partitions\"B\n" +
+	"\x12AlterTableResponse\x12,\n" +
+	"\x05table\x18\x01 \x01(\v2\x16.trilith.v1.TableEntryR\x05table\"&\n" +
+	"\x10DropTableRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x13\n" +
+	"\x11DropTableResponse\"\x13\n" +
+	"\x11ListTablesRequest\"D\n" +
+	"\x12ListTablesResponse\x12.\n" +
+	"\x06tables\x18\x01 \x03(\v2\x16.trilith.v1.TableEntryR\x06tables*@\n" +
 	"\tNodeState\x12\v\n" +
 	"\aSERVING\x10\x00\x12\f\n" +
 	"\bDRAINING\x10\x01\x12\v\n" +
@@ -861,36 +1345,53 @@ func file_trilith_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_trilith_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_trilith_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_trilith_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_trilith_v1_admin_proto_goTypes = []any{
-	(NodeState)(0),         // 0: trilith.v1.NodeState
-	(*BackupSource)(nil),   // 1: trilith.v1.BackupSource
-	(*TableRestore)(nil),   // 2: trilith.v1.TableRestore
-	(*Addresses)(nil),      // 3: trilith.v1.Addresses
-	(*NodeEntry)(nil),      // 4: trilith.v1.NodeEntry
-	(*MapRequest)(nil),     // 5: trilith.v1.MapRequest
-	(*TableEntry)(nil),     // 6: trilith.v1.TableEntry
-	(*MapResponse)(nil),    // 7: trilith.v1.MapResponse
-	(*TableSettings)(nil),  // 8: trilith.v1.TableSettings
-	(Transactions)(0),      // 9: trilith.v1.Transactions
-	(*PartitionEntry)(nil), // 10: trilith.v1.PartitionEntry
+	(NodeState)(0),              // 0: trilith.v1.NodeState
+	(*BackupSource)(nil),        // 1: trilith.v1.BackupSource
+	(*TableRestore)(nil),        // 2: trilith.v1.TableRestore
+	(*Addresses)(nil),           // 3: trilith.v1.Addresses
+	(*NodeEntry)(nil),           // 4: trilith.v1.NodeEntry
+	(*MapRequest)(nil),          // 5: trilith.v1.MapRequest
+	(*TableEntry)(nil),          // 6: trilith.v1.TableEntry
+	(*MapResponse)(nil),         // 7: trilith.v1.MapResponse
+	(*CreateTableRequest)(nil),  // 8: trilith.v1.CreateTableRequest
+	(*CreateTableResponse)(nil), // 9: trilith.v1.CreateTableResponse
+	(*AlterTableRequest)(nil),   // 10: trilith.v1.AlterTableRequest
+	(*AlterTableResponse)(nil),  // 11: trilith.v1.AlterTableResponse
+	(*DropTableRequest)(nil),    // 12: trilith.v1.DropTableRequest
+	(*DropTableResponse)(nil),   // 13: trilith.v1.DropTableResponse
+	(*ListTablesRequest)(nil),   // 14: trilith.v1.ListTablesRequest
+	(*ListTablesResponse)(nil),  // 15: trilith.v1.ListTablesResponse
+	(*TableSettings)(nil),       // 16: trilith.v1.TableSettings
+	(Transactions)(0),           // 17: trilith.v1.Transactions
+	(*PartitionEntry)(nil),      // 18: trilith.v1.PartitionEntry
+	(*TableOptions)(nil),        // 19: trilith.v1.TableOptions
+	(*IndexSettings)(nil),       // 20: trilith.v1.IndexSettings
 }
 var file_trilith_v1_admin_proto_depIdxs = []int32{
 	1,  // 0: trilith.v1.TableRestore.source:type_name -> trilith.v1.BackupSource
 	0,  // 1: trilith.v1.NodeEntry.state:type_name -> trilith.v1.NodeState
 	3,  // 2: trilith.v1.NodeEntry.addresses:type_name -> trilith.v1.Addresses
-	8,  // 3: trilith.v1.TableEntry.settings:type_name -> trilith.v1.TableSettings
+	16, // 3: trilith.v1.TableEntry.settings:type_name -> trilith.v1.TableSettings
 	2,  // 4: trilith.v1.TableEntry.restore:type_name -> trilith.v1.TableRestore
 	2,  // 5: trilith.v1.TableEntry.restored:type_name -> trilith.v1.TableRestore
-	9,  // 6: trilith.v1.TableEntry.transactions:type_name -> trilith.v1.Transactions
+	17, // 6: trilith.v1.TableEntry.transactions:type_name -> trilith.v1.Transactions
 	6,  // 7: trilith.v1.MapResponse.tables:type_name -> trilith.v1.TableEntry
-	10, // 8: trilith.v1.MapResponse.partitions:type_name -> trilith.v1.PartitionEntry
+	18, // 8: trilith.v1.MapResponse.partitions:type_name -> trilith.v1.PartitionEntry
 	4,  // 9: trilith.v1.MapResponse.nodes:type_name -> trilith.v1.NodeEntry
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	19, // 10: trilith.v1.CreateTableRequest.options:type_name -> trilith.v1.TableOptions
+	20, // 11: trilith.v1.CreateTableRequest.indexes:type_name -> trilith.v1.IndexSettings
+	6,  // 12: trilith.v1.CreateTableResponse.table:type_name -> trilith.v1.TableEntry
+	19, // 13: trilith.v1.AlterTableRequest.options:type_name -> trilith.v1.TableOptions
+	20, // 14: trilith.v1.AlterTableRequest.add_indexes:type_name -> trilith.v1.IndexSettings
+	6,  // 15: trilith.v1.AlterTableResponse.table:type_name -> trilith.v1.TableEntry
+	6,  // 16: trilith.v1.ListTablesResponse.tables:type_name -> trilith.v1.TableEntry
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_trilith_v1_admin_proto_init() }
@@ -900,13 +1401,14 @@ func file_trilith_v1_admin_proto_init() {
 	}
 	file_trilith_v1_kv_proto_init()
 	file_trilith_v1_admin_proto_msgTypes[1].OneofWrappers = []any{}
+	file_trilith_v1_admin_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trilith_v1_admin_proto_rawDesc), len(file_trilith_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1626,6 +1626,7 @@ type ExistsRequest struct {
 	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
 	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Stale         bool                   `protobuf:"varint,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	AwaitDeletion bool                   `protobuf:"varint,4,opt,name=await_deletion,json=awaitDeletion,proto3" json:"await_deletion,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1677,6 +1678,13 @@ func (x *ExistsRequest) GetKey() []byte {
 func (x *ExistsRequest) GetStale() bool {
 	if x != nil {
 		return x.Stale
+	}
+	return false
+}
+
+func (x *ExistsRequest) GetAwaitDeletion() bool {
+	if x != nil {
+		return x.AwaitDeletion
 	}
 	return false
 }
@@ -4017,6 +4025,7 @@ type Compare struct {
 	//	*Compare_VersionEquals
 	//	*Compare_VersionBelow
 	//	*Compare_ValueEquals
+	//	*Compare_Matches
 	That          isCompare_That `protobuf_oneof:"that"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4111,6 +4120,15 @@ func (x *Compare) GetValueEquals() []byte {
 	return nil
 }
 
+func (x *Compare) GetMatches() string {
+	if x != nil {
+		if x, ok := x.That.(*Compare_Matches); ok {
+			return x.Matches
+		}
+	}
+	return ""
+}
+
 type isCompare_That interface {
 	isCompare_That()
 }
@@ -4135,6 +4153,10 @@ type Compare_ValueEquals struct {
 	ValueEquals []byte `protobuf:"bytes,6,opt,name=value_equals,json=valueEquals,proto3,oneof"`
 }
 
+type Compare_Matches struct {
+	Matches string `protobuf:"bytes,7,opt,name=matches,proto3,oneof"`
+}
+
 func (*Compare_Absent) isCompare_That() {}
 
 func (*Compare_Exists) isCompare_That() {}
@@ -4144,6 +4166,8 @@ func (*Compare_VersionEquals) isCompare_That() {}
 func (*Compare_VersionBelow) isCompare_That() {}
 
 func (*Compare_ValueEquals) isCompare_That() {}
+
+func (*Compare_Matches) isCompare_That() {}
 
 type TxnRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7146,11 +7170,12 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x05retry\x18\x04 \x01(\v2\x11.trilith.v1.RetryR\x05retry\"D\n" +
 	"\x0eDeleteResponse\x12\x18\n" +
 	"\adeleted\x18\x01 \x01(\bR\adeleted\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"M\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"t\n" +
 	"\rExistsRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\"(\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12%\n" +
+	"\x0eawait_deletion\x18\x04 \x01(\bR\rawaitDeletion\"(\n" +
 	"\x0eExistsResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\"\x91\x01\n" +
 	"\bLifetime\x12\x17\n" +
@@ -7328,14 +7353,15 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x05retry\x18\x04 \x01(\v2\x11.trilith.v1.RetryR\x05retry\"W\n" +
 	"\rBatchResponse\x12,\n" +
 	"\aresults\x18\x01 \x03(\v2\x12.trilith.v1.ResultR\aresults\x12\x18\n" +
-	"\aapplied\x18\x02 \x01(\bR\aapplied\"\xcc\x01\n" +
+	"\aapplied\x18\x02 \x01(\bR\aapplied\"\xe8\x01\n" +
 	"\aCompare\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\x06absent\x18\x02 \x01(\bH\x00R\x06absent\x12\x18\n" +
 	"\x06exists\x18\x03 \x01(\bH\x00R\x06exists\x12'\n" +
 	"\x0eversion_equals\x18\x04 \x01(\x04H\x00R\rversionEquals\x12%\n" +
 	"\rversion_below\x18\x05 \x01(\x04H\x00R\fversionBelow\x12#\n" +
-	"\fvalue_equals\x18\x06 \x01(\fH\x00R\vvalueEqualsB\x06\n" +
+	"\fvalue_equals\x18\x06 \x01(\fH\x00R\vvalueEquals\x12\x1a\n" +
+	"\amatches\x18\a \x01(\tH\x00R\amatchesB\x06\n" +
 	"\x04that\"\xdc\x01\n" +
 	"\n" +
 	"TxnRequest\x12\x14\n" +
@@ -7908,6 +7934,7 @@ func file_trilith_v1_kv_proto_init() {
 		(*Compare_VersionEquals)(nil),
 		(*Compare_VersionBelow)(nil),
 		(*Compare_ValueEquals)(nil),
+		(*Compare_Matches)(nil),
 	}
 	file_trilith_v1_kv_proto_msgTypes[46].OneofWrappers = []any{
 		(*QueryRequest_Equals)(nil),

@@ -9,11 +9,12 @@
 `trilith.aio.Client` has the same calls for asyncio.
 """
 
-from ._lists import BatchResult, TxnResult
+from ._lists import BatchResult, Matches, TxnResult, VersionBelow
+from ._locks import Leader
 from ._options import Options
 from ._slot import slot
-from ._streams import Change
-from .client import Client, Table, Watch
+from ._streams import Change, Page, QueryOptions, ScanOptions, WatchOptions
+from .client import Client, Election, Lock, Table, Watch
 from .errors import (
     AlreadyExists,
     BadCursor,
@@ -38,8 +39,22 @@ from .errors import (
     UniqueViolation,
     UnknownTable,
     Unsuitable,
+    WrongType,
 )
-from .operations import Add, Added, Delete, Deleted, Exists, Get, Item, Operation, Patch, Put, Written
+from .operations import (
+    Add,
+    Added,
+    Delete,
+    Deleted,
+    Exists,
+    Get,
+    Item,
+    Operation,
+    Patch,
+    Put,
+    PutJson,
+    Written,
+)
 
 __version__ = "0.1.0"
 
@@ -59,6 +74,7 @@ __all__ = [
     "DeadlineExceeded",
     "Delete",
     "Deleted",
+    "Election",
     "Error",
     "Exists",
     "FailedPrecondition",
@@ -66,15 +82,22 @@ __all__ = [
     "Internal",
     "InvalidArgument",
     "Item",
+    "Leader",
+    "Lock",
+    "Matches",
     "NotFound",
     "Operation",
     "Options",
     "OutcomeUnknown",
     "OverLimit",
+    "Page",
     "Patch",
     "PermissionDenied",
     "Put",
+    "PutJson",
+    "QueryOptions",
     "ResourceExhausted",
+    "ScanOptions",
     "SequenceReused",
     "SnapshotExpired",
     "Table",
@@ -83,7 +106,10 @@ __all__ = [
     "UniqueViolation",
     "UnknownTable",
     "Unsuitable",
+    "VersionBelow",
     "Watch",
+    "WatchOptions",
     "Written",
+    "WrongType",
     "slot",
 ]

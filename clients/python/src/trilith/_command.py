@@ -18,7 +18,9 @@ def command(core: Core, table: str, name: Data, arguments: Sequence[Argument], d
     words = [to_bytes(name), *map(_encode, arguments)]
     # The first key of most commands. After a wrong guess the node forwards the command.
     position = 3 if words[0].lower().startswith(b"eval") else 1
-    attempts = Attempts(core, True, deadline, table, words[position] if position < len(words) else None)
+    attempts = Attempts(
+        core, "sequenced", deadline, table, words[position] if position < len(words) else None
+    )
     response = yield from attempts.send(COMMAND, _CommandRequest(table=table, arguments=words))
     reply = _value(response.reply)
     if isinstance(reply, errors.CommandError):

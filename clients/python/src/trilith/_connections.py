@@ -4,7 +4,7 @@ import operator
 import os
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import Any, Protocol
 from weakref import WeakSet
 
 import grpc
@@ -48,6 +48,16 @@ class Connection:
         return stub
 
 
+class HeldLock(Protocol):
+    """A lock that is being renewed."""
+
+    def _lose(self) -> None:
+        """Stops the renewal, and signals the loss."""
+
+    def _disown(self) -> None:
+        """Replaces the signal of the loss in a forked process, where no renewal runs."""
+
+
 class Connections:
     """The state of a client, with its channels. `library` is `grpc` or `grpc.aio`."""
 
@@ -56,6 +66,7 @@ class Connections:
         self._settings = settings
         self._library = library
         self._connections: dict[str, Connection] = {}
+        self.locks: set[HeldLock] = set()
         _ALL.add(self)
 
     def get(self, node: str, timeout: float | None) -> Connection:
@@ -98,6 +109,12 @@ class Connections:
             kind: Any = "not_sent" if message.startswith(_NOT_CONNECTED) else "no_response"
             return Failure(kind, f"{connection.node}: {message}", code)
         return failure
+
+    def lose_locks(self) -> None:
+        """Ends all locks and the waits for them. The keys stay until they expire."""
+        self.core.generation += 1
+        for lock in self.locks.copy():
+            lock._lose()
 
     def take_all(self) -> list[Any]:
         """Forgets all channels, and returns them."""
@@ -143,6 +160,9 @@ def _after_fork() -> None:
     """Makes the clients of a forked process independent of those of its parent."""
     for connections in _ALL:
         connections.core.reset()
+        connections.core.generation += 1
+        while connections.locks:
+            connections.locks.pop()._disown()
         connections.take_all()
 
 

@@ -17,9 +17,10 @@ from typing import Any, TypeVar
 from . import _wire, errors
 from ._cluster import Cluster
 from ._options import Settings
-from ._retry import Failure, History, backoff, decide, final_error
+from ._retry import Effect, Failure, History, backoff, decide, final_error
 from ._sequence import Sequences
-from .operations import Operation
+from ._throttle import Throttle
+from .operations import Operation, to_bytes
 
 # A write is not retried after this time in seconds. Nodes store responses for ten minutes by their
 # own clocks, and the difference allows for clock skew.
@@ -96,15 +97,16 @@ Step = Send | Read | Sleep
 Steps = Generator[Step, Any, T]
 
 
-def _method(name: str, service: str = "KV", is_stream: bool = False) -> Method:
+def method(name: str, service: str = "KV", is_stream: bool = False) -> Method:
+    """The method with this name."""
     return Method(f"/trilith.v1.{service}/{name}", _wire.message(f"{name}Response"), is_stream)
 
 
-_METHODS = {name.lower(): _method(name) for name in ("Get", "Put", "Delete", "Exists", "Modify")}
-BATCH, TXN, COMMAND = _method("Batch"), _method("Txn"), _method("Command")
-SCAN, QUERY, WATCH = (_method(name, is_stream=True) for name in ("Scan", "Query", "Watch"))
+METHODS = {name.lower(): method(name) for name in ("Get", "Put", "Delete", "Exists", "Modify", "Txn")}
+BATCH, COMMAND = method("Batch"), method("Command")
+SCAN, QUERY, WATCH = (method(name, is_stream=True) for name in ("Scan", "Query", "Watch"))
 # It is a stream, but without `watch` it has one response.
-_MAP = _method("Map", "Admin")
+_MAP = method("Map", "Admin")
 _MapRequest = _wire.message("MapRequest")
 
 
@@ -113,34 +115,44 @@ class Core:
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
+        # Increases when the client is closed or forked. That ends its locks, and the waits for them.
+        self.generation = 0
         self.reset()
 
     def reset(self) -> None:
         """Starts as a new client. Two processes must not share sequence numbers."""
         self.cluster = Cluster(self.settings.endpoints, self.settings.use_map)
         self.sequences = Sequences()
+        self.throttle = Throttle()
 
     def call(self, table: str, operation: Operation[T], deadline: float) -> Steps[T]:
         """Runs an operation."""
         request = operation._request()
         request.table = table
-        attempts = Attempts(self, operation._is_write, deadline, table, request.key)
-        response = yield from attempts.send(_METHODS[operation._name], request)
+        attempts = Attempts(self, effect_of(operation._is_write), deadline, table, to_bytes(operation.key))
+        response = yield from attempts.send(METHODS[operation._name], request)
         return operation._result(response)
+
+
+def effect_of(is_write: bool) -> Effect:
+    """The effect of a call for keys."""
+    return "sequenced" if is_write else "read_only"
 
 
 class Attempts:
     """The attempts of one call, from the first one to the result."""
 
     def __init__(
-        self, core: Core, is_write: bool, deadline: float, table: str = "", key: bytes | None = None
+        self, core: Core, effect: Effect, deadline: float, table: str = "", key: bytes | None = None
     ) -> None:
         self.history = History()
         self._core = core
-        self._is_write = is_write
+        self._effect = effect
         self._table, self._key = table, key
         self._started = time.monotonic()
-        allowed = min(deadline, _MAX_WRITE_AGE) if is_write else deadline
+        allowed = min(deadline, _MAX_WRITE_AGE) if effect == "sequenced" else deadline
+        # A call that cannot be repeated gains nothing from a shorter timeout.
+        self.attempt_timeout = deadline if effect == "not_idempotent" else core.settings.attempt_timeout
         self._ends = self._started + allowed
         self._last_node: str | None = None
         # The leader that the last response named.
@@ -156,7 +168,7 @@ class Attempts:
         `failure_in` returns the failure in a response, if the request should be repeated.
         """
         sequences = self._core.sequences
-        sequence = sequences.begin() if self._is_write else None
+        sequence = sequences.begin() if self._effect == "sequenced" else None
         try:
             while True:
                 node = yield from self.next_node()
@@ -166,7 +178,7 @@ class Attempts:
                     retry.lowest_unacknowledged = sequences.lowest_unacknowledged()
                     retry.attempt = self.history.ambiguous
                     retry.age_ms = int((time.monotonic() - self._started) * 1000)
-                outcome = yield Send(node, method, request, self.timeout())
+                outcome = yield from self._throttled(Send(node, method, request, self.timeout()))
                 failure = outcome if isinstance(outcome, Failure) else None
                 if failure is None and failure_in is not None:
                     failure = failure_in(outcome)
@@ -180,7 +192,7 @@ class Attempts:
 
     def timeout(self) -> float:
         """The timeout of the next attempt."""
-        return min(self._core.settings.attempt_timeout, self._ends - time.monotonic())
+        return min(self.attempt_timeout, self._ends - time.monotonic())
 
     def next_node(self) -> Steps[str]:
         """The node for the next attempt. Raises the error if the deadline is over."""
@@ -188,7 +200,7 @@ class Attempts:
             yield from self._fetch_map()
         if self.timeout() <= 0:
             failure = Failure("not_sent", "the deadline was over before the request was sent")
-            raise final_error(self._is_write, self.history, failure)
+            raise final_error(self._effect, self.history, failure)
         cluster = self._core.cluster
         node, self._redirect = self._redirect, None
         if node is None and self._key is not None:
@@ -202,7 +214,7 @@ class Attempts:
         """Waits until it is time for the next attempt. Raises the error if there will be none."""
         self.history.record(failure)
         self._learn(failure)
-        decision = decide(self._is_write, self.history, failure)
+        decision = decide(self._effect, self.history, failure)
         if isinstance(decision, errors.Error):
             raise decision
         delay = 0.0
@@ -216,14 +228,28 @@ class Attempts:
         if failure.kind != "not_sent":
             margin = min(margin, (self._ends - self._started) / 10)
         if time.monotonic() + delay + margin >= self._ends:
-            raise final_error(self._is_write, self.history, failure)
+            raise final_error(self._effect, self.history, failure)
         yield Sleep(delay)
+
+    def _throttled(self, send: Send) -> Steps[Any]:
+        """Makes an attempt, unless it is for a key on an overloaded node that has enough calls."""
+        if self._key is None:
+            return (yield send)
+        throttle = self._core.throttle
+        outcome = throttle.begin(send.node)
+        if outcome is None:
+            try:
+                outcome = yield send
+            finally:
+                throttle.end(send.node, outcome)
+        return outcome
 
     def _learn(self, failure: Failure) -> None:
         core, node = self._core, self._last_node
         if node is not None and failure.is_without_result:
             core.cluster.suspect(node)
-        self._is_busy = failure.reason == "retry_after"
+        # In an overload, another node would forward the call, which costs both of them more.
+        self._is_busy = failure.reason == "retry_after" and not failure.overload_delay
         if failure.reason in ("not_leader", "wrong_epoch", "unknown_table"):
             core.cluster.map_is_stale()
         if failure.reason == "not_leader" and core.settings.use_map:

@@ -1,14 +1,16 @@
 """Batches and transactions without I/O."""
 
+import operator
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from . import _wire, errors
-from ._core import BATCH, TXN, Attempts, Core, Steps
+from ._core import BATCH, METHODS, Attempts, Core, Steps, effect_of
 from ._retry import Failure, History, final_error
-from .operations import Condition, Data, Operation, condition_fields, to_bytes
+from ._streams import scan
+from .operations import Condition, Data, Delete, Operation, condition_fields, to_bytes
 
 # The node's limit for the operations in a batch. That for the size is higher, but one request should
 # not delay the others on its connection for long.
@@ -21,9 +23,28 @@ _BatchRequest = _wire.message("BatchRequest")
 _Compare = _wire.message("Compare")
 _TxnRequest = _wire.message("TxnRequest")
 
+
+@dataclass(frozen=True)
+class Matches:
+    """A condition of a transaction: the value is JSON that matches a filter, such as `$.balance >= 10`.
+
+    A missing key matches no filter.
+    """
+
+    filter: str
+
+
+@dataclass(frozen=True)
+class VersionBelow:
+    """A condition of a transaction: the version of the key is lower than this one."""
+
+    version: int
+
+
 Operations = Sequence[Operation[Any]]
-# The conditions of a transaction: the key is absent, exists, or has this version or this value.
-Conditions = Sequence[tuple[Data, Condition | bytes]]
+# What a transaction requires of a key. Bytes are its value.
+Comparison = Condition | bytes | Matches | VersionBelow
+Conditions = Sequence[tuple[Data, Comparison]]
 
 
 @dataclass(frozen=True)
@@ -77,6 +98,8 @@ def batch(core: Core, table: str, operations: Operations, deadline: float) -> St
 def atomic_batch(core: Core, table: str, operations: Operations, deadline: float) -> Steps[BatchResult]:
     """Runs all operations or none."""
     operations = list(operations)
+    if any(operation._name == "txn" for operation in operations):
+        raise errors.InvalidArgument("an atomic batch cannot have an add with a TTL: use a transaction")
     request = _BatchRequest(table=table, operations=_wire_list(operations), atomic=True)
     response = yield from _attempts(core, table, operations, deadline).send(BATCH, request)
     return BatchResult(response.applied, list(_results(operations, response, History())))
@@ -101,9 +124,24 @@ def txn(
     )
     operations = [*then, *otherwise]
     key = to_bytes(when[0][0]) if when else None
-    response = yield from _attempts(core, table, operations, deadline, key).send(TXN, request)
+    response = yield from _attempts(core, table, operations, deadline, key).send(METHODS["txn"], request)
     run = then if response.succeeded else otherwise
     return TxnResult(response.succeeded, list(_results(run, response, History())))
+
+
+def delete_prefix(core: Core, table: str, prefix: Data, deadline: float) -> Steps[int]:
+    """Deletes the keys with a prefix, page by page."""
+    if not to_bytes(prefix):
+        raise errors.InvalidArgument("the prefix must not be empty")
+    pages = scan(core, table, deadline, prefix=prefix, keys_only=True)
+    deleted = 0
+    try:
+        while (items := (yield from pages.next())) is not None:
+            result = yield from batch(core, table, [Delete(item.key) for item in items], deadline)
+            deleted += sum(each.deleted for each in checked(result).results)
+    finally:
+        pages.close()
+    return deleted
 
 
 def checked(result: BatchResult) -> BatchResult:
@@ -159,7 +197,7 @@ def _attempts(
     if key is None and operations:
         key = to_bytes(operations[0].key)
     is_write = any(operation._is_write for operation in operations)
-    return Attempts(core, is_write, deadline, table, key)
+    return Attempts(core, effect_of(is_write), deadline, table, key)
 
 
 def _wire_list(operations: Operations) -> list[Any]:
@@ -175,7 +213,7 @@ def _results(operations: Operations, response: Any, history: History) -> Iterato
             continue
         failure = Failure.from_wire(result.failure)
         own = History(ambiguous=history.ambiguous + failure.is_ambiguous)
-        yield final_error(operation._is_write, own, failure)
+        yield final_error(effect_of(operation._is_write), own, failure)
 
 
 def _split(operations: list[tuple[int, Operation[Any]]]) -> Iterator[list[tuple[int, Operation[Any]]]]:
@@ -193,7 +231,11 @@ def _split(operations: list[tuple[int, Operation[Any]]]) -> Iterator[list[tuple[
         yield part
 
 
-def _compare(key: bytes, condition: Condition | bytes) -> Any:
+def _compare(key: bytes, condition: Comparison) -> Any:
+    if isinstance(condition, Matches):
+        return _Compare(key=key, matches=to_bytes(condition.filter))
+    if isinstance(condition, VersionBelow):
+        return _Compare(key=key, version_below=operator.index(condition.version))
     if isinstance(condition, bytes):
         return _Compare(key=key, value_equals=condition)
     return _Compare(key=key, **condition_fields(condition, "version_equals"))

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TypedDict
 
 from .errors import InvalidArgument
+from .operations import Duration, to_seconds
 
 File = str | os.PathLike[str]
 Metadata = tuple[tuple[str, str], ...]
@@ -20,14 +21,14 @@ _THIS_MACHINE = re.compile(r"unix:.+|(localhost|127(\.\d+){3}|\[::1\]):\d+")
 
 
 class Options(TypedDict, total=False):
-    """The options of a client. Times are in seconds."""
+    """The options of a client. Times are numbers of seconds, or a `timedelta`."""
 
     # The deadline of a call, with all its attempts. Default: 10.
-    deadline: float
+    deadline: Duration
     # The timeout of one attempt. After it another node is tried. Default: 3.
-    attempt_timeout: float
+    attempt_timeout: Duration
     # The timeout for opening a connection. Default: 1.
-    connect_timeout: float
+    connect_timeout: Duration
     # The user, who authenticates with a password. It is sent to other machines only over TLS.
     user: str
     password: str
@@ -54,7 +55,7 @@ class Settings:
         if unknown:
             raise TypeError(f"unknown options: {', '.join(sorted(unknown))}")
         if not endpoints:
-            endpoints = [os.environ.get("TRILITH_ENDPOINT", "127.0.0.1:7400")]
+            endpoints = [os.environ.get("TRILITH_ENDPOINT") or "127.0.0.1:7400"]
         if re.search("[@?]", ",".join(each for each in endpoints if not each.startswith("unix:"))):
             raise InvalidArgument("an endpoint must be HOST:PORT, without a user, a password or options")
         folder = os.environ.get("TRILITH_USER_FOLDER")
@@ -63,9 +64,9 @@ class Settings:
         if "user_folder" in options:
             options = {**options, **_user(Path(options["user_folder"]))}
         self.endpoints = [endpoint.strip() for endpoint in ",".join(endpoints).split(",")]
-        self.deadline = options.get("deadline", 10.0)
-        self.attempt_timeout = options.get("attempt_timeout", 3.0)
-        self.connect_timeout = options.get("connect_timeout", 1.0)
+        self.deadline = to_seconds(options.get("deadline", 10.0))
+        self.attempt_timeout = to_seconds(options.get("attempt_timeout", 3.0))
+        self.connect_timeout = to_seconds(options.get("connect_timeout", 1.0))
         self.ca_file = options.get("ca_file")
         self.certificate_file, self.key_file = options.get("certificate_file"), options.get("key_file")
         self._user, self._password = options.get("user"), options.get("password")
@@ -123,7 +124,13 @@ def _user(folder: Path) -> Options:
 
     Without a `ca.crt`, the cluster has no certificates and is open. Then the client is anonymous.
     """
-    user = (folder / "username").read_text().rstrip()
+    try:
+        user = (folder / "username").read_text().rstrip()
+        (folder / "password").read_bytes()
+    except OSError as error:
+        raise InvalidArgument(
+            f"the user folder needs the files `username` and `password`: {error}"
+        ) from error
     if not (folder / "ca.crt").exists():
         return {}
     return {"user": user, "password_file": folder / "password", "ca_file": folder / "ca.crt"}

@@ -1,6 +1,6 @@
 """Decides what to do after a failed attempt, without a clock, randomness or I/O.
 
-The decision depends on three things: whether the call is a write, the failure of this attempt, and
+The decision depends on three things: the effect of the call, the failure of this attempt, and
 whether an earlier attempt may have been applied. If a retried write is rejected, its first attempt may
 still have been applied. So an ambiguous outcome stays ambiguous until a node returns the result.
 
@@ -20,11 +20,18 @@ _MAX_BACKOFF = 1.0
 _MAX_IMMEDIATE_REDIRECTS = 3
 # A new table is not known to all nodes immediately.
 _MAX_UNKNOWN_TABLE_RETRIES = 4
+# A node that is unavailable for at least this number of milliseconds is overloaded.
+_MIN_OVERLOAD_DELAY_MS = 1000
+_UNAVAILABLE = 14
+# `Unsuitable.Why.WRONG_TYPE`.
+_WRONG_TYPE = 13
 
 _Status = _wire.message("Status", "google.rpc")
 _ErrorDetail = _wire.message("ErrorDetail")
 _DETAIL_TYPE = "type.googleapis.com/trilith.v1.ErrorDetail"
 
+# What it means to run a call twice. Writes of keys are `sequenced`: their sequence number prevents it.
+Effect = Literal["read_only", "idempotent", "sequenced", "not_idempotent"]
 # Retry immediately, after `backoff`, or after at least this number of milliseconds. Or raise the
 # error.
 Decision = Literal["immediately", "backoff"] | int | errors.Error
@@ -150,6 +157,14 @@ class Failure:
         """Whether the node did not get a result in time, so that another one should be tried."""
         return self.kind != "rejected" or self._verdict() is _Verdict.AMBIGUOUS
 
+    @property
+    def overload_delay(self) -> float | None:
+        """The retry delay in seconds, if the node says that it is overloaded."""
+        if self.reason != "retry_after" or self.code != _UNAVAILABLE:
+            return None
+        delay: int = self.detail.milliseconds
+        return delay / 1000 if delay >= _MIN_OVERLOAD_DELAY_MS else None
+
     def error(self) -> errors.Error:
         """The error, without the history of the call."""
         error = self._error_of_reason()
@@ -168,6 +183,8 @@ class Failure:
             return errors.UniqueViolation(message, detail.index, detail.key)
         if self.reason == "compacted":
             return errors.Compacted(message, detail.partition, detail.requested, detail.oldest)
+        if self.reason == "unsuitable" and detail.why == _WRONG_TYPE:
+            return errors.WrongType(message)
         if self.reason in _REASONS:
             return _REASONS[self.reason](message)
         return _CODES.get(self.code, _INTERNAL)[1](message)
@@ -214,7 +231,7 @@ class History:
         self.unknown_table += failure.reason == "unknown_table"
 
 
-def decide(is_write: bool, history: History, failure: Failure) -> Decision:
+def decide(effect: Effect, history: History, failure: Failure) -> Decision:
     """Decides what to do after a failed attempt. `history` includes it."""
     match failure._verdict():
         case _Verdict.INVALID:
@@ -228,16 +245,21 @@ def decide(is_write: bool, history: History, failure: Failure) -> Decision:
             return delay
         case _Verdict.UNKNOWN_TABLE if history.unknown_table <= _MAX_UNKNOWN_TABLE_RETRIES:
             return "backoff"
-        case _Verdict.AMBIGUOUS:
+        case _Verdict.AMBIGUOUS if effect != "not_idempotent":
             return "backoff"
-        case _Verdict.FAILED if is_write:
+        case _Verdict.FAILED if effect == "sequenced":
             return "backoff"
-    return final_error(is_write, history, failure)
+    return final_error(effect, history, failure)
 
 
-def final_error(is_write: bool, history: History, failure: Failure) -> errors.Error:
+def final_error(effect: Effect, history: History, failure: Failure) -> errors.Error:
     """The error if there is no time for another attempt. `history` includes the last one."""
-    if is_write and history.ambiguous and failure._verdict() is not _Verdict.INVALID:
+    verdict = failure._verdict()
+    is_answer = effect == "read_only" or verdict is _Verdict.INVALID
+    if effect == "idempotent":
+        # If its repetition is rejected, it has certainly not had its effect.
+        is_answer = verdict not in (_Verdict.RETRYABLE, _Verdict.AMBIGUOUS)
+    if history.ambiguous and not is_answer:
         return errors.OutcomeUnknown(failure.message)
     if failure.kind == "no_response":
         return errors.DeadlineExceeded(failure.message)

@@ -1,13 +1,14 @@
 """Scans, queries and watches without I/O. They continue on another node after a failure."""
 
 from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, Literal, TypedDict
 
 from . import _wire
 from ._core import QUERY, SCAN, WATCH, Attempts, Core, Method, Read, Steps, Stream
 from ._retry import Failure
-from .operations import Item
+from .operations import Data, Duration, Item, to_bytes, to_ms, to_texts
 
 # How often a watch reports its position while there are no events.
 _PROGRESS_INTERVAL_MS = 5_000
@@ -17,7 +18,6 @@ _WATCH_TIMEOUT = 60.0
 
 _ScanRequest = _wire.message("ScanRequest")
 _QueryRequest = _wire.message("QueryRequest")
-_IndexRange = _wire.message("IndexRange")
 _BeginWatch = _wire.message("BeginWatch")
 _Interest = _wire.message("Interest")
 _WatchRequest = _wire.message("WatchRequest")
@@ -25,10 +25,100 @@ _EVENT_KINDS: tuple[Literal["put", "delete", "expire", "clear", "item"], ...]
 _EVENT_KINDS = ("put", "delete", "expire", "clear", "item")
 
 
-def scan(core: Core, table: str, deadline: float, limit: int | None, **fields: Any) -> "Pages":
+class PageOptions(TypedDict, total=False):
+    """The options of scans and queries."""
+
+    # The maximum number of items.
+    limit: int | None
+    # Return the items in descending order.
+    reverse: bool
+    # Return the items without their values.
+    keys_only: bool
+    # Read from any replica. The items may be stale.
+    stale: bool
+    # Read all pages from one snapshot of each partition. It is held for this time, at most five minutes.
+    snapshot: Duration | None
+    # Continue after the page with this cursor. The other options must be the same, except the limit.
+    cursor: bytes
+
+
+class ScanOptions(PageOptions, total=False):
+    """The options of a scan."""
+
+    prefix: Data
+    # The first key, and the end of the range, which is excluded.
+    start: Data
+    end: Data
+    # Selects JSON values, such as `$.age >= 18`.
+    filter: str
+    # JSON paths to return instead of the whole values.
+    paths: Sequence[str]
+
+
+class QueryCondition(TypedDict, total=False):
+    """At most one condition on the indexed value. Values are text, which is parsed as the index's type."""
+
+    equals: str | None
+    one_of: Sequence[str] | None
+    # Only for indexes of strings.
+    prefix: str | None
+    # The first value, and the end of the range, which is excluded.
+    start: str | None
+    end: str | None
+    # Selects the items without a value.
+    missing: bool
+
+
+class QueryOptions(QueryCondition, PageOptions, total=False):
+    """The options of a query."""
+
+
+class WatchOptions(TypedDict, total=False):
+    """The options of a watch. It has one key, a prefix, a range, or all keys."""
+
+    key: Data
+    prefix: Data
+    # The first key, and the end of the range, which is excluded.
+    start: Data
+    end: Data
+    # Return the current items first.
+    with_items: bool
+    # Continue the earlier watch with this token.
+    token: bytes
+    # If the changes after the position are no longer available, restart with all items.
+    restart_if_compacted: bool
+    # Return the items without their values.
+    keys_only: bool
+    # Also return the previous items. The table must record them.
+    before: bool
+
+
+@dataclass(frozen=True)
+class Page:
+    """One page of a scan or query."""
+
+    items: list[Item]
+    # Continues after this page, also in another process. Only an empty one marks the end: a page can be
+    # short or empty before.
+    cursor: bytes
+
+
+def scan(
+    core: Core,
+    table: str,
+    deadline: float,
+    *,
+    prefix: Data = b"",
+    start: Data = b"",
+    end: Data = b"",
+    filter: str = "",
+    paths: Sequence[str] = (),
+    **options: Any,
+) -> "Pages":
     """The pages of a scan."""
-    request = _ScanRequest(table=table, limit=limit or 0, **fields)
-    return Pages(core, SCAN, request, limit, deadline)
+    keys = {"prefix": to_bytes(prefix), "start": to_bytes(start), "end": to_bytes(end)}
+    request = _ScanRequest(table=table, filter=filter, paths=to_texts(paths), **keys)
+    return Pages(core, SCAN, request, deadline, **options)
 
 
 def query(
@@ -36,30 +126,47 @@ def query(
     table: str,
     deadline: float,
     index: str,
-    equals: str | None,
-    prefix: str | None,
-    start: str | None,
-    end: str | None,
-    limit: int | None,
-    reverse: bool,
+    *,
+    equals: str | None = None,
+    one_of: Sequence[str] | None = None,
+    prefix: str | None = None,
+    start: str | None = None,
+    end: str | None = None,
+    missing: bool = False,
+    **options: Any,
 ) -> "Pages":
     """The pages of a query."""
-    if (equals is not None) + (prefix is not None) + (start is not None or end is not None) > 1:
-        raise TypeError("give only one of `equals`, `prefix`, or `start` and `end`")
-    request = _QueryRequest(table=table, index=index, limit=limit or 0, reverse=reverse)
-    if equals is not None:
-        request.equals = equals
-    elif prefix is not None:
-        request.prefix = prefix
-    else:
-        request.range.CopyFrom(_IndexRange(to=end, **{"from": start}))
-    return Pages(core, QUERY, request, limit, deadline)
+    which = {
+        "equals": equals,
+        "in": None if one_of is None else {"values": to_texts(one_of)},
+        "prefix": prefix,
+        "range": None if start is None and end is None else {"from": start, "to": end},
+        "missing": missing or None,
+    }
+    if sum(each is not None for each in which.values()) > 1:
+        raise TypeError("give only one of `equals`, `one_of`, `prefix`, `missing`, or `start` and `end`")
+    return Pages(core, QUERY, _QueryRequest(table=table, index=index, **which), deadline, **options)
 
 
 class Pages:
     """The pages of a scan or query, read on demand."""
 
-    def __init__(self, core: Core, method: Method, request: Any, limit: int | None, deadline: float) -> None:
+    def __init__(
+        self,
+        core: Core,
+        method: Method,
+        request: Any,
+        deadline: float,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+        stale: bool = False,
+        snapshot: Duration | None = None,
+        cursor: bytes = b"",
+    ) -> None:
+        request.limit, request.snapshot_ms, request.cursor = limit or 0, to_ms(snapshot), cursor
+        request.reverse, request.keys_only, request.stale = reverse, keys_only, stale
         self._core = core
         self._method = method
         # The request for the remaining pages.
@@ -71,7 +178,35 @@ class Pages:
 
     def next(self) -> Steps[list[Item] | None]:
         """The next page, which can be empty, or None at the end. The deadline applies to each page."""
-        attempts = Attempts(self._core, False, self._deadline)
+        response = yield from self._receive()
+        return None if response is None else self._accept(response)
+
+    def first(self) -> Steps[Page]:
+        """Only the first page."""
+        try:
+            items = yield from self.next()
+            return Page([], b"") if items is None else Page(items, self._request.cursor)
+        finally:
+            self.close()
+
+    def count(self) -> Steps[int]:
+        """The number of items of a query."""
+        self._request.count = True
+        try:
+            response = yield from self._receive()
+            return 0 if response is None else int(response.count)
+        finally:
+            self.close()
+
+    def close(self) -> None:
+        """Stops reading."""
+        self._is_finished = True
+        if self._stream is not None:
+            self._stream.close()
+            self._stream = None
+
+    def _receive(self) -> Steps[Any]:
+        attempts = Attempts(self._core, "read_only", self._deadline)
         while not self._is_finished:
             if self._stream is None:
                 node = yield from attempts.next_node()
@@ -84,7 +219,7 @@ class Pages:
                 raise
             if outcome is not None and not isinstance(outcome, Failure):
                 stream.has_responded = True
-                return self._accept(outcome)
+                return outcome
             self._stream = None
             if outcome is None:
                 # The last page may have had a cursor. A stream without any page has no more.
@@ -92,13 +227,6 @@ class Pages:
             elif not stream.is_expected_end(outcome.code):
                 yield from attempts.after_failure(outcome)
         return None
-
-    def close(self) -> None:
-        """Stops reading."""
-        self._is_finished = True
-        if self._stream is not None:
-            self._stream.close()
-            self._stream = None
 
     def _accept(self, response: Any) -> list[Item]:
         items = [Item._from(item) for item in response.items[: self._left]]
@@ -122,27 +250,40 @@ class Change:
     key: bytes = b""
     item: Item | None = None
     slots: range = range(0)
+    # Increases with each change of the key.
+    revision: int = 0
+    # The previous item, if the watch asks for it.
+    before: Item | None = None
 
 
 class Changes:
     """The changes of a table. None is lost or repeated if a connection fails."""
 
     def __init__(
-        self, core: Core, table: str, prefix: bytes, with_items: bool, token: bytes, deadline: float
+        self,
+        core: Core,
+        table: str,
+        deadline: float,
+        *,
+        with_items: bool = False,
+        token: bytes = b"",
+        restart_if_compacted: bool = False,
+        **interest: Any,
     ) -> None:
         self._core = core
         self._deadline = deadline
+        self._restart_if_compacted = restart_if_compacted
         # The request for the remaining changes.
         self._begin = _BeginWatch(
             table=table,
             token=token,
             with_items=with_items and not token,
-            interests=[_Interest(prefix=prefix)],
+            interests=[_interest(**interest)],
             progress_ms=_PROGRESS_INTERVAL_MS,
         )
         self._stream: Stream | None = None
-        # Whether some of the current items were received, but not all.
-        self._has_some_items = False
+        # Whether a new stream repeats items: only some were received, or the position was compacted.
+        self._must_restart = False
         self._received: deque[Change] = deque()
         self._is_closed = False
         # The position after the last change that the caller has taken.
@@ -150,7 +291,7 @@ class Changes:
 
     def start(self) -> Steps[None]:
         """Starts now instead of with the first change. Later changes are certainly included."""
-        if not self._begin.token and not self._begin.with_items:
+        if self._stream is None:
             yield from self._receive()
 
     def next(self) -> Steps[Change | None]:
@@ -172,7 +313,7 @@ class Changes:
 
     def _receive(self) -> Steps[None]:
         """Waits for the next response, which can have no changes."""
-        attempts = Attempts(self._core, False, self._deadline)
+        attempts = Attempts(self._core, "read_only", self._deadline)
         while not self._is_closed:
             if self._stream is None:
                 self._stream = yield from self._open(attempts)
@@ -188,12 +329,15 @@ class Changes:
             self._stream = None
             if outcome is None:
                 outcome = Failure("no_response", f"{stream.node} closed the watch")
-            if not stream.is_expected_end(outcome.code):
+            if outcome.reason == "compacted" and self._restart_if_compacted:
+                self._begin.token, self._begin.with_items, self._must_restart = b"", True, True
+                attempts = Attempts(self._core, "read_only", self._deadline)
+            elif not stream.is_expected_end(outcome.code):
                 yield from attempts.after_failure(outcome)
 
     def _open(self, attempts: Attempts) -> Steps[Stream]:
-        if self._has_some_items:
-            self._has_some_items = False
+        if self._must_restart:
+            self._must_restart = False
             self._received.append(Change("restart"))
         node = yield from attempts.next_node()
         timeout: float | None = attempts.timeout()
@@ -208,10 +352,22 @@ class Changes:
             kind = _EVENT_KINDS[event.kind]
             item = Item._from(event.item) if event.HasField("item") else None
             slots = range(event.first_slot, event.last_slot + 1) if kind == "clear" else range(0)
-            self._received.append(Change(kind, event.key, item, slots))
+            before = Item._from(event.before) if event.HasField("before") else None
+            self._received.append(Change(kind, event.key, item, slots, event.revision, before))
         if response.items_sent:
             self._begin.with_items = False
             self._received.append(Change("complete"))
-        self._has_some_items = self._begin.with_items and bool(self._has_some_items or response.events)
+        self._must_restart = self._begin.with_items and bool(self._must_restart or response.events)
         if response.token:
             self._begin.token = response.token
+        if not self._received:
+            self.token = self._begin.token
+
+
+def _interest(keys_only: bool = False, before: bool = False, **keys: Data) -> Any:
+    which: dict[str, Any] = {name: to_bytes(key) for name, key in keys.items()}
+    if which and which.keys() <= {"start", "end"}:
+        which = {"range": which}
+    elif which.keys() - {"key", "prefix"} or len(which) > 1:
+        raise TypeError(f"a watch takes `key`, `prefix`, or `start` and `end`, not: {', '.join(which)}")
+    return _Interest(without_values=keys_only, before=before, **which)

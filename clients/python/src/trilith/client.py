@@ -1,18 +1,21 @@
 """The client for code that blocks."""
 
-import time
-from collections.abc import Iterator, Sequence
+import math
+import threading
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import grpc
 
-from . import _lists, _streams
+from . import _admin, _lists, _locks, _streams
+from ._admin import IndexType
+from ._blocking import Io
 from ._command import Argument, command
-from ._connections import Connections
-from ._core import Read, Send, Sleep, Step, Steps
 from ._lists import BatchResult, Conditions, Operations, TxnResult
+from ._locks import DEFAULT_TTL, BaseLock, Leader, Lease, Observer
 from ._options import Options, Settings, table_name
-from ._streams import Change, Changes, Pages
+from ._streams import Change, Changes, Page, Pages, QueryCondition, QueryOptions, ScanOptions, WatchOptions
 from .operations import (
     Add,
     Added,
@@ -21,14 +24,17 @@ from .operations import (
     Data,
     Delete,
     Deleted,
+    Duration,
     Exists,
     Get,
     Item,
     Operation,
     Patch,
     Put,
+    PutJson,
     Written,
     to_bytes,
+    to_seconds,
 )
 
 if TYPE_CHECKING:
@@ -37,68 +43,48 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class _Io(Connections):
-    """Runs the steps of calls."""
-
-    def run(self, steps: Steps[T]) -> T:
-        """Runs a call."""
-        try:
-            step = next(steps)
-            while True:
-                step = steps.send(self._outcome(step))
-        except StopIteration as end:
-            result: T = end.value
-            return result
-        finally:
-            steps.close()
-
-    def _outcome(self, step: Step) -> Any:
-        if isinstance(step, Sleep):
-            return time.sleep(step.seconds)
-        if isinstance(step, Send):
-            connection = self.get(step.node, step.timeout)
-            send = connection.stub(step.method)
-            try:
-                return send(step.request, timeout=step.timeout, metadata=self.metadata())
-            except grpc.RpcError as error:
-                return self.failure(connection, error)
-        assert isinstance(step, Read)
-        try:
-            return next(self.open_stream(step.stream), None)
-        except grpc.RpcError as error:
-            return self.failure(step.stream.connection, error, step.stream)
-
-
 class Table:
-    """The keys of a table. All calls can be made from several threads."""
+    """The keys of a table. All calls can be made from several threads.
 
-    def __init__(self, io: _Io, name: str, deadline: float) -> None:
+    Times are numbers of seconds, or a `timedelta`.
+    """
+
+    def __init__(self, io: Io, name: str, deadline: float) -> None:
         self._io = io
         self._deadline = deadline
         self.name = name
 
-    def get(self, key: Data, *, stale: bool = False, paths: Sequence[str] = ()) -> Item | None:
+    def get(
+        self, key: Data, *, stale: bool = False, paths: Sequence[str] = (), touch: Duration | None = None
+    ) -> Item | None:
         """Reads an item. The read sees every write that was acknowledged before.
 
         `stale` reads from any replica. `paths` are JSON paths to return instead of the whole value.
+        `touch` extends a shorter time to live of the item to this time.
         """
-        return self._call(Get(key, stale, tuple(paths)))
+        return self._call(Get(key, stale, paths, touch))
 
     def put(
         self,
         key: Data,
         value: Data,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         condition: Condition | None = None,
         content: Content = "bytes",
     ) -> Written:
         """Writes a key. The result is false if the condition did not hold.
 
-        `ttl` is the time to live in seconds (default: that of the table). `condition` is `"absent"`,
+        `ttl` is the time to live (default: that of the table). `condition` is `"absent"`,
         `"exists"`, or the version that the key must have.
         """
         return self._call(Put(key, value, ttl, condition, content))
+
+    def put_json(
+        self, key: Data, value: Any, *, ttl: Duration | None = None, condition: Condition | None = None
+    ) -> Written:
+        """Writes a Python value as JSON. `Item.json` decodes it."""
+        return self._call(PutJson(key, value, ttl, condition))
 
     def delete(self, key: Data, *, condition: Condition | None = None) -> Deleted:
         """Deletes a key. The result is false if the key did not exist or the condition did not hold."""
@@ -108,9 +94,14 @@ class Table:
         """Checks whether a key exists."""
         return self._call(Exists(key))
 
-    def add(self, key: Data, by: int = 1, *, condition: Condition | None = None) -> Added:
-        """Adds to an integer, which is stored as text. A missing key counts as 0."""
-        return self._call(Add(key, by, condition))
+    def add(
+        self, key: Data, by: int = 1, *, ttl: Duration | None = None, condition: Condition | None = None
+    ) -> Added:
+        """Adds to an integer, which is stored as text. A missing key counts as 0.
+
+        `ttl` applies only if this creates the key. It cannot be combined with a `condition`.
+        """
+        return self._call(Add(key, by, condition, ttl))
 
     def patch(
         self,
@@ -144,8 +135,9 @@ class Table:
         """Runs `then` if all conditions hold, else `otherwise`, atomically.
 
         All keys must be in one slot, unless the table allows any keys. A condition is a pair of a key
-        and `"absent"`, `"exists"`, a version, or the value as bytes. If an operation fails or its own
-        condition does not hold, nothing is applied, and the error names the `operation`.
+        and `"absent"`, `"exists"`, a version, the value as bytes, `Matches` or `VersionBelow`. The `guard`
+        of a lock is one too. If an operation fails or its own condition does not hold, nothing is applied,
+        and the error names the `operation`.
         """
         return self._io.run(_lists.txn(self._io.core, self.name, when, then, otherwise, self._deadline))
 
@@ -158,68 +150,90 @@ class Table:
         """
         return self._io.run(command(self._io.core, self.name, name, arguments, self._deadline))
 
-    def scan(
-        self,
-        *,
-        prefix: Data = b"",
-        start: Data = b"",
-        end: Data = b"",
-        limit: int | None = None,
-        reverse: bool = False,
-        keys_only: bool = False,
-        filter: str = "",
-    ) -> Iterator[Item]:
-        """Reads items of the whole table in key order, from `start` on and before `end`.
+    def delete_prefix(self, prefix: Data) -> int:
+        """Deletes all keys with a prefix, and returns their number.
 
-        `filter` selects JSON values, such as `$.age >= 18`. The deadline applies to each page.
+        It is not atomic, and the first error ends it. The deadline applies to each page of keys.
         """
-        pages = _streams.scan(
-            self._io.core,
-            self.name,
-            self._deadline,
-            limit,
-            prefix=to_bytes(prefix),
-            start=to_bytes(start),
-            end=to_bytes(end),
-            reverse=reverse,
-            keys_only=keys_only,
-            filter=filter,
-        )
-        return self._items(pages)
+        return self._io.run(_lists.delete_prefix(self._io.core, self.name, prefix, self._deadline))
 
-    def query(
-        self,
-        index: str,
-        *,
-        equals: str | None = None,
-        prefix: str | None = None,
-        start: str | None = None,
-        end: str | None = None,
-        limit: int | None = None,
-        reverse: bool = False,
-    ) -> Iterator[Item]:
+    def scan(self, **options: "Unpack[ScanOptions]") -> Iterator[Item]:
+        """Reads items of the whole table in key order.
+
+        `trilith.ScanOptions` has the options. The deadline applies to each page.
+        """
+        return self._items(_streams.scan(self._io.core, self.name, self._deadline, **options))
+
+    def scan_page(self, **options: "Unpack[ScanOptions]") -> Page:
+        """Reads one page of a scan, with at most `limit` items. Its `cursor` continues the scan."""
+        return self._io.run(_streams.scan(self._io.core, self.name, self._deadline, **options).first())
+
+    def query(self, index: str, **options: "Unpack[QueryOptions]") -> Iterator[Item]:
         """Reads the items that an index selects, in index order.
 
-        Values are text, which is parsed as the type of the index: the value `equals`, those with a
-        `prefix`, or those from `start` on and before `end`. The deadline applies to each page.
+        `trilith.QueryOptions` has the options. The deadline applies to each page.
         """
-        core, name = self._io.core, self.name
-        return self._items(
-            _streams.query(core, name, self._deadline, index, equals, prefix, start, end, limit, reverse)
-        )
+        return self._items(self._query(index, **options))
 
-    def watch(self, *, prefix: Data = b"", with_items: bool = False, token: bytes = b"") -> "Watch":
+    def query_page(self, index: str, **options: "Unpack[QueryOptions]") -> Page:
+        """Reads one page of a query, with at most `limit` items. Its `cursor` continues the query."""
+        return self._io.run(self._query(index, **options).first())
+
+    def count(self, index: str, *, stale: bool = False, **condition: "Unpack[QueryCondition]") -> int:
+        """Counts the items that an index selects."""
+        return self._io.run(self._query(index, stale=stale, **condition).count())
+
+    def watch(self, **options: "Unpack[WatchOptions]") -> "Watch":
         """Watches changes as they happen.
 
             with table.watch(prefix="user/") as changes:
                 for change in changes: ...
 
-        With `with_items`, the current items come first. `token` is that of an earlier watch, which
-        continues.
+        `trilith.WatchOptions` has the options.
         """
-        core, start = self._io.core, to_bytes(prefix)
-        changes = Changes(core, self.name, start, with_items, token, self._deadline)
-        return Watch(self._io, changes)
+        return Watch(self._io, Changes(self._io.core, self.name, self._deadline, **options))
+
+    def lock(self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = b"") -> "Lock":
+        """Waits for a lock, also during an outage.
+
+            with table.lock("{report}/lock") as lock:
+                table.txn([lock.guard], [trilith.Put("{report}/result", result)])
+
+        The lock is the key `name` with this `value`. If its holder dies, it expires after the `ttl`, which
+        is at least one second.
+        """
+        lock = self.try_lock(name, ttl=ttl, value=value, wait=math.inf)
+        assert lock is not None, "the wait has no end"
+        return lock
+
+    def try_lock(
+        self, name: Data, *, ttl: Duration = DEFAULT_TTL, value: Data = b"", wait: Duration = 0
+    ) -> "Lock | None":
+        """Acquires a lock, or returns None if another client still holds it after the time to `wait`.
+
+        A request that is in flight at the end of that time is finished. Its error is raised.
+        """
+        lease = self._io.run(_locks.acquire(self._io.core, self.name, self._deadline, name, ttl, value, wait))
+        return None if lease is None else Lock(self._io, lease)
+
+    def election(self, name: Data) -> "Election":
+        """The election whose leader holds the lock `name`."""
+        return Election(self, to_bytes(name))
+
+    def create_index(self, name: str, path: str, *, type: IndexType = "string", unique: bool = False) -> None:
+        """Creates an index on a JSON path, such as `$.address.city`.
+
+        Until the existing items are indexed, queries raise `FailedPrecondition`. With `unique`, keys with
+        the same `{tag}` must have different values.
+        """
+        self._io.run(_admin.create_index(self._io.core, self._deadline, self.name, name, path, type, unique))
+
+    def delete_index(self, name: str) -> None:
+        """Deletes an index."""
+        self._io.run(_admin.delete_index(self._io.core, self._deadline, self.name, name))
+
+    def _query(self, index: str, **options: Any) -> Pages:
+        return _streams.query(self._io.core, self.name, self._deadline, index, **options)
 
     def _call(self, operation: Operation[T]) -> T:
         return self._io.run(self._io.core.call(self.name, operation, self._deadline))
@@ -238,7 +252,7 @@ class Watch:
     If it is entered with `with`, all changes after that are certainly included.
     """
 
-    def __init__(self, io: _Io, changes: Changes) -> None:
+    def __init__(self, io: Io, changes: Changes) -> None:
         self._io = io
         self._changes = changes
 
@@ -268,6 +282,81 @@ class Watch:
         return change
 
 
+class Lock(BaseLock):
+    """A lock that was acquired. A daemon thread renews it."""
+
+    def __init__(self, io: Io, lease: Lease) -> None:
+        super().__init__(lease)
+        self._io = io
+        self._lost = threading.Event()
+        io.locks.add(self)
+        threading.Thread(target=self._renew, name="trilith-lock", daemon=True).start()
+
+    @property
+    def lost(self) -> threading.Event:
+        """Set when the lock is lost or released, or its client is closed."""
+        return self._lost
+
+    def release(self) -> bool:
+        """Releases the lock. False: it had expired, or was released before."""
+        self._lose()
+        return self._io.run(self._lease.release())
+
+    def __enter__(self) -> "Self":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        # The key expires by itself. An error here would hide the outcome of the work.
+        with suppress(*_locks.TRANSIENT):
+            self.release()
+
+    def _renew(self) -> None:
+        try:
+            self._io.run_in_background(self._lease.keep(), self._lost)
+        finally:
+            self._lose()
+
+    def _lose(self) -> None:
+        self._lease.is_lost = True
+        self._io.locks.discard(self)
+        self._lost.set()
+
+    def _disown(self) -> None:
+        self._lost = threading.Event()
+        self._lost.set()
+
+
+class Election:
+    """An election among processes. The leader is the holder of a lock, and resigns by releasing it."""
+
+    def __init__(self, table: Table, key: bytes) -> None:
+        self._table = table
+        self._key = key
+
+    def campaign(self, value: Data, *, ttl: Duration = DEFAULT_TTL) -> Lock:
+        """Waits until this process is the leader. The others see the `value`, such as its address."""
+        return self._table.lock(self._key, ttl=ttl, value=value)
+
+    def try_campaign(self, value: Data, *, ttl: Duration = DEFAULT_TTL, wait: Duration = 0) -> Lock | None:
+        """Becomes the leader, or returns None if there still is another one after the time to `wait`."""
+        return self._table.try_lock(self._key, ttl=ttl, value=value, wait=wait)
+
+    def leader(self) -> Leader | None:
+        """The current leader."""
+        table = self._table
+        return table._io.run(_locks.leader(table._io.core, table.name, table._deadline, self._key))
+
+    def observe(self) -> Generator[Leader | None, None, None]:
+        """The current leader or None, and then each change."""
+        table = self._table
+        observer = Observer(table._io.core, table.name, table._deadline, self._key)
+        try:
+            while True:
+                yield table._io.run(observer.next())
+        finally:
+            observer.changes.close()
+
+
 class Client(Table):
     """A client of a cluster, and the keys of its table `default`.
 
@@ -277,20 +366,42 @@ class Client(Table):
     Without endpoints, it uses those in `TRILITH_ENDPOINT`, or the node on this machine. Without a user, it
     uses that in `TRILITH_USER_FOLDER`, if it is set. `trilith.Options` has all options.
 
-    One client per process is enough. It connects with the first call, has no threads of its own, and
-    can be used after a fork.
+    One client per process is enough. It connects with the first call, and can be used after a fork. Its
+    only threads are those that renew locks.
     """
 
     def __init__(self, *endpoints: str, **options: "Unpack[Options]") -> None:
         settings = Settings(endpoints, options)
-        super().__init__(_Io(settings, grpc), "", settings.deadline)
+        super().__init__(Io(settings, grpc), "", settings.deadline)
 
-    def table(self, name: str, *, deadline: float | None = None) -> Table:
+    def table(self, name: str, *, deadline: Duration | None = None) -> Table:
         """The keys of a table. `deadline` replaces that of the client."""
-        return Table(self._io, table_name(name), self._deadline if deadline is None else deadline)
+        return Table(self._io, table_name(name), self._deadline if deadline is None else to_seconds(deadline))
+
+    def create_table(
+        self, name: str, *, partitions: int = 0, default_ttl: Duration | None = None, json_only: bool = False
+    ) -> Table:
+        """Creates a table, and returns it when it is ready.
+
+        `partitions` is their number at first (default: one). With `json_only`, all values must be JSON. If
+        the table exists, `AlreadyExists` is raised.
+        """
+        self._io.run(
+            _admin.create_table(self._io.core, self._deadline, name, partitions, default_ttl, json_only)
+        )
+        return self.table(name)
+
+    def list_tables(self) -> list[str]:
+        """The names of all tables, sorted."""
+        return self._io.run(_admin.list_tables(self._io.core, self._deadline))
+
+    def delete_table(self, name: str) -> None:
+        """Deletes a table with all its items."""
+        self._io.run(_admin.delete_table(self._io.core, self._deadline, name))
 
     def close(self) -> None:
-        """Closes all connections."""
+        """Closes all connections. Locks are lost, and their keys stay until they expire."""
+        self._io.lose_locks()
         for channel in self._io.take_all():
             channel.close()
 

@@ -50,6 +50,10 @@ class Unsuitable(Error):
     """The new or the stored value has the wrong type, or violates a constraint of the table."""
 
 
+class WrongType(Unsuitable):
+    """The key holds a collection. Only Redis commands read and change its elements."""
+
+
 class UniqueViolation(Error):
     """The value is in a unique index, and another key with the same `{tag}` already has it."""
 

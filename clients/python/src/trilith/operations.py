@@ -1,8 +1,11 @@
 """Operations as values, for single calls, batches and transactions, and their results."""
 
 import json
+import math
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, ClassVar, Generic, Literal, TypeVar
 
 from . import _wire, errors
@@ -11,6 +14,8 @@ Result_co = TypeVar("Result_co", covariant=True)
 
 # A key or a value. Text is encoded as UTF-8.
 Data = str | bytes
+# A number is in seconds.
+Duration = float | timedelta
 # The key must not exist, it must exist, or it must have this version.
 Condition = Literal["absent", "exists"] | int
 # Those after "json" are collections: their value is empty, and only Redis commands write them.
@@ -24,6 +29,7 @@ _ExistsRequest = _wire.message("ExistsRequest")
 _PutRequest = _wire.message("PutRequest")
 _DeleteRequest = _wire.message("DeleteRequest")
 _ModifyRequest = _wire.message("ModifyRequest")
+_TxnRequest = _wire.message("TxnRequest")
 
 
 @dataclass(frozen=True)
@@ -37,12 +43,18 @@ class Item:
     content: Content = "bytes"
     # The remaining time to live in seconds. None: the item does not expire.
     ttl: float | None = None
+    # The number of elements of a collection, or the length of a value that was left out.
+    size: int = 0
+
+    def json(self) -> Any:
+        """The value, decoded as JSON."""
+        return json.loads(self.value)
 
     @classmethod
     def _from(cls, item: Any) -> "Item":
         content: Content = _CONTENTS[item.content] if item.content < len(_CONTENTS) else "bytes"
         ttl = item.ttl_ms / 1000 if item.HasField("ttl_ms") else None
-        return cls(item.key, item.value, item.version, content, ttl)
+        return cls(item.key, item.value, item.version, content, ttl, item.size)
 
 
 @dataclass(frozen=True)
@@ -71,21 +83,26 @@ class Deleted:
 
 @dataclass(frozen=True)
 class Added:
-    """The result of an addition."""
+    """The result of an addition. It is true if the condition held."""
 
-    # False if the condition did not hold.
     applied: bool
     number: int
     version: int
+
+    def __bool__(self) -> bool:
+        return self.applied
 
 
 class Operation(ABC, Generic[Result_co]):
     """An operation on one key."""
 
-    # The name of the operation in the protocol.
-    _name: ClassVar[str]
     _is_write: ClassVar[bool] = True
     key: Data
+
+    @property
+    @abstractmethod
+    def _name(self) -> str:
+        """The name of the operation in the protocol."""
 
     @abstractmethod
     def _request(self) -> Any:
@@ -110,10 +127,13 @@ class Get(Operation[Item | None]):
     # Read from any replica. The item may be stale.
     stale: bool = False
     # JSON paths to return instead of the whole value.
-    paths: tuple[str, ...] = ()
+    paths: Sequence[str] = ()
+    # Extends a shorter time to live of the item to this time.
+    touch: Duration | None = None
 
     def _request(self) -> Any:
-        return _GetRequest(key=to_bytes(self.key), stale=self.stale, paths=self.paths)
+        key, paths = to_bytes(self.key), to_texts(self.paths)
+        return _GetRequest(key=key, stale=self.stale, paths=paths, touch_ms=to_ms(self.touch))
 
     def _result(self, response: Any) -> Item | None:
         return Item._from(response.item) if response.HasField("item") else None
@@ -141,8 +161,8 @@ class Put(Operation[Written]):
     _name = "put"
     key: Data
     value: Data
-    # The time to live in seconds. None: the table's default.
-    ttl: float | None = None
+    # The time to live. None: the table's default.
+    ttl: Duration | None = None
     condition: Condition | None = None
     content: Content = "bytes"
 
@@ -150,13 +170,22 @@ class Put(Operation[Written]):
         return _PutRequest(
             key=to_bytes(self.key),
             value=to_bytes(self.value),
-            ttl_ms=0 if self.ttl is None else to_ms(self.ttl),
+            ttl_ms=to_ms(self.ttl),
             condition=_condition(self.condition),
             content=_CONTENTS.index(self.content),
         )
 
     def _result(self, response: Any) -> Written:
         return Written(response.applied, response.version)
+
+
+class PutJson(Put):
+    """Writes a Python value as JSON."""
+
+    def __init__(
+        self, key: Data, value: Any, ttl: Duration | None = None, condition: Condition | None = None
+    ) -> None:
+        super().__init__(key, _to_json(value), ttl, condition, "json")
 
 
 @dataclass(frozen=True)
@@ -178,17 +207,35 @@ class Delete(Operation[Deleted]):
 class Add(Operation[Added]):
     """Adds to an integer, which is stored as text. A missing key counts as 0."""
 
-    _name = "modify"
     key: Data
     by: int = 1
     condition: Condition | None = None
+    # The time to live, if this creates the key. Not with a condition, and not in an atomic batch.
+    ttl: Duration | None = None
+
+    @property
+    def _name(self) -> str:
+        return "modify" if self.ttl is None else "txn"
 
     def _request(self) -> Any:
         if not _is_integer(self.by):
             raise TypeError(f"`by` must be int, not {type(self.by).__name__}")
-        return _ModifyRequest(key=to_bytes(self.key), add=self.by, condition=_condition(self.condition))
+        key = to_bytes(self.key)
+        add = _ModifyRequest(key=key, add=self.by, condition=_condition(self.condition))
+        if self.ttl is None:
+            return add
+        if self.condition is not None:
+            raise errors.InvalidArgument("an add cannot have both a TTL and a condition")
+        create = Put(key, b"%d" % self.by, self.ttl)._in_list()
+        return _TxnRequest(
+            compares=[{"key": key, "absent": True}], then=[create], otherwise=[{"modify": add}]
+        )
 
     def _result(self, response: Any) -> Added:
+        if self.ttl is not None:
+            if response.succeeded:
+                return Added(True, self.by, response.results[0].put.version)
+            response = response.results[0].modify
         return Added(response.applied, response.number, response.version)
 
 
@@ -209,7 +256,7 @@ class Patch(Operation[Written]):
         if is_merge == (self.merge is None):
             raise errors.InvalidArgument("give either `merge` or `json_patch`")
         patch = self.merge if is_merge else self.json_patch
-        text = to_bytes(patch if isinstance(patch, str | bytes) else json.dumps(patch, allow_nan=False))
+        text = to_bytes(patch if isinstance(patch, str | bytes) else _to_json(patch))
         return _ModifyRequest(
             key=to_bytes(self.key),
             condition=_condition(self.condition),
@@ -230,12 +277,31 @@ def to_bytes(text: Data) -> bytes:
     return text
 
 
-def to_ms(seconds: float) -> int:
-    """A time to live in milliseconds. It is never 0, which has a special meaning in the protocol."""
-    if isinstance(seconds, bool):
-        raise TypeError("a TTL must be a number of seconds")
+def to_texts(texts: Sequence[str]) -> list[str]:
+    """A list of strings. A single string would be taken for a list of its characters."""
+    if isinstance(texts, str | bytes):
+        raise TypeError(f"expected a list of strings, not {type(texts).__name__}")
+    return list(texts)
+
+
+def to_seconds(duration: Duration) -> float:
+    """A time in seconds."""
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    if isinstance(duration, bool) or not isinstance(duration, int | float):
+        raise TypeError(f"a time must be a number of seconds or a timedelta, not {type(duration).__name__}")
+    return duration
+
+
+def to_ms(duration: Duration | None) -> int:
+    """A time in milliseconds. Only None becomes 0, which means "not set" in the protocol."""
+    if duration is None:
+        return 0
+    seconds = to_seconds(duration)
     if seconds <= 0:
-        raise errors.InvalidArgument("a TTL must be greater than zero")
+        raise errors.InvalidArgument("a TTL or another time must be greater than zero")
+    if not seconds * 1000 < math.inf:
+        raise errors.InvalidArgument("a TTL or another time must be finite")
     return max(1, round(seconds * 1000))
 
 
@@ -250,6 +316,10 @@ def condition_fields(condition: Condition, version_field: str) -> dict[str, Any]
 
 def _condition(condition: Condition | None) -> Any:
     return None if condition is None else _Condition(**condition_fields(condition, "version"))
+
+
+def _to_json(value: Any) -> str:
+    return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
 
 
 def _is_integer(value: object) -> bool:

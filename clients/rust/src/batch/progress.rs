@@ -12,7 +12,7 @@ use proto::failure::mismatched_result;
 use proto::v1::{self, Failure};
 
 use crate::error::Error;
-use crate::operation::{Operation, OperationResult, result_of};
+use crate::operation::{Operation, OperationResult};
 use crate::retry::{AttemptFailure, AttemptHistory, Effect, final_error};
 
 /// The operations of a request and their results so far.
@@ -55,7 +55,8 @@ impl<'a> Progress<'a> {
     /// Records a response. Returns the failure that decides on a retry of the rest: preferably an
     /// ambiguous one, otherwise one that can be retried. None: all operations have a final result.
     pub(super) fn record(&mut self, results: Vec<v1::Result>) -> Option<Failure> {
-        let results: Vec<_> = results.into_iter().map(result_of).collect();
+        let results: Vec<_> =
+            self.operations.iter().zip(results).map(|(operation, result)| operation.result(result)).collect();
         let order = WriteOrder::of(self, &results);
         let states = self.operations.iter().zip(&mut self.states);
         for (index, (result, (operation, state))) in results.into_iter().zip(states).enumerate() {
@@ -93,7 +94,7 @@ impl<'a> Progress<'a> {
                 let effect = if operation.is_write() { Effect::Sequenced } else { Effect::ReadOnly };
                 let history =
                     AttemptHistory { ambiguous: u32::from(state.ambiguous), ..AttemptHistory::default() };
-                Err(final_error(effect, &history, &AttemptFailure::Rejected(failure)))
+                Err(final_error(effect, &history, &AttemptFailure::Rejected(failure)).without_rollback())
             }
         };
         self.operations.iter().zip(self.states).map(end).collect()

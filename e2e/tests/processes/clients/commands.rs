@@ -33,9 +33,9 @@ pub async fn check(cluster: &Cluster, language: &Language) -> anyhow::Result<()>
         }
     }
 
-    let events = watch.result().await??;
-    let expected = json!([{ "kind": "put", "key": "list", "value": "", "content": "list" }]);
-    ensure!(events == expected, "{name} reports {events}");
+    let watched = watch.result().await??;
+    let event = ["kind", "key", "value", "content"].map(|field| &watched["events"][0][field]);
+    ensure!(json!(event) == json!(["put", "list", "", "list"]), "{name} reports {watched}");
     let items = driver.call(json!({ "op": "scan", "table": table })).await??;
     let items = items.as_array().context("a scan returns a list")?;
     let contents: Value = items.iter().map(|item| json!([item["key"], item["content"]])).collect();

@@ -49,7 +49,16 @@ pub async fn run(scenario: &Scenario, cluster: &Cluster, languages: &[Language])
 }
 
 async fn events(watches: &mut [Call]) -> anyhow::Result<Vec<Value>> {
-    try_join_all(watches.iter_mut().map(|watch| async move { anyhow::Ok(watch.result().await??) })).await
+    let mut all = Vec::new();
+    for watch in watches {
+        let mut events = watch.result().await??["events"].take();
+        // Revisions differ between tables.
+        for event in events.as_array_mut().context("a watch returns its events")? {
+            event["revision"].take();
+        }
+        all.push(events);
+    }
+    Ok(all)
 }
 
 fn compare(clients: &[Client<'_>], results: &[Value], what: &str) -> anyhow::Result<()> {
@@ -279,13 +288,15 @@ fn operations(random: &mut StdRng) -> Vec<Value> {
 }
 
 fn random_operation(random: &mut StdRng, key: &Value) -> Value {
-    let mut call = match random.random_range(0..8) {
+    let mut call = match random.random_range(0..10) {
         0..=1 => return json!({ "op": "get", "key": key }),
         2 => return json!({ "op": "exists", "key": key }),
         3..=4 => json!({ "op": "put", "key": key, "value": format!("v{}", random.random_range(0..100)) }),
         5..=6 => json!({
             "op": "put", "key": key, "value": document(random), "content": "json", "ttl_ms": 3_600_000,
         }),
+        7 => json!({ "op": "add", "key": key, "by": random.random_range(-9..9) }),
+        8 => json!({ "op": "patch", "key": key, "merge": document(random) }),
         _ => json!({ "op": "delete", "key": key }),
     };
     if random.random_bool(0.3) {

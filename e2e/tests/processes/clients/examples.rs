@@ -26,7 +26,7 @@ pub async fn check(language: &Language, endpoints: &str) -> anyhow::Result<()> {
     let port = network::free_port()?;
     let example = Example { program, endpoints, port, logs: tempfile::tempdir()? };
     let result = match language.name.as_str() {
-        "python" => rate_limiter(&example).await,
+        "python" => rate_limiter(&example).await.and(documents(&example).await),
         "go" => work_queue(&example).await,
         "java" => session_store(&example).await,
         "typescript" => live_config(&example).await,
@@ -49,6 +49,17 @@ async fn rate_limiter(example: &Example<'_>) -> anyhow::Result<()> {
     }
     let expected: usize = counts.iter().map(|count| *count.min(&5)).sum();
     ensure!(counts.iter().sum::<usize>() == 16 && allowed == expected, "{counts:?}\n{answers}");
+    Ok(())
+}
+
+/// The examples of the documents check their own results. A second run finds the data of the first.
+async fn documents(example: &Example<'_>) -> anyhow::Result<()> {
+    for name in ["data-modelling", "readme"] {
+        let program = example.program.with_file_name(name);
+        let document = Example { program, logs: tempfile::tempdir()?, ..*example };
+        document.run(&[]).await?;
+        document.run(&[]).await?;
+    }
     Ok(())
 }
 

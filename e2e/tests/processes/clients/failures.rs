@@ -41,7 +41,9 @@ async fn requests(language: &Language) -> anyhow::Result<Vec<OperationKind>> {
     let driver = language.start(&node.address(), &[])?;
     let operations = json!([
         { "op": "put", "key": "{a}1", "value": { "hex": "ff00" }, "if": { "exists": true } },
-        { "op": "get", "key": "{a}1" },
+        { "op": "get", "key": "{a}1", "stale": true, "paths": ["$.a"], "touch_ms": 6000 },
+        { "op": "add", "key": "{a}3", "by": 2, "if": { "exists": true } },
+        { "op": "patch", "key": "{a}4", "merge": "{}", "if": { "version": 6 } },
         { "op": "exists", "key": "{a}2" },
         { "op": "delete", "key": "{a}2", "if": { "version": 7 } },
     ]);
@@ -50,6 +52,8 @@ async fn requests(language: &Language) -> anyhow::Result<Vec<OperationKind>> {
         { "key": "{a}2", "exists": true },
         { "key": "{a}3", "version": 5 },
         { "key": "{a}4", "value": "v" },
+        { "key": "{a}5", "version_below": 8 },
+        { "key": "{a}6", "matches": "$ >= 10" },
     ]);
     let otherwise = json!([{ "op": "get", "key": "{a}1" }]);
     let calls = [
@@ -60,6 +64,7 @@ async fn requests(language: &Language) -> anyhow::Result<Vec<OperationKind>> {
         json!({ "op": "get", "key": "k", "stale": true, "paths": ["$.a", "$.b"] }),
         json!({ "op": "exists", "key": "k" }),
         json!({ "op": "add", "key": "n", "by": -2 }),
+        json!({ "op": "add", "key": "n", "by": -2, "ttl_ms": 5000 }),
         json!({ "op": "patch", "key": "k", "merge": "{\"a\":1}" }),
         json!({ "op": "patch", "key": "k", "json_patch": "[]", "if": { "version": 4 } }),
         json!({ "op": "delete", "key": "k", "if": { "exists": true } }),
@@ -161,7 +166,7 @@ impl<'a> Client<'a> {
     ) -> anyhow::Result<Self> {
         let client = Self { name: &language.name, driver: language.start(address, environment)? };
         // The first call also loads the code of the client, so it may take longer than the deadline.
-        until("the client responds", async || {
+        until(&format!("{} responds", language.name), async || {
             client.driver.call(call("get")).await??;
             Ok(())
         })

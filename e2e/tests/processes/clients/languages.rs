@@ -20,6 +20,11 @@ pub struct Language {
 }
 
 impl Language {
+    /// Whether the client has a blocking and an asynchronous API.
+    pub fn has_two_apis(&self) -> bool {
+        self.name == "python" || self.name == "java"
+    }
+
     /// Starts the driver. It must not use the proxy in the environment, because nodes are in the network
     /// of their clients.
     pub fn start(&self, endpoints: &str, environment: &[(&str, String)]) -> anyhow::Result<Driver> {

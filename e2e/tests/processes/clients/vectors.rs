@@ -20,10 +20,6 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
         return driver.finish().await;
     }
     for row in rows(include_str!("../../../../clients/contract/retry.json"))? {
-        // Only admin calls have other effects.
-        if row["effect"] != "read_only" && row["effect"] != "sequenced" {
-            continue;
-        }
         let mut call = row.clone();
         call["op"] = "decide".into();
         let decision = driver.call(call).await??;

@@ -1,6 +1,7 @@
 //! Reads of keys on a replica of this node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt};
@@ -20,10 +21,44 @@ use super::{LocalError, PendingResult};
 use crate::raft::{Group, ReadOutcome};
 use crate::router::operations::deadline_exceeded;
 use crate::router::read_memory::ReadMemory;
-use crate::seams::threads;
+use crate::seams::{clock, threads};
+
+/// A request that waits longer would not follow its partition, and would delay a shutdown.
+const MAX_DELETION_WAIT: Duration = Duration::from_millis(500);
 
 /// Begins a read. All reads of a batch share one read barrier.
 pub(super) fn begin(
+    group: &Arc<Group>,
+    kind: OperationKind,
+    memory: &ReadMemory,
+    deadline: Instant,
+) -> PendingResult {
+    let Some(key) = awaited_key(&kind).cloned() else { return begin_read(group, kind, memory, deadline) };
+    let [before, after] = [kind.clone(), kind].map(|kind| begin_read(group, kind, memory, deadline));
+    let (group, keys) = (Arc::clone(group), [key]);
+    async move {
+        // It is registered before the read, so it misses no deletion.
+        let waiter = group.applied().deletion_waiters().register(&keys, 0);
+        match before.await? {
+            ResultKind::Exists(ExistsResponse { exists: true }) => {}
+            other => return Ok(other),
+        }
+        let wait = MAX_DELETION_WAIT.min(deadline.saturating_duration_since(clock::now()) / 2);
+        let _ = tokio::time::timeout(wait, waiter.woken()).await;
+        after.await
+    }
+    .boxed()
+}
+
+/// The key whose deletion an operation waits for.
+pub(crate) fn awaited_key(kind: &OperationKind) -> Option<&Bytes> {
+    match kind {
+        OperationKind::Exists(exists) if exists.await_deletion && !exists.stale => Some(&exists.key),
+        _ => None,
+    }
+}
+
+fn begin_read(
     group: &Arc<Group>,
     kind: OperationKind,
     memory: &ReadMemory,
@@ -93,7 +128,7 @@ fn count(group: &Group, kind: &OperationKind, result: &ResultKind) {
 /// Serves reads that need not wait: the leader lease is valid, the partition owns the keys, no
 /// item is on a slow disk, and none is about to expire.
 pub(super) fn read_at_once(group: &Group, kind: &OperationKind) -> Option<ResultKind> {
-    if kind.is_stale() || !cold_items(group, kind).is_empty() {
+    if kind.is_stale() || awaited_key(kind).is_some() || !cold_items(group, kind).is_empty() {
         return None;
     }
     let read = |engine: &dyn StateEngine, clock_ms, now_ms| read(group, kind, engine, clock_ms, now_ms);

@@ -16,6 +16,7 @@ use proto::{Code, OperationKind, ResultKind, failure};
 use super::operations::Evaluation;
 use crate::engine::StateResult;
 use crate::item::StoredItem;
+use crate::json::filter::Filter;
 
 /// What a rollback returns to.
 #[derive(Clone, Copy)]
@@ -80,8 +81,12 @@ impl Evaluation<'_> {
     /// Evaluates the compares, and the list of operations that they select.
     fn branch(&mut self, txn: TxnRequest) -> StateResult<Result<OperationResult, Abort>> {
         let mut succeeded = true;
-        for compare in &txn.compares {
-            succeeded &= compares(compare, self.item(&compare.key)?.as_ref());
+        for (index, compare) in txn.compares.iter().enumerate() {
+            let current = self.item(&compare.key)?;
+            match self.compare(compare, current.as_ref()) {
+                Ok(holds) => succeeded &= holds,
+                Err(cause) => return Ok(Err(Abort { operation: format!("compares[{index}]"), cause })),
+            }
         }
         let (list, operations) = if succeeded { ("then", txn.then) } else { ("otherwise", txn.otherwise) };
         let mut results = Vec::with_capacity(operations.len());
@@ -105,6 +110,24 @@ impl Evaluation<'_> {
             }
         }
         Ok(Ok(TxnResponse { succeeded, results }.into()))
+    }
+
+    /// Whether a compare holds. The work of a filter counts as a read.
+    fn compare(&mut self, compare: &Compare, current: Option<&StoredItem>) -> Result<bool, Failure> {
+        let value = current.filter(|item| item.collection().is_none()).map(|item| &item.value);
+        Ok(match &compare.that {
+            Some(That::Absent(_)) => current.is_none(),
+            Some(That::Exists(_)) => current.is_some(),
+            Some(That::VersionEquals(version)) => current.is_some_and(|item| item.version == *version),
+            Some(That::VersionBelow(version)) => current.is_some_and(|item| item.version < *version),
+            Some(That::ValueEquals(expected)) => value == Some(expected),
+            Some(That::Matches(filter)) => {
+                let filter = Filter::parse(filter).map_err(|why| failure::invalid(why.to_string()))?;
+                self.take_read_budget(filter.max_bytes_read(value.map_or(0, |value| value.len())))?;
+                value.is_some_and(|value| filter.matches(value))
+            }
+            None => false,
+        })
     }
 
     /// Why the last operation requires a rollback.
@@ -166,19 +189,6 @@ fn mark_rolled_back(result: &mut OperationResult, savepoint: Savepoint) {
         }
         Some(ResultKind::Copy(copy)) => *copy = CopyResponse { applied: false, version: 0, ..*copy },
         _ => {}
-    }
-}
-
-fn compares(compare: &Compare, current: Option<&StoredItem>) -> bool {
-    match &compare.that {
-        Some(That::Absent(_)) => current.is_none(),
-        Some(That::Exists(_)) => current.is_some(),
-        Some(That::VersionEquals(version)) => current.is_some_and(|item| item.version == *version),
-        Some(That::VersionBelow(version)) => current.is_some_and(|item| item.version < *version),
-        Some(That::ValueEquals(value)) => {
-            current.is_some_and(|item| item.collection().is_none() && item.value == *value)
-        }
-        None => true,
     }
 }
 

@@ -111,6 +111,40 @@ fn a_failure_in_a_nested_transaction_rolls_back_the_outer_one() {
     assert_eq!(contents(&it), before);
 }
 
+fn if_matches(key: &'static str, filter: &str) -> TxnRequest {
+    let compares = vec![Compare { key: key.into(), that: Some(That::Matches(filter.to_owned())) }];
+    TxnRequest { compares, ..TxnRequest::default() }
+}
+
+#[test]
+fn a_filter_compares_numbers_exactly() {
+    let mut it = bank();
+    it.run(1, put("{b}c", r#"{"balance":9007199254740993}"#));
+    it.run(1, put("{b}text", "ten"));
+    for (key, filter, holds) in [
+        ("{b}a", "$ >= 100", true),
+        ("{b}a", "$ > 100", false),
+        ("{b}a", "$ > 99", true),
+        ("{b}b", "$ == 12.5", true),
+        ("{b}c", "$.balance > 9007199254740992", true),
+        ("{b}c", "$.other < 1", false),
+        ("{b}text", "$ != 1", false),
+        ("{b}gone", "not ($ > 1)", false),
+    ] {
+        let expected = TxnResponse { succeeded: holds, results: Vec::new() };
+        assert_eq!(it.run(1, if_matches(key, filter)), expected.into(), "{key}: {filter}");
+    }
+}
+
+#[test]
+fn the_work_of_filters_is_limited() {
+    let mut it = bank();
+    it.run(1, PutRequest { value: "1".repeat(1 << 20).into(), ..put("{b}large", "") });
+    let failure = failure_of(it.run(1, if_matches("{b}large", &["$ < 1"; 16].join(" or "))));
+    assert_eq!(failure.failed_operation(), Some("compares[0]"));
+    assert!(matches!(failure.reason(), Some(Detail::OverLimit(_))), "{failure:?}");
+}
+
 #[test]
 fn deleting_a_missing_key_is_no_failure() {
     for condition in [None, ABSENT] {

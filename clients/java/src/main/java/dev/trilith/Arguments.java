@@ -33,12 +33,16 @@ final class Arguments {
         throw new TrilithException.InvalidArgument("an argument must be a String, a byte[] or a Number");
     }
 
-    /** A time to live in milliseconds. It is never 0, which has a special meaning in the protocol. */
     static long ttlMillis(Duration ttl) {
-        if (ttl.isNegative() || ttl.isZero()) {
-            throw new TrilithException.InvalidArgument("a TTL must be greater than zero");
+        return positiveMillis(ttl, "a TTL");
+    }
+
+    /** A time in milliseconds. It is never 0, which has a special meaning in the protocol. */
+    static long positiveMillis(Duration time, String name) {
+        if (time.isNegative() || time.isZero()) {
+            throw new TrilithException.InvalidArgument(name + " must be greater than zero");
         }
-        return Math.max(1, ttl.toMillis());
+        return Math.max(1, time.toMillis());
     }
 
     /** The condition among the options of a write. */

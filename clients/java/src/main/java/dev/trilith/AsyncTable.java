@@ -1,6 +1,7 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
+import dev.trilith.RetryPolicy.Effect;
 import io.grpc.MethodDescriptor;
 import java.time.Duration;
 import java.util.List;
@@ -10,6 +11,8 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.Executor;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import trilith.v1.AdminGrpc;
+import trilith.v1.AdminOuterClass.AlterTableRequest;
 import trilith.v1.KVGrpc;
 import trilith.v1.Kv;
 
@@ -21,13 +24,20 @@ public final class AsyncTable {
     final Cluster cluster;
     final String name;
     final Duration deadline;
+    final Duration attemptTimeout;
     /** Completes the futures, and so runs the code of the application that depends on them. */
     private final Executor executor;
 
     AsyncTable(Cluster cluster, String name, Duration deadline, Executor executor) {
+        this(cluster, name, deadline, cluster.options.attemptTimeout, executor);
+    }
+
+    private AsyncTable(
+            Cluster cluster, String name, Duration deadline, Duration attemptTimeout, Executor executor) {
         this.cluster = cluster;
         this.name = name;
         this.deadline = deadline;
+        this.attemptTimeout = attemptTimeout;
         this.executor = executor;
     }
 
@@ -56,6 +66,16 @@ public final class AsyncTable {
         return put(ByteString.copyFrom(key), ByteString.copyFrom(value), options);
     }
 
+    /** Writes JSON text. See {@link Table#putJson(String, String, PutOption...)}. */
+    public CompletableFuture<WriteResult> putJson(String key, String json, PutOption... options) {
+        return put(Arguments.utf8(key), Arguments.utf8(json), PutOption.withJson(options));
+    }
+
+    /** Writes JSON text. See {@link Table#putJson(String, String, PutOption...)}. */
+    public CompletableFuture<WriteResult> putJson(byte[] key, String json, PutOption... options) {
+        return put(ByteString.copyFrom(key), Arguments.utf8(json), PutOption.withJson(options));
+    }
+
     /** Deletes a key. See {@link Table#delete(String, Condition...)}. */
     public CompletableFuture<DeleteResult> delete(String key, Condition... conditions) {
         return delete(Arguments.utf8(key), conditions);
@@ -64,6 +84,16 @@ public final class AsyncTable {
     /** Deletes a key. See {@link Table#delete(String, Condition...)}. */
     public CompletableFuture<DeleteResult> delete(byte[] key, Condition... conditions) {
         return delete(ByteString.copyFrom(key), conditions);
+    }
+
+    /** Deletes all keys with a prefix. See {@link Table#deletePrefix(String)}. */
+    public CompletableFuture<Long> deletePrefix(String prefix) {
+        return deletePrefix(Arguments.utf8(prefix).toByteArray());
+    }
+
+    /** Deletes all keys with a prefix. See {@link Table#deletePrefix(String)}. */
+    public CompletableFuture<Long> deletePrefix(byte[] prefix) {
+        return PrefixDeletion.run(this, prefix);
     }
 
     /** Checks whether a key exists. */
@@ -76,24 +106,24 @@ public final class AsyncTable {
         return exists(ByteString.copyFrom(key));
     }
 
-    /** Adds to an integer. See {@link Table#add(String, long)}. */
-    public CompletableFuture<AddResult> add(String key, long by) {
-        return add(Arguments.utf8(key), by);
+    /** Adds to an integer. See {@link Table#add(String, long, PutOption...)}. */
+    public CompletableFuture<AddResult> add(String key, long by, PutOption... options) {
+        return add(Operation.add(key, by, options));
     }
 
-    /** Adds to an integer. See {@link Table#add(String, long)}. */
-    public CompletableFuture<AddResult> add(byte[] key, long by) {
-        return add(ByteString.copyFrom(key), by);
+    /** Adds to an integer. See {@link Table#add(String, long, PutOption...)}. */
+    public CompletableFuture<AddResult> add(byte[] key, long by, PutOption... options) {
+        return add(Operation.add(key, by, options));
     }
 
     /** Changes parts of a JSON value. See {@link Table#patch(String, Patch, Condition...)}. */
     public CompletableFuture<WriteResult> patch(String key, Patch patch, Condition... conditions) {
-        return patch(Arguments.utf8(key), patch, conditions);
+        return patch(Operation.patch(key, patch, conditions));
     }
 
     /** Changes parts of a JSON value. See {@link Table#patch(String, Patch, Condition...)}. */
     public CompletableFuture<WriteResult> patch(byte[] key, Patch patch, Condition... conditions) {
-        return patch(ByteString.copyFrom(key), patch, conditions);
+        return patch(Operation.patch(key, patch, conditions));
     }
 
     /** Runs many independent operations. See {@link Table#batch}. */
@@ -103,18 +133,27 @@ public final class AsyncTable {
 
     /** Runs all operations or none. See {@link Table#batchAtomic}. */
     public CompletableFuture<BatchResult> batchAtomic(List<Operation> operations) {
-        ByteString key = operations.isEmpty() ? null : operations.get(0).key;
-        return call(key, Batch.isWrite(operations), KVGrpc.getBatchMethod(),
-                retry -> Batch.request(name, operations, true, retry),
-                response -> new BatchResult(response.getApplied(), results(response.getResultsList())));
+        List<Operation> sent = List.copyOf(operations);
+        List<Kv.Operation> messages = sent.stream().map(operation -> operation.message).toList();
+        if (messages.stream().anyMatch(Kv.Operation::hasTxn)) {
+            throw new TrilithException.InvalidArgument(
+                    "an add with a TTL cannot be in an atomic batch: use a transaction");
+        }
+        return call(sent.isEmpty() ? null : sent.get(0).key, Effect.of(Batch.isWrite(sent)),
+                KVGrpc.getBatchMethod(),
+                retry -> Batch.request(name, sent, true, retry),
+                response -> new BatchResult(
+                        response.getApplied(), OperationResult.of(messages, response.getResultsList())));
     }
 
     /** Runs a transaction. See {@link Table#txn}. */
     public CompletableFuture<TxnResult> txn(Txn txn) {
         var request = txn.request().setTable(name);
-        return call(txn.key(), txn.isWrite(), KVGrpc.getTxnMethod(),
+        return call(txn.key(), Effect.of(txn.isWrite()), KVGrpc.getTxnMethod(),
                 retry -> retry == null ? request.build() : request.setRetry(retry).build(),
-                response -> new TxnResult(response.getSucceeded(), results(response.getResultsList())));
+                response -> new TxnResult(response.getSucceeded(), OperationResult.of(
+                        response.getSucceeded() ? request.getThenList() : request.getOtherwiseList(),
+                        response.getResultsList())));
     }
 
     /** Runs a Redis command. See {@link Table#command}. */
@@ -127,7 +166,7 @@ public final class AsyncTable {
         int position = command.regionMatches(true, 0, "eval", 0, 4) ? 3 : 1;
         ByteString key = position < request.getArgumentsCount() ? request.getArguments(position) : null;
         // The client does not know which commands write.
-        return call(key, true, KVGrpc.getCommandMethod(),
+        return call(key, Effect.SEQUENCED, KVGrpc.getCommandMethod(),
                 retry -> request.setRetry(retry).build(), Reply::of);
     }
 
@@ -136,14 +175,92 @@ public final class AsyncTable {
         return Pages.scan(this, options);
     }
 
+    /** Reads one page of a scan. See {@link Table#scanPage}. */
+    public CompletableFuture<Page> scanPage(ScanOptions options) {
+        var request = options.request.clone().setTable(name).build();
+        return call(null, Effect.READ_ONLY, KVGrpc.getScanMethod(),
+                retry -> request, response -> Page.of(response.getItemsList(), response.getCursor()));
+    }
+
     /** Reads the items that an index selects, in index order and page by page. */
     public Pages query(String index, QueryOptions options) {
         return Pages.query(this, index, options);
     }
 
+    /** Reads one page of a query. See {@link Table#queryPage}. */
+    public CompletableFuture<Page> queryPage(String index, QueryOptions options) {
+        var request = options.request.clone().setTable(name).setIndex(index).build();
+        return call(null, Effect.READ_ONLY, KVGrpc.getQueryMethod(),
+                retry -> request, response -> Page.of(response.getItemsList(), response.getCursor()));
+    }
+
+    /** Counts the items that an index selects. See {@link Table#count}. */
+    public CompletableFuture<Long> count(String index, QueryOptions options) {
+        var request = options.request.clone().setTable(name).setIndex(index).setCount(true).build();
+        if (request.getLimit() > 0 || !request.getCursor().isEmpty()) {
+            throw new TrilithException.InvalidArgument("a count has no limit and no cursor");
+        }
+        return call(null, Effect.READ_ONLY, KVGrpc.getQueryMethod(),
+                retry -> request, Kv.QueryResponse::getCount);
+    }
+
     /** Starts a watch. See {@link Table#watch}. */
     public CompletableFuture<Watch> watch(WatchOptions options) {
         return Watch.start(this, options);
+    }
+
+    /** Acquires a lock. See {@link Table#lock(String, LockOption...)}. */
+    public CompletableFuture<Lock> lock(String key, LockOption... options) {
+        return LockAcquisition.lock(this, LockOption.request(Arguments.utf8(key), ByteString.EMPTY, options));
+    }
+
+    /** Acquires a lock. See {@link Table#lock(String, LockOption...)}. */
+    public CompletableFuture<Lock> lock(byte[] key, LockOption... options) {
+        return LockAcquisition.lock(
+                this, LockOption.request(ByteString.copyFrom(key), ByteString.EMPTY, options));
+    }
+
+    /** Tries to acquire a lock. See {@link Table#tryLock(String, Duration, LockOption...)}. */
+    public CompletableFuture<Optional<Lock>> tryLock(String key, Duration wait, LockOption... options) {
+        var request = LockOption.request(Arguments.utf8(key), ByteString.EMPTY, options);
+        return LockAcquisition.tryLock(this, request, wait);
+    }
+
+    /** Tries to acquire a lock. See {@link Table#tryLock(String, Duration, LockOption...)}. */
+    public CompletableFuture<Optional<Lock>> tryLock(byte[] key, Duration wait, LockOption... options) {
+        var request = LockOption.request(ByteString.copyFrom(key), ByteString.EMPTY, options);
+        return LockAcquisition.tryLock(this, request, wait);
+    }
+
+    /** The election whose leader holds the lock with this key. */
+    public Election election(String key) {
+        return new Election(this, Arguments.utf8(key));
+    }
+
+    /** The election whose leader holds the lock with this key. */
+    public Election election(byte[] key) {
+        return new Election(this, ByteString.copyFrom(key));
+    }
+
+    /** Creates an index. See {@link Table#createIndex}. */
+    public CompletableFuture<Void> createIndex(String index, String path, IndexOptions options) {
+        var settings = options.settings.clone().setName(index).setPath(path);
+        return alter(Effect.IDEMPOTENT, AlterTableRequest.newBuilder().addAddIndexes(settings));
+    }
+
+    /** Deletes an index. The items stay. */
+    public CompletableFuture<Void> deleteIndex(String index) {
+        return alter(Effect.NOT_IDEMPOTENT, AlterTableRequest.newBuilder().addDropIndexes(index));
+    }
+
+    /** The same table for the client's own steps, which need no thread of the application. */
+    AsyncTable direct() {
+        return direct(deadline, attemptTimeout);
+    }
+
+    /** As {@link #direct()}, with other times. */
+    AsyncTable direct(Duration deadline, Duration attemptTimeout) {
+        return new AsyncTable(cluster, name, deadline, attemptTimeout, Runnable::run);
     }
 
     /**
@@ -168,58 +285,68 @@ public final class AsyncTable {
         return error instanceof CompletionException && error.getCause() != null ? error.getCause() : error;
     }
 
+    CompletableFuture<WriteResult> put(Kv.PutRequest.Builder request) {
+        return call(request.getKey(), Effect.SEQUENCED, KVGrpc.getPutMethod(),
+                retry -> request.setTable(name).setRetry(retry).build(), WriteResult::of);
+    }
+
+    <T> CompletableFuture<T> delete(
+            Kv.DeleteRequest.Builder request, Function<Kv.DeleteResponse, T> convert) {
+        return call(request.getKey(), Effect.SEQUENCED, KVGrpc.getDeleteMethod(),
+                retry -> request.setTable(name).setRetry(retry).build(), convert);
+    }
+
+    <T> CompletableFuture<T> modify(
+            Kv.ModifyRequest.Builder request, Function<Kv.ModifyResponse, T> convert) {
+        return call(request.getKey(), Effect.SEQUENCED, KVGrpc.getModifyMethod(),
+                retry -> request.setTable(name).setRetry(retry).build(), convert);
+    }
+
+    /** A call for the leader of a key, or for any node if the key is null. */
+    <Q, R, T> CompletableFuture<T> call(
+            ByteString key,
+            Effect effect,
+            MethodDescriptor<Q, R> method,
+            Function<Kv.Retry, Q> request,
+            Function<R, T> convert) {
+        var attempts = new Attempts(this, key, effect, deadline);
+        return deliver(attempts.run(method, request).thenApply(convert), attempts::end);
+    }
+
     private CompletableFuture<Optional<Item>> get(ByteString key, GetOption... options) {
         var request = Operation.getRequest(key, options).setTable(name).build();
-        return call(key, false, KVGrpc.getGetMethod(), retry -> request, Item::of);
+        return call(key, Effect.READ_ONLY, KVGrpc.getGetMethod(), retry -> request, Item::of);
     }
 
     private CompletableFuture<WriteResult> put(ByteString key, ByteString value, PutOption... options) {
-        var request = Operation.putRequest(key, value, options).setTable(name);
-        return call(key, true, KVGrpc.getPutMethod(),
-                retry -> request.setRetry(retry).build(), WriteResult::of);
+        return put(Operation.putRequest(key, value, options));
     }
 
     private CompletableFuture<DeleteResult> delete(ByteString key, Condition... conditions) {
-        var request = Operation.deleteRequest(key, conditions).setTable(name);
-        return call(key, true, KVGrpc.getDeleteMethod(),
-                retry -> request.setRetry(retry).build(), DeleteResult::of);
+        return delete(Operation.deleteRequest(key, conditions), DeleteResult::of);
     }
 
     private CompletableFuture<Boolean> exists(ByteString key) {
         var request = Kv.ExistsRequest.newBuilder().setTable(name).setKey(key).build();
-        return call(key, false, KVGrpc.getExistsMethod(), retry -> request, Kv.ExistsResponse::getExists);
+        return call(key, Effect.READ_ONLY, KVGrpc.getExistsMethod(),
+                retry -> request, Kv.ExistsResponse::getExists);
     }
 
-    private CompletableFuture<AddResult> add(ByteString key, long by) {
-        return modify(Kv.ModifyRequest.newBuilder().setKey(key).setAdd(by),
-                response -> new AddResult(response.getNumber(), response.getVersion()));
+    private CompletableFuture<AddResult> add(Operation add) {
+        if (add.message.hasModify()) {
+            return modify(add.message.getModify().toBuilder(), AddResult::of);
+        }
+        var request = add.message.getTxn().toBuilder().setTable(name);
+        return call(add.key, Effect.SEQUENCED, KVGrpc.getTxnMethod(),
+                retry -> request.setRetry(retry).build(), response -> AddResult.of(request, response));
     }
 
-    private CompletableFuture<WriteResult> patch(ByteString key, Patch patch, Condition... conditions) {
-        var request = Kv.ModifyRequest.newBuilder().setKey(key);
-        patch.apply(request);
-        Arguments.condition(conditions).ifPresent(request::setCondition);
-        return modify(request, WriteResult::of);
+    private CompletableFuture<WriteResult> patch(Operation patch) {
+        return modify(patch.message.getModify().toBuilder(), WriteResult::of);
     }
 
-    private <T> CompletableFuture<T> modify(
-            Kv.ModifyRequest.Builder request, Function<Kv.ModifyResponse, T> convert) {
-        request.setTable(name);
-        return call(request.getKey(), true, KVGrpc.getModifyMethod(),
-                retry -> request.setRetry(retry).build(), convert);
-    }
-
-    private <Q, R, T> CompletableFuture<T> call(
-            ByteString key,
-            boolean isWrite,
-            MethodDescriptor<Q, R> method,
-            Function<Kv.Retry, Q> request,
-            Function<R, T> convert) {
-        var attempts = new Attempts(cluster, name, key, isWrite, deadline);
-        return deliver(attempts.run(method, request).thenApply(convert), attempts::end);
-    }
-
-    private static List<OperationResult> results(List<Kv.Result> results) {
-        return results.stream().map(OperationResult::of).toList();
+    private CompletableFuture<Void> alter(Effect effect, AlterTableRequest.Builder request) {
+        return call(null, effect, AdminGrpc.getAlterTableMethod(),
+                retry -> request.setName(name).build(), response -> null);
     }
 }

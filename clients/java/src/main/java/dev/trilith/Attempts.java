@@ -2,6 +2,7 @@ package dev.trilith;
 
 import com.google.protobuf.ByteString;
 import dev.trilith.RetryPolicy.Decision;
+import dev.trilith.RetryPolicy.Effect;
 import dev.trilith.RetryPolicy.Failure;
 import dev.trilith.RetryPolicy.History;
 import io.grpc.MethodDescriptor;
@@ -26,59 +27,106 @@ final class Attempts {
     private final Cluster cluster;
     private final String table;
     private final ByteString key;
-    private final boolean isWrite;
+    private final Effect effect;
     private final long sequence;
     private final long started = System.nanoTime();
     private final long allowedNanos;
+    private final Duration attemptTimeout;
     private final History history = new History();
     /** The node of the last attempt. */
     private String lastNode;
     /** The leader that the last response named. */
     private String redirect;
-    /** Whether another node should be tried, because the last one is overloaded or not responsible. */
+    /** Whether another node should be tried, because the last one is busy or not responsible. */
     private boolean avoidsLastNode;
     private volatile Attempt<?, ?> current;
     private volatile boolean isCancelled;
 
     /** A call for the leader of a key, or for any node if the key is null. */
-    Attempts(Cluster cluster, String table, ByteString key, boolean isWrite, Duration deadline) {
-        this.cluster = cluster;
-        this.table = table;
+    Attempts(AsyncTable table, ByteString key, Effect effect, Duration deadline) {
+        cluster = table.cluster;
+        this.table = table.name;
         this.key = key;
-        this.isWrite = isWrite;
-        sequence = isWrite ? cluster.sequences.begin() : 0;
-        allowedNanos = isWrite ? Math.min(deadline.toNanos(), MAX_WRITE_AGE.toNanos()) : deadline.toNanos();
+        this.effect = effect;
+        sequence = effect == Effect.SEQUENCED ? cluster.sequences.begin() : 0;
+        allowedNanos = (effect == Effect.SEQUENCED ? min(deadline, MAX_WRITE_AGE) : deadline).toNanos();
+        // After a timeout, a call that is not idempotent has no other attempt.
+        attemptTimeout = effect == Effect.NOT_IDEMPOTENT ? deadline : table.attemptTimeout;
+    }
+
+    /**
+     * Completes after a time, in the JDK's daemon thread for timers. The application can keep all threads of
+     * the common pool busy, which must not delay the renewal of a lock. Cancelling it removes the timer.
+     */
+    static CompletableFuture<Void> delay(long time, TimeUnit unit) {
+        return new CompletableFuture<Void>().completeOnTimeout(null, time, unit);
+    }
+
+    /** The delay after this number of failures, with a random jitter. */
+    static long backoffMillis(int failed) {
+        return RetryPolicy.backoff(failed, ThreadLocalRandom.current().nextDouble());
+    }
+
+    static Duration min(Duration first, Duration second) {
+        return first.compareTo(second) < 0 ? first : second;
     }
 
     History history() {
         return history;
     }
 
-    /** Runs a call with one response until it has a result. {@code request} gets null for reads. */
+    /** Runs a call until it has its first response. {@code request} gets null unless it is sequenced. */
     <Q, R> CompletableFuture<R> run(MethodDescriptor<Q, R> method, Function<Kv.Retry, Q> request) {
         Attempt<Q, R> attempt;
+        Throttle admitted = null;
         try {
             if (remainingMillis() <= 0) {
                 throw new TrilithException.Unavailable("the deadline has passed");
             }
-            attempt = start(method, request, timeoutMillis());
+            String node = chooseNode();
+            if (key != null) {
+                Throttle throttle = cluster.connections.throttle(node);
+                Failure rejection = throttle.admit();
+                if (rejection != null) {
+                    return afterFailure(node, rejection).thenCompose(ignored -> run(method, request));
+                }
+                admitted = throttle;
+            }
+            attempt = start(node, method, request, timeoutMillis());
         } catch (RuntimeException e) {
-            boolean isUnknown = isWrite && history.ambiguous() > 0;
+            if (admitted != null) {
+                admitted.end(null);
+            }
+            boolean isUnknown = effect != Effect.READ_ONLY && history.ambiguous() > 0;
             return CompletableFuture.failedFuture(
                     isUnknown ? new TrilithException.OutcomeUnknown(e.getMessage()) : e);
         }
+        Throttle throttle = admitted;
         return attempt.next().thenCompose(outcome -> {
+            if (throttle != null) {
+                throttle.end(outcome.failure());
+            }
             if (outcome.failure() != null) {
                 return afterFailure(attempt, outcome.failure()).thenCompose(ignored -> run(method, request));
             }
             cluster.connections.trust(attempt.address);
+            if (outcome.response() == null) {
+                throw new TrilithException.Internal("the call had no response");
+            }
+            if (!method.getType().serverSendsOneMessage()) {
+                attempt.cancel();
+            }
             return CompletableFuture.completedFuture(outcome.response());
         });
     }
 
-    /** Starts the next attempt. Without a timeout (0), the caller limits the time. */
-    <Q, R> Attempt<Q, R> start(
-            MethodDescriptor<Q, R> method, Function<Kv.Retry, Q> request, long timeoutMillis) {
+    /** Starts the next attempt at a stream. It has no timeout: the caller limits the time. */
+    <Q, R> Attempt<Q, R> open(MethodDescriptor<Q, R> method, Q request) {
+        return start(chooseNode(), method, ignored -> request, 0);
+    }
+
+    private <Q, R> Attempt<Q, R> start(
+            String node, MethodDescriptor<Q, R> method, Function<Kv.Retry, Q> request, long timeoutMillis) {
         if (isCancelled) {
             throw new CancellationException();
         }
@@ -87,7 +135,7 @@ final class Attempts {
             long age = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - started);
             retry = cluster.sequences.retry(sequence, history.ambiguous(), age);
         }
-        Attempt<Q, R> attempt = cluster.send(chooseNode(), method, request.apply(retry), timeoutMillis);
+        Attempt<Q, R> attempt = cluster.send(node, method, request.apply(retry), timeoutMillis);
         current = attempt;
         if (isCancelled) {
             attempt.cancel();
@@ -97,23 +145,29 @@ final class Attempts {
 
     /** Completes when it is time for the next attempt, or with the error if there will be none. */
     CompletableFuture<Void> afterFailure(Attempt<?, ?> attempt, Failure failure) {
+        if (!isCancelled) {
+            cluster.learn(attempt, failure);
+        }
+        return afterFailure(attempt.address, failure);
+    }
+
+    private CompletableFuture<Void> afterFailure(String node, Failure failure) {
         history.record(failure);
         if (isCancelled || cluster.connections.isClosed()) {
-            return CompletableFuture.failedFuture(RetryPolicy.finalError(isWrite, history, failure));
+            return CompletableFuture.failedFuture(RetryPolicy.finalError(effect, history, failure));
         }
-        learn(attempt, failure);
-        Decision decision = RetryPolicy.decide(isWrite, history, failure);
+        learn(node, failure);
+        Decision decision = RetryPolicy.decide(effect, history, failure);
         if (decision.error() != null) {
             return CompletableFuture.failedFuture(decision.error());
         }
-        long backoff = RetryPolicy.backoff(history.failed(), ThreadLocalRandom.current().nextDouble());
+        long backoff = backoffMillis(history.failed());
         long delay = decision.hasBackoff() ? Math.max(backoff, decision.minDelayMillis()) : 0;
         long margin = Math.min(RETRY_MARGIN_MILLIS, TimeUnit.NANOSECONDS.toMillis(allowedNanos) / 10);
         if (delay + margin >= remainingMillis()) {
-            return CompletableFuture.failedFuture(RetryPolicy.finalError(isWrite, history, failure));
+            return CompletableFuture.failedFuture(RetryPolicy.finalError(effect, history, failure));
         }
-        return CompletableFuture.runAsync(
-                () -> {}, CompletableFuture.delayedExecutor(delay, TimeUnit.MILLISECONDS));
+        return delay(delay, TimeUnit.MILLISECONDS);
     }
 
     /** Ends the call. If it has no result yet, the node is told that the client does not wait for it. */
@@ -132,7 +186,7 @@ final class Attempts {
 
     /** The timeout of one attempt. */
     long timeoutMillis() {
-        return Math.max(1, Math.min(remainingMillis(), cluster.options.attemptTimeout.toMillis()));
+        return Math.max(1, Math.min(remainingMillis(), attemptTimeout.toMillis()));
     }
 
     private long remainingMillis() {
@@ -149,14 +203,14 @@ final class Attempts {
         return chosen == null ? cluster.anyNode(lastNode) : chosen;
     }
 
-    private void learn(Attempt<?, ?> attempt, Failure failure) {
-        lastNode = attempt.address;
-        cluster.learn(attempt, failure);
+    private void learn(String node, Failure failure) {
+        lastNode = node;
         Kv.ErrorDetail detail = failure.error().getDetail();
         if (detail.hasNotLeader() || detail.hasWrongEpoch() || detail.hasUnknownTable()) {
             cluster.expireMap();
         }
-        avoidsLastNode = detail.hasRetryAfter() || detail.hasWrongEpoch();
+        // Another node would forward the call to an overloaded one, which costs both of them more.
+        avoidsLastNode = (detail.hasRetryAfter() && !Throttle.isOverload(failure)) || detail.hasWrongEpoch();
         String leader = detail.getNotLeader().getLeaderAddress();
         boolean isUsable = !leader.isEmpty() && !cluster.options.isLocalOnly();
         redirect = isUsable && !cluster.connections.isSuspect(leader) ? leader : null;

@@ -2,6 +2,7 @@ package dev.trilith;
 
 import com.google.protobuf.ByteString;
 import dev.trilith.RetryPolicy.Decision;
+import dev.trilith.RetryPolicy.Effect;
 import dev.trilith.RetryPolicy.Failure;
 import dev.trilith.RetryPolicy.FailureKind;
 import dev.trilith.RetryPolicy.History;
@@ -11,7 +12,6 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
 import trilith.v1.KVGrpc;
@@ -25,8 +25,6 @@ final class Batch {
     private static final int MAX_OPERATIONS = 1000;
     /** Well below the limit of the nodes, so that one request does not delay others for long. */
     private static final int MAX_BYTES = 4 << 20;
-    /** The approximate size of an operation without its key and value. */
-    private static final int OPERATION_OVERHEAD = 64;
     /** The limit that is reported if a value was left out because others filled the response. */
     private static final String VALUES_READ = "values read by a batch or transaction";
 
@@ -72,8 +70,7 @@ final class Batch {
             if (again.indexes.isEmpty() || again.delayMillis >= remaining().toMillis()) {
                 return CompletableFuture.completedFuture(null);
             }
-            var delayed = CompletableFuture.delayedExecutor(again.delayMillis, TimeUnit.MILLISECONDS);
-            return CompletableFuture.runAsync(() -> {}, delayed)
+            return Attempts.delay(again.delayMillis, TimeUnit.MILLISECONDS)
                     .thenCompose(now -> run(again.indexes, round + 1));
         });
     }
@@ -90,8 +87,7 @@ final class Batch {
     private int partLength(List<Integer> indexes) {
         int bytes = 0;
         for (int length = 0; length < indexes.size(); length++) {
-            Operation operation = operations.get(indexes.get(length));
-            bytes += operation.key.size() + operation.message.getPut().getValue().size() + OPERATION_OVERHEAD;
+            bytes += operations.get(indexes.get(length)).message.getSerializedSize();
             if (length == MAX_OPERATIONS || (length > 0 && bytes > MAX_BYTES)) {
                 return length;
             }
@@ -101,7 +97,7 @@ final class Batch {
 
     private CompletableFuture<Void> send(List<Integer> part, int round, Repetition again) {
         List<Operation> sent = part.stream().map(operations::get).toList();
-        var attempts = new Attempts(table.cluster, table.name, sent.get(0).key, isWrite(sent), remaining());
+        var attempts = new Attempts(table, sent.get(0).key, Effect.of(isWrite(sent)), remaining());
         current = attempts;
         var call = attempts.run(KVGrpc.getBatchMethod(), retry -> request(table.name, sent, false, retry));
         return call.handle((response, error) -> {
@@ -128,21 +124,22 @@ final class Batch {
                     "the key could only be read after a later write of the batch may have been applied"));
         }
         if (!result.hasFailure()) {
-            return OperationResult.of(result);
+            return OperationResult.of(operation.message, result);
         }
         var failure = new Failure(FailureKind.REJECTED, result.getFailure());
         History own = history.with(failure);
-        Decision decision = RetryPolicy.decide(operation.isWrite(), own, failure);
+        Effect effect = Effect.of(operation.isWrite());
+        Decision decision = RetryPolicy.decide(effect, own, failure);
         Kv.ErrorDetail detail = failure.error().getDetail();
         boolean isLeftOut = detail.getOverLimit().getWhat().equals(VALUES_READ);
         boolean mayWork = isLeftOut || (decision.error() == null && !detail.hasUnknownTable());
         if (mayWork && !isOrdered && (own.ambiguous() == 0 || !operation.isWrite())) {
-            long backoff = RetryPolicy.backoff(round, ThreadLocalRandom.current().nextDouble());
+            long backoff = Attempts.backoffMillis(round);
             long delay = isLeftOut ? 0 : Math.max(backoff, decision.minDelayMillis());
             again.delayMillis = Math.max(again.delayMillis, delay);
             again.indexes.add(index);
         }
-        return OperationResult.failed(RetryPolicy.finalError(operation.isWrite(), own, failure));
+        return OperationResult.failed(RetryPolicy.finalError(effect, own, failure));
     }
 
     private Duration remaining() {

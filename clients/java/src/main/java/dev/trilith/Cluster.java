@@ -7,6 +7,8 @@ import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import trilith.v1.AdminGrpc;
@@ -25,6 +27,8 @@ final class Cluster {
     final Connections connections;
     final Sequences sequences = new Sequences();
     private final List<String> endpoints;
+    /** The locks that are held. */
+    private final Set<Lock> locks = ConcurrentHashMap.newKeySet();
     private volatile PartitionMap map = PartitionMap.EMPTY;
     /** When the last request for the map was sent, and when the next one is due. */
     private long mapRequestedAt;
@@ -35,6 +39,23 @@ final class Cluster {
         this.endpoints = endpoints;
         connections = new Connections(options);
         endpoints.forEach(connections::parse);
+    }
+
+    /** Closes all connections. All locks are lost then. */
+    void close() {
+        connections.close();
+        locks.forEach(Lock::lose);
+    }
+
+    void register(Lock lock) {
+        locks.add(lock);
+        if (connections.isClosed()) {
+            lock.lose();
+        }
+    }
+
+    void unregister(Lock lock) {
+        locks.remove(lock);
     }
 
     /** Sends a request to a node. Without a timeout (0), the caller limits the time. */

@@ -26,6 +26,7 @@ final class Connections {
     private final Options options;
     private final Map<String, ManagedChannel> channels = new ConcurrentHashMap<>();
     private final Map<String, Suspicion> suspicions = new ConcurrentHashMap<>();
+    private final Map<String, Throttle> throttles = new ConcurrentHashMap<>();
     private volatile boolean isClosed;
 
     private record Suspicion(long nanos, long until) {
@@ -73,6 +74,10 @@ final class Connections {
     boolean isSuspect(String address) {
         Suspicion suspicion = suspicions.get(address);
         return suspicion != null && !suspicion.isOver(System.nanoTime());
+    }
+
+    Throttle throttle(String address) {
+        return throttles.computeIfAbsent(address, ignored -> new Throttle());
     }
 
     boolean isClosed() {

@@ -11,15 +11,18 @@ import trilith.v1.Kv;
  * @param version increases with each change of the key, and is never reused
  * @param content the content type of the value, or the type of a collection
  * @param ttl the remaining time to live, if the item expires
+ * @param size the number of elements of a collection, or the length of a value that was left out. Otherwise 0
  */
-public record Item(byte[] key, byte[] value, long version, Content content, Optional<Duration> ttl) {
+public record Item(
+        byte[] key, byte[] value, long version, Content content, Optional<Duration> ttl, long size) {
     static Item of(Kv.Item item) {
         return new Item(
                 item.getKey().toByteArray(),
                 item.getValue().toByteArray(),
                 item.getVersion(),
                 Content.of(item.getContent()),
-                item.hasTtlMs() ? Optional.of(Duration.ofMillis(item.getTtlMs())) : Optional.empty());
+                item.hasTtlMs() ? Optional.of(Duration.ofMillis(item.getTtlMs())) : Optional.empty(),
+                item.getSize());
     }
 
     static Optional<Item> of(Kv.GetResponse response) {
@@ -29,6 +32,11 @@ public record Item(byte[] key, byte[] value, long version, Content content, Opti
     /** The value as UTF-8 text. */
     public String text() {
         return new String(value, StandardCharsets.UTF_8);
+    }
+
+    /** The value as JSON text, for the JSON library of the application. */
+    public String json() {
+        return text();
     }
 
     /** The key as UTF-8 text. */

@@ -38,6 +38,22 @@ public final class Operation {
         return put(ByteString.copyFrom(key), ByteString.copyFrom(value), options);
     }
 
+    /**
+     * Writes JSON text, with the content type JSON.
+     * The text is not checked, unless the table is JSON only.
+     */
+    public static Operation putJson(String key, String json, PutOption... options) {
+        return put(Arguments.utf8(key), Arguments.utf8(json), PutOption.withJson(options));
+    }
+
+    /**
+     * Writes JSON text, with the content type JSON.
+     * The text is not checked, unless the table is JSON only.
+     */
+    public static Operation putJson(byte[] key, String json, PutOption... options) {
+        return put(ByteString.copyFrom(key), Arguments.utf8(json), PutOption.withJson(options));
+    }
+
     /** Deletes a key. */
     public static Operation delete(String key, Condition... conditions) {
         return delete(Arguments.utf8(key), conditions);
@@ -56,6 +72,26 @@ public final class Operation {
     /** Checks whether a key exists. */
     public static Operation exists(byte[] key) {
         return exists(ByteString.copyFrom(key));
+    }
+
+    /** Adds to an integer. See {@link Table#add(String, long, PutOption...)}. */
+    public static Operation add(String key, long by, PutOption... options) {
+        return add(Arguments.utf8(key), by, options);
+    }
+
+    /** Adds to an integer. See {@link Table#add(String, long, PutOption...)}. */
+    public static Operation add(byte[] key, long by, PutOption... options) {
+        return add(ByteString.copyFrom(key), by, options);
+    }
+
+    /** Changes parts of a JSON value. */
+    public static Operation patch(String key, Patch patch, Condition... conditions) {
+        return patch(Arguments.utf8(key), patch, conditions);
+    }
+
+    /** Changes parts of a JSON value. */
+    public static Operation patch(byte[] key, Patch patch, Condition... conditions) {
+        return patch(ByteString.copyFrom(key), patch, conditions);
     }
 
     static Kv.GetRequest.Builder getRequest(ByteString key, GetOption... options) {
@@ -82,7 +118,7 @@ public final class Operation {
     }
 
     boolean isWrite() {
-        return message.hasPut() || message.hasDelete();
+        return !message.hasGet() && !message.hasExists();
     }
 
     private static Operation get(ByteString key, GetOption... options) {
@@ -95,6 +131,31 @@ public final class Operation {
 
     private static Operation delete(ByteString key, Condition... conditions) {
         return new Operation(key, Kv.Operation.newBuilder().setDelete(deleteRequest(key, conditions)));
+    }
+
+    /** An addition with a TTL is a transaction, because the TTL applies only to a new counter. */
+    private static Operation add(ByteString key, long by, PutOption... options) {
+        var put = putRequest(key, ByteString.copyFromUtf8(Long.toString(by)), options);
+        if (put.getContent() != Kv.ContentKind.BYTES || (put.hasCondition() && put.getTtlMs() > 0)) {
+            throw new TrilithException.InvalidArgument("the only option of an add is a TTL or a condition");
+        }
+        var modify = Kv.ModifyRequest.newBuilder().setKey(key).setAdd(by);
+        Arguments.condition(options).ifPresent(modify::setCondition);
+        var add = Kv.Operation.newBuilder().setModify(modify);
+        if (put.getTtlMs() == 0) {
+            return new Operation(key, add);
+        }
+        return new Operation(key, Kv.Operation.newBuilder().setTxn(Kv.TxnRequest.newBuilder()
+                .addCompares(Kv.Compare.newBuilder().setKey(key).setAbsent(true))
+                .addThen(Kv.Operation.newBuilder().setPut(put))
+                .addOtherwise(add)));
+    }
+
+    private static Operation patch(ByteString key, Patch patch, Condition... conditions) {
+        var request = Kv.ModifyRequest.newBuilder().setKey(key);
+        patch.apply(request);
+        Arguments.condition(conditions).ifPresent(request::setCondition);
+        return new Operation(key, Kv.Operation.newBuilder().setModify(request));
     }
 
     private static Operation exists(ByteString key) {

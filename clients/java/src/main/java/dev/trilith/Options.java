@@ -1,7 +1,6 @@
 package dev.trilith;
 
 import java.io.IOException;
-import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -26,17 +25,19 @@ public final class Options implements Cloneable {
 
     /**
      * Connects as the user whose {@code KVUser} Secret is mounted to this folder. Without a {@code ca.crt}
-     * the cluster has no certificates and is open, and the client is anonymous.
+     * the cluster has no certificates and is open, and the client is anonymous. A folder without
+     * {@code username} or {@code password} is an {@link TrilithException.InvalidArgument}.
      */
     public static Options fromUserFolder(Path folder) {
         Path ca = folder.resolve("ca.crt");
         try {
             String name = Files.readString(folder.resolve("username")).stripTrailing();
-            return Files.exists(ca)
-                    ? new Options().tls(ca).user(name, folder.resolve("password"))
-                    : new Options();
+            Path password = folder.resolve("password");
+            // A wrong folder must not lead to an anonymous client.
+            Files.readString(password);
+            return Files.exists(ca) ? new Options().tls(ca).user(name, password) : new Options();
         } catch (IOException e) {
-            throw new UncheckedIOException(e);
+            throw new TrilithException.InvalidArgument("cannot read the user folder: " + e);
         }
     }
 

@@ -2,6 +2,7 @@ package dev.trilith;
 
 import com.google.protobuf.ByteString;
 import dev.trilith.Attempt.Outcome;
+import dev.trilith.RetryPolicy.Effect;
 import io.grpc.MethodDescriptor;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -18,26 +19,26 @@ public final class Pages implements AutoCloseable {
     private final AsyncTable table;
     private final Source<?, ?> source;
     /** The position after the last page. */
-    private ByteString cursor = ByteString.EMPTY;
+    private ByteString cursor;
     /** How many items may follow. 0: any number. */
     private long left;
     /** Whether the open stream has returned a page. */
     private boolean hasPage;
     private volatile boolean isFinished;
 
-    private record Page(List<Kv.Item> items, ByteString cursor) {}
+    private record Response(List<Kv.Item> items, ByteString cursor) {}
 
     /** Requests pages, and has the open stream. */
     private static final class Source<Q, R> {
         private final MethodDescriptor<Q, R> method;
         private final BiFunction<ByteString, Long, Q> request;
-        private final Function<R, Page> convert;
+        private final Function<R, Response> convert;
         private volatile Attempt<Q, R> stream;
 
         Source(
                 MethodDescriptor<Q, R> method,
                 BiFunction<ByteString, Long, Q> request,
-                Function<R, Page> convert) {
+                Function<R, Response> convert) {
             this.method = method;
             this.request = request;
             this.convert = convert;
@@ -49,12 +50,12 @@ public final class Pages implements AutoCloseable {
 
         void open(Attempts attempts, ByteString cursor, long limit) {
             // The stream has no deadline, because the caller decides how fast pages are read.
-            stream = attempts.start(method, ignored -> request.apply(cursor, limit), 0);
+            stream = attempts.open(method, request.apply(cursor, limit));
         }
 
-        CompletableFuture<Outcome<Page>> next(long timeoutMillis) {
+        CompletableFuture<Outcome<Response>> next(long timeoutMillis) {
             return stream.next(timeoutMillis).thenApply(outcome -> {
-                Page page = outcome.response() == null ? null : convert.apply(outcome.response());
+                Response page = outcome.response() == null ? null : convert.apply(outcome.response());
                 return new Outcome<>(page, outcome.failure());
             });
         }
@@ -70,9 +71,10 @@ public final class Pages implements AutoCloseable {
         }
     }
 
-    private Pages(AsyncTable table, Source<?, ?> source, long limit) {
+    private Pages(AsyncTable table, Source<?, ?> source, ByteString cursor, long limit) {
         this.table = table;
         this.source = source;
+        this.cursor = cursor;
         left = limit;
     }
 
@@ -81,7 +83,8 @@ public final class Pages implements AutoCloseable {
         return new Pages(table, new Source<>(
                 KVGrpc.getScanMethod(),
                 (cursor, limit) -> request.toBuilder().setCursor(cursor).setLimit(limit).build(),
-                response -> new Page(response.getItemsList(), response.getCursor())), request.getLimit());
+                response -> new Response(response.getItemsList(), response.getCursor())),
+                request.getCursor(), request.getLimit());
     }
 
     static Pages query(AsyncTable table, String index, QueryOptions options) {
@@ -89,7 +92,8 @@ public final class Pages implements AutoCloseable {
         return new Pages(table, new Source<>(
                 KVGrpc.getQueryMethod(),
                 (cursor, limit) -> request.toBuilder().setCursor(cursor).setLimit(limit).build(),
-                response -> new Page(response.getItemsList(), response.getCursor())), request.getLimit());
+                response -> new Response(response.getItemsList(), response.getCursor())),
+                request.getCursor(), request.getLimit());
     }
 
     static long checkLimit(long limit) {
@@ -148,7 +152,7 @@ public final class Pages implements AutoCloseable {
         });
     }
 
-    private List<Item> accept(Page page) {
+    private List<Item> accept(Response page) {
         cursor = page.cursor;
         List<Kv.Item> items = page.items;
         isFinished |= cursor.isEmpty();
@@ -164,6 +168,6 @@ public final class Pages implements AutoCloseable {
     }
 
     private Attempts newAttempts() {
-        return new Attempts(table.cluster, table.name, null, false, table.deadline);
+        return new Attempts(table, null, Effect.READ_ONLY, table.deadline);
     }
 }

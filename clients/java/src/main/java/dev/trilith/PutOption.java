@@ -1,6 +1,7 @@
 package dev.trilith;
 
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.function.Consumer;
 import trilith.v1.Kv;
 
@@ -25,6 +26,12 @@ public sealed class PutOption permits Condition {
     /** The value is text. */
     public static PutOption text() {
         return new PutOption(request -> request.setContent(Kv.ContentKind.TEXT));
+    }
+
+    static PutOption[] withJson(PutOption[] options) {
+        PutOption[] all = Arrays.copyOf(options, options.length + 1, PutOption[].class);
+        all[options.length] = json();
+        return all;
     }
 
     void apply(Kv.PutRequest.Builder request) {

@@ -1,5 +1,8 @@
 package dev.trilith;
 
+import com.google.protobuf.ByteString;
+import java.time.Duration;
+import java.util.List;
 import trilith.v1.Kv;
 
 /**
@@ -11,13 +14,25 @@ public final class QueryOptions {
 
     /** Reads items with this value. */
     public QueryOptions equalTo(String value) {
-        request.setEquals(value);
+        condition().setEquals(value);
+        return this;
+    }
+
+    /** Reads items with one of these values. */
+    public QueryOptions in(String... values) {
+        condition().setIn(Kv.IndexValues.newBuilder().addAllValues(List.of(values)));
+        return this;
+    }
+
+    /** Reads items without a value. */
+    public QueryOptions missing() {
+        condition().setMissing(true);
         return this;
     }
 
     /** Reads items whose value has this prefix. Only for indexes of strings. */
     public QueryOptions prefix(String prefix) {
-        request.setPrefix(prefix);
+        condition().setPrefix(prefix);
         return this;
     }
 
@@ -30,7 +45,7 @@ public final class QueryOptions {
         if (to != null) {
             range.setTo(to);
         }
-        request.setRange(range);
+        condition().setRange(range);
         return this;
     }
 
@@ -50,5 +65,34 @@ public final class QueryOptions {
     public QueryOptions keysOnly() {
         request.setKeysOnly(true);
         return this;
+    }
+
+    /** Reads from any replica. Items may be out of date. */
+    public QueryOptions stale() {
+        request.setStale(true);
+        return this;
+    }
+
+    /**
+     * Reads all pages from one snapshot of each partition. It is held for this time after the first page.
+     * Later pages fail with {@link TrilithException.SnapshotExpired}.
+     */
+    public QueryOptions snapshot(Duration time) {
+        request.setSnapshotMs(Arguments.positiveMillis(time, "the time of a snapshot"));
+        return this;
+    }
+
+    /** Continues after the {@link Page} with this cursor. Of the other options, only the limit may differ. */
+    public QueryOptions cursor(byte[] cursor) {
+        request.setCursor(ByteString.copyFrom(cursor));
+        return this;
+    }
+
+    /** The request, to set its condition. A second one would replace the first one. */
+    private Kv.QueryRequest.Builder condition() {
+        if (request.getWhichCase() != Kv.QueryRequest.WhichCase.WHICH_NOT_SET) {
+            throw new TrilithException.InvalidArgument("a query has at most one condition");
+        }
+        return request;
     }
 }

@@ -23,6 +23,23 @@ final class RetryPolicy {
 
     private RetryPolicy() {}
 
+    /** The effect of running a call twice. */
+    enum Effect {
+        /** None. */
+        READ_ONLY,
+        /** The same as running it once, by its nature. */
+        IDEMPOTENT,
+        /** The same as running it once, because the write has a sequence number. */
+        SEQUENCED,
+        /** Another one than running it once. */
+        NOT_IDEMPOTENT;
+
+        /** The effect of a call for keys. */
+        static Effect of(boolean isWrite) {
+            return isWrite ? SEQUENCED : READ_ONLY;
+        }
+    }
+
     enum FailureKind {
         /** There was no connection, so the request was not sent. */
         NOT_SENT,
@@ -170,7 +187,7 @@ final class RetryPolicy {
     }
 
     /** Decides what to do after a failed attempt. {@code history} includes it. */
-    static Decision decide(boolean isWrite, History history, Failure failure) {
+    static Decision decide(Effect effect, History history, Failure failure) {
         return switch (failure.verdict()) {
             case REDIRECTED -> history.redirects > MAX_IMMEDIATE_REDIRECTS
                     ? Decision.RETRY_WITH_BACKOFF
@@ -181,19 +198,27 @@ final class RetryPolicy {
                     : new Decision(null, true, failure.error().getDetail().getRetryAfter().getMilliseconds());
             case UNKNOWN_TABLE -> history.unknownTable <= MAX_UNKNOWN_TABLE_RETRIES
                     ? Decision.RETRY_WITH_BACKOFF
-                    : Decision.giveUp(finalError(isWrite, history, failure));
-            case AMBIGUOUS -> Decision.RETRY_WITH_BACKOFF;
+                    : Decision.giveUp(finalError(effect, history, failure));
+            case AMBIGUOUS -> effect == Effect.NOT_IDEMPOTENT
+                    ? Decision.giveUp(finalError(effect, history, failure))
+                    : Decision.RETRY_WITH_BACKOFF;
             // Only another node can say whether the write was applied.
-            case FAILED -> isWrite
+            case FAILED -> effect == Effect.SEQUENCED
                     ? Decision.RETRY_WITH_BACKOFF
-                    : Decision.giveUp(finalError(isWrite, history, failure));
-            case INVALID, REJECTED -> Decision.giveUp(finalError(isWrite, history, failure));
+                    : Decision.giveUp(finalError(effect, history, failure));
+            case INVALID, REJECTED -> Decision.giveUp(finalError(effect, history, failure));
         };
     }
 
     /** The error for the caller if there is no time for another attempt. */
-    static TrilithException finalError(boolean isWrite, History history, Failure failure) {
-        if (isWrite && history.ambiguous > 0 && failure.verdict() != Verdict.INVALID) {
+    static TrilithException finalError(Effect effect, History history, Failure failure) {
+        boolean isAnswer = effect == Effect.READ_ONLY || switch (failure.verdict()) {
+            case INVALID -> true;
+            // If a repeated idempotent call is rejected, its effect has certainly not been reached.
+            case REJECTED, UNKNOWN_TABLE, FAILED -> effect == Effect.IDEMPOTENT;
+            case REDIRECTED, BUSY, AMBIGUOUS -> false;
+        };
+        if (history.ambiguous > 0 && !isAnswer) {
             return new TrilithException.OutcomeUnknown(failure.why());
         }
         if (failure.kind() == FailureKind.NO_RESPONSE) {

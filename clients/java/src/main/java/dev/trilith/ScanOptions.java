@@ -1,6 +1,7 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
+import java.time.Duration;
 import java.util.List;
 import trilith.v1.Kv;
 
@@ -47,6 +48,27 @@ public final class ScanOptions {
     /** Reads only keys. The values of the items are empty. */
     public ScanOptions keysOnly() {
         request.setKeysOnly(true);
+        return this;
+    }
+
+    /** Reads from any replica. Items may be out of date. */
+    public ScanOptions stale() {
+        request.setStale(true);
+        return this;
+    }
+
+    /**
+     * Reads all pages from one snapshot of each partition. It is held for this time after the first page.
+     * Later pages fail with {@link TrilithException.SnapshotExpired}.
+     */
+    public ScanOptions snapshot(Duration time) {
+        request.setSnapshotMs(Arguments.positiveMillis(time, "the time of a snapshot"));
+        return this;
+    }
+
+    /** Continues after the {@link Page} with this cursor. Of the other options, only the limit may differ. */
+    public ScanOptions cursor(byte[] cursor) {
+        request.setCursor(ByteString.copyFrom(cursor));
         return this;
     }
 

@@ -16,7 +16,7 @@ import java.util.stream.Stream;
  * {@link TrilithException.OutcomeUnknown}, because it may still be applied.
  */
 public class Table {
-    private final AsyncTable blocking;
+    final AsyncTable blocking;
 
     Table(Cluster cluster, String name, Duration deadline) {
         // The results only wake up the threads that wait for them.
@@ -59,6 +59,22 @@ public class Table {
         return write(blocking.put(key, value, options));
     }
 
+    /**
+     * Writes JSON text, with the content type JSON. {@link Item#json} returns it again.
+     * The text is not checked, unless the table is JSON only.
+     */
+    public WriteResult putJson(String key, String json, PutOption... options) {
+        return write(blocking.putJson(key, json, options));
+    }
+
+    /**
+     * Writes JSON text, with the content type JSON. {@link Item#json} returns it again.
+     * The text is not checked, unless the table is JSON only.
+     */
+    public WriteResult putJson(byte[] key, String json, PutOption... options) {
+        return write(blocking.putJson(key, json, options));
+    }
+
     /** Deletes a key. The result says whether it existed, and whether the condition held. */
     public DeleteResult delete(String key, Condition... conditions) {
         return write(blocking.delete(key, conditions));
@@ -67,6 +83,19 @@ public class Table {
     /** Deletes a key. The result says whether it existed, and whether the condition held. */
     public DeleteResult delete(byte[] key, Condition... conditions) {
         return write(blocking.delete(key, conditions));
+    }
+
+    /**
+     * Deletes all keys with a prefix, and returns their number. This is not atomic: it deletes page by page,
+     * and the first error ends it. The deadline applies to each page.
+     */
+    public long deletePrefix(String prefix) {
+        return write(blocking.deletePrefix(prefix));
+    }
+
+    /** See {@link #deletePrefix(String)}. */
+    public long deletePrefix(byte[] prefix) {
+        return write(blocking.deletePrefix(prefix));
     }
 
     /** Checks whether a key exists. */
@@ -79,14 +108,19 @@ public class Table {
         return read(blocking.exists(key));
     }
 
-    /** Adds to an integer that is stored as text, atomically. A missing item counts as 0. */
-    public AddResult add(String key, long by) {
-        return write(blocking.add(key, by));
+    /**
+     * Adds to an integer that is stored as text, atomically. A missing item counts as 0.
+     *
+     * <p>The option is a {@link Condition} or a {@link PutOption#ttl}. The TTL applies only if this addition
+     * creates the counter. An addition with a TTL cannot be in an atomic batch.
+     */
+    public AddResult add(String key, long by, PutOption... options) {
+        return write(blocking.add(key, by, options));
     }
 
-    /** Adds to an integer that is stored as text, atomically. A missing item counts as 0. */
-    public AddResult add(byte[] key, long by) {
-        return write(blocking.add(key, by));
+    /** See {@link #add(String, long, PutOption...)}. */
+    public AddResult add(byte[] key, long by, PutOption... options) {
+        return write(blocking.add(key, by, options));
     }
 
     /** Changes parts of a JSON value, atomically. */
@@ -134,9 +168,24 @@ public class Table {
         return items(blocking.scan(options));
     }
 
+    /** Reads one page of a scan, and the cursor of the next one. The limit is the page's maximum size. */
+    public Page scanPage(ScanOptions options) {
+        return read(blocking.scanPage(options));
+    }
+
     /** Reads the items that an index selects, in index order. Otherwise as {@link #scan}. */
     public Stream<Item> query(String index, QueryOptions options) {
         return items(blocking.query(index, options));
+    }
+
+    /** Reads one page of a query. Otherwise as {@link #scanPage}. */
+    public Page queryPage(String index, QueryOptions options) {
+        return read(blocking.queryPage(index, options));
+    }
+
+    /** Counts the items that an index selects. The options must have no limit and no cursor. */
+    public long count(String index, QueryOptions options) {
+        return read(blocking.count(index, options));
     }
 
     /** Starts a watch. It returns every change that is made after this method returns. */
@@ -144,11 +193,60 @@ public class Table {
         return read(async().watch(options));
     }
 
+    /**
+     * Acquires the lock with this key. Waits while another client holds it, and during outages. The deadline
+     * applies to each request. An interrupt ends the wait with a {@link CancellationException}.
+     */
+    public Lock lock(String key, LockOption... options) {
+        return read(async().lock(key, options));
+    }
+
+    /** See {@link #lock(String, LockOption...)}. */
+    public Lock lock(byte[] key, LockOption... options) {
+        return read(async().lock(key, options));
+    }
+
+    /**
+     * As {@link #lock(String, LockOption...)}, but the result is empty if another client still holds the lock
+     * after this time. With {@link Duration#ZERO} it does not wait.
+     */
+    public Optional<Lock> tryLock(String key, Duration wait, LockOption... options) {
+        return read(async().tryLock(key, wait, options));
+    }
+
+    /** See {@link #tryLock(String, Duration, LockOption...)}. */
+    public Optional<Lock> tryLock(byte[] key, Duration wait, LockOption... options) {
+        return read(async().tryLock(key, wait, options));
+    }
+
+    /** The election whose leader holds the lock with this key. */
+    public Election election(String key) {
+        return async().election(key);
+    }
+
+    /** The election whose leader holds the lock with this key. */
+    public Election election(byte[] key) {
+        return async().election(key);
+    }
+
+    /**
+     * Creates an index of the JSON values at a path, such as {@code $.address.city}. It is built in the
+     * background. Until then, queries fail with {@link TrilithException.FailedPrecondition}.
+     */
+    public void createIndex(String index, String path, IndexOptions options) {
+        write(blocking.createIndex(index, path, options));
+    }
+
+    /** Deletes an index. The items stay. */
+    public void deleteIndex(String index) {
+        write(blocking.deleteIndex(index));
+    }
+
     static <T> T read(CompletableFuture<T> future) {
         return await(future, false);
     }
 
-    private static <T> T write(CompletableFuture<T> future) {
+    static <T> T write(CompletableFuture<T> future) {
         return await(future, true);
     }
 
@@ -158,6 +256,10 @@ public class Table {
         } catch (InterruptedException e) {
             future.cancel(true);
             Thread.currentThread().interrupt();
+            if (!future.isCompletedExceptionally()) {
+                // The result came first. It may be a lock, which only the caller can release.
+                return future.join();
+            }
             String why = "the thread was interrupted";
             throw isWrite ? new TrilithException.OutcomeUnknown(why) : new CancellationException(why);
         } catch (ExecutionException e) {

@@ -1,7 +1,14 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
+import dev.trilith.RetryPolicy.Effect;
+import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import trilith.v1.AdminGrpc;
+import trilith.v1.AdminOuterClass.DropTableRequest;
+import trilith.v1.AdminOuterClass.ListTablesRequest;
+import trilith.v1.AdminOuterClass.TableEntry;
 
 /**
  * A client of one cluster, and the calls for its table {@code default}. It is safe for use by many
@@ -17,8 +24,8 @@ import java.util.List;
 public final class Trilith extends Table implements AutoCloseable {
     private final Cluster cluster;
 
-    private Trilith(Cluster cluster) {
-        super(cluster, "default", cluster.options.deadline);
+    private Trilith(Cluster cluster, Duration deadline) {
+        super(cluster, "default", deadline);
         this.cluster = cluster;
     }
 
@@ -43,12 +50,58 @@ public final class Trilith extends Table implements AutoCloseable {
             throw new TrilithException.InvalidArgument(
                     "an endpoint must be HOST:PORT, without a user, a password or options");
         }
-        return new Trilith(new Cluster(options, given.stream().map(String::strip).toList()));
+        return new Trilith(
+                new Cluster(options, given.stream().map(String::strip).toList()), options.deadline);
+    }
+
+    /** The same client with another deadline for each call. Closing one of them closes both. */
+    @Override
+    public Trilith withDeadline(Duration deadline) {
+        return new Trilith(cluster, deadline);
     }
 
     /** The keys of another table. */
     public Table table(String name) {
-        return new Table(cluster, name, cluster.options.deadline);
+        return new Table(cluster, name, blocking.deadline);
+    }
+
+    /** Creates a table, and waits until its partitions have leaders. */
+    public Table createTable(String name, TableOptions options) {
+        return write(createTableAsync(name, options));
+    }
+
+    /** See {@link #createTable}. */
+    public CompletableFuture<Table> createTableAsync(String name, TableOptions options) {
+        var request = options.request.clone().setName(name).build();
+        return async().call(null, Effect.NOT_IDEMPOTENT, AdminGrpc.getCreateTableMethod(),
+                retry -> request, response -> {
+                    cluster.expireMap();
+                    return table(name);
+                });
+    }
+
+    /** The names of all tables, sorted. */
+    public List<String> listTables() {
+        return read(listTablesAsync());
+    }
+
+    /** See {@link #listTables}. */
+    public CompletableFuture<List<String>> listTablesAsync() {
+        return async().call(null, Effect.READ_ONLY, AdminGrpc.getListTablesMethod(),
+                retry -> ListTablesRequest.getDefaultInstance(),
+                response -> response.getTablesList().stream().map(TableEntry::getName).sorted().toList());
+    }
+
+    /** Deletes a table with all its items. */
+    public void deleteTable(String name) {
+        write(deleteTableAsync(name));
+    }
+
+    /** See {@link #deleteTable}. */
+    public CompletableFuture<Void> deleteTableAsync(String name) {
+        var request = DropTableRequest.newBuilder().setName(name).build();
+        return async().call(null, Effect.NOT_IDEMPOTENT, AdminGrpc.getDropTableMethod(),
+                retry -> request, response -> null);
     }
 
     /** The slot of a key, as in Redis Cluster. Keys with the same {@code {tag}} have the same slot. */
@@ -61,9 +114,9 @@ public final class Trilith extends Table implements AutoCloseable {
         return Slots.of(ByteString.copyFrom(key));
     }
 
-    /** Closes all connections. Calls that have no result yet fail. */
+    /** Closes all connections. Calls that have no result yet fail. Locks are lost, and their keys expire. */
     @Override
     public void close() {
-        cluster.connections.close();
+        cluster.close();
     }
 }

@@ -92,8 +92,15 @@ public abstract class TrilithException extends RuntimeException {
     }
 
     /** The new or the stored value has the wrong type, or violates a constraint of the table. */
-    public static final class Unsuitable extends TrilithException {
+    public static sealed class Unsuitable extends TrilithException {
         Unsuitable(String message) {
+            super(message);
+        }
+    }
+
+    /** The key holds a collection, which only {@link Table#command} reads and changes. */
+    public static final class WrongType extends Unsuitable {
+        WrongType(String message) {
             super(message);
         }
     }
@@ -264,7 +271,9 @@ public abstract class TrilithException extends RuntimeException {
             case OUTCOME_UNKNOWN -> new OutcomeUnknown(detail.getOutcomeUnknown().getWhy());
             case NOT_LEADER, WRONG_EPOCH, RETRY_AFTER -> new Unavailable(message);
             case CONDITION_NOT_MET -> new ConditionNotMet(message);
-            case UNSUITABLE -> new Unsuitable(message);
+            case UNSUITABLE -> detail.getUnsuitable().getWhy() == Kv.Unsuitable.Why.WRONG_TYPE
+                    ? new WrongType(message)
+                    : new Unsuitable(message);
             case WRONG_CLUSTER, INDEX_NOT_READY -> new FailedPrecondition(message);
             case UNIQUE_VIOLATION -> new UniqueViolation(message, detail.getUniqueViolation());
             case UNKNOWN_INDEX -> new NotFound(message);

@@ -39,6 +39,31 @@ public final class Txn {
         return whenValue(ByteString.copyFrom(key), ByteString.copyFrom(value));
     }
 
+    /** Adds the condition that a key has a lower version than this one. */
+    public Txn whenVersionBelow(String key, long version) {
+        return when(Kv.Compare.newBuilder().setKey(Arguments.utf8(key)).setVersionBelow(version));
+    }
+
+    /** Adds the condition that a key has a lower version than this one. */
+    public Txn whenVersionBelow(byte[] key, long version) {
+        return when(Kv.Compare.newBuilder().setKey(ByteString.copyFrom(key)).setVersionBelow(version));
+    }
+
+    /** Adds the condition that a JSON value matches a filter, such as {@code $.balance >= 10}. */
+    public Txn whenMatches(String key, String filter) {
+        return when(Kv.Compare.newBuilder().setKey(Arguments.utf8(key)).setMatches(filter));
+    }
+
+    /** Adds the condition that a JSON value matches a filter, such as {@code $.balance >= 10}. */
+    public Txn whenMatches(byte[] key, String filter) {
+        return when(Kv.Compare.newBuilder().setKey(ByteString.copyFrom(key)).setMatches(filter));
+    }
+
+    /** Adds the condition that a holder still has its lock. */
+    public Txn when(Lock.Guard guard) {
+        return when(guard.compare.toBuilder());
+    }
+
     /** Adds operations to run if all conditions hold. */
     public Txn then(Operation... operations) {
         then.addAll(List.of(operations));
@@ -77,12 +102,15 @@ public final class Txn {
             case EXISTS -> compare.setExists(true);
             default -> compare.setVersionEquals(condition.message.getVersion());
         }
-        compares.add(compare.build());
-        return this;
+        return when(compare);
     }
 
     private Txn whenValue(ByteString key, ByteString value) {
-        compares.add(Kv.Compare.newBuilder().setKey(key).setValueEquals(value).build());
+        return when(Kv.Compare.newBuilder().setKey(key).setValueEquals(value));
+    }
+
+    private Txn when(Kv.Compare.Builder compare) {
+        compares.add(compare.build());
         return this;
     }
 }

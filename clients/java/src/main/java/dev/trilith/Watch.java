@@ -1,6 +1,7 @@
 package dev.trilith;
 
 import com.google.protobuf.ByteString;
+import dev.trilith.RetryPolicy.Effect;
 import dev.trilith.RetryPolicy.Failure;
 import dev.trilith.RetryPolicy.FailureKind;
 import java.util.concurrent.CancellationException;
@@ -18,6 +19,7 @@ public final class Watch implements AutoCloseable {
 
     private final AsyncTable table;
     private final Kv.Interest interest;
+    private final boolean restartsIfCompacted;
     private ByteString token;
     private boolean areItemsComplete;
     /** Whether some of the initial items have been received. */
@@ -30,9 +32,10 @@ public final class Watch implements AutoCloseable {
     private volatile Attempt<Kv.WatchRequest, Kv.WatchResponse> stream;
     private volatile boolean isClosed;
 
-    private Watch(AsyncTable table, WatchOptions options) {
+    Watch(AsyncTable table, WatchOptions options) {
         this.table = table;
         interest = options.interest.build();
+        restartsIfCompacted = options.restartsIfCompacted;
         token = options.token;
         areItemsComplete = !options.hasItems;
     }
@@ -92,11 +95,11 @@ public final class Watch implements AutoCloseable {
         }
         if (stream == null) {
             outage = outage == null ? newAttempts() : outage;
-            stream = outage.start(KVGrpc.getWatchMethod(), ignored -> request(), 0);
+            stream = outage.open(KVGrpc.getWatchMethod(), request());
         }
         // A new stream has a response at once.
         long timeout = outage == null
-                ? 2 * PROGRESS_MILLIS + table.cluster.options.attemptTimeout.toMillis()
+                ? 2 * PROGRESS_MILLIS + table.attemptTimeout.toMillis()
                 : outage.timeoutMillis();
         Attempt<Kv.WatchRequest, Kv.WatchResponse> open = stream;
         return open.next(timeout).thenCompose(outcome -> {
@@ -117,6 +120,13 @@ public final class Watch implements AutoCloseable {
             Failure failure = outcome.failure() == null
                     ? Failure.withoutResponse(FailureKind.NO_RESPONSE, open.address + " closed the watch")
                     : outcome.failure();
+            if (restartsIfCompacted && failure.error().getDetail().hasCompacted()) {
+                token = ByteString.EMPTY;
+                areItemsComplete = false;
+                hasItems = false;
+                isRestarted = true;
+                return read();
+            }
             outage = outage == null ? newAttempts() : outage;
             return outage.afterFailure(open, failure).thenCompose(ignored -> read());
         });
@@ -149,6 +159,6 @@ public final class Watch implements AutoCloseable {
     }
 
     private Attempts newAttempts() {
-        return new Attempts(table.cluster, table.name, null, false, table.deadline);
+        return new Attempts(table, null, Effect.READ_ONLY, table.deadline);
     }
 }

@@ -1,0 +1,32 @@
+package dev.trilith;
+
+import java.time.Duration;
+import trilith.v1.AdminOuterClass.CreateTableRequest;
+import trilith.v1.Kv;
+
+/** The options of a new table. By default it has one partition and any values, which do not expire. */
+public final class TableOptions {
+    final CreateTableRequest.Builder request =
+            CreateTableRequest.newBuilder().setOptions(Kv.TableOptions.getDefaultInstance()).setWait(true);
+
+    /** The number of partitions at first, which is also the minimum. */
+    public TableOptions partitions(int partitions) {
+        if (partitions < 1) {
+            throw new TrilithException.InvalidArgument("a table needs at least 1 partition");
+        }
+        request.setPartitions(partitions);
+        return this;
+    }
+
+    /** The time to live of items that are written without one. */
+    public TableOptions defaultTtl(Duration ttl) {
+        request.getOptionsBuilder().setDefaultTtlMs(Arguments.ttlMillis(ttl));
+        return this;
+    }
+
+    /** Rejects values that are not JSON. */
+    public TableOptions jsonOnly() {
+        request.getOptionsBuilder().getValuesBuilder().setConstraint(Kv.ValueSettings.Constraint.JSON_ONLY);
+        return this;
+    }
+}
