@@ -2,11 +2,16 @@
 # Runs the scenarios on Kubernetes: starts a cluster, loads the images, runs the scenarios, and
 # always cleans up.
 #
-#   scripts/e2e.sh [torture | SCENARIO...]     numbers of scenarios; all by default
+#   scripts/e2e.sh [SCENARIO...]        numbers of scenarios; all by default
+#   scripts/e2e.sh torture
+#   scripts/e2e.sh upgrade [REVISION]   see scripts/previous.sh
 #
 # The programs must have been built (make binaries). The results are written to target/e2e
 # (TRILITH_E2E_LOGS): a table, and for each failed scenario its resources, its Events and the logs
 # of all pods.
+#
+# TRILITH_E2E_PROGRAMS is a folder with other builds of the node, the operator and the command line,
+# such as target/optimised.
 #
 # TRILITH_E2E_KEEP=yes keeps the cluster for the next run, which is useful while working on a
 # scenario. TRILITH_E2E_KEEP_NAMESPACES=yes also keeps the resources of the scenarios until then. An
@@ -44,6 +49,26 @@ is_existing() {
 build_scenarios() {
     cargo test --locked --workspace --test kubernetes --no-run --message-format=json-render-diagnostics |
         sed -n 's/.*"kind":\["test"\].*"executable":"\([^"]*\)".*/\1/p' | tail -n 1
+}
+
+# Prints a folder with the programs of TRILITH_E2E_PROGRAMS, and those that only tests need.
+combine_programs() {
+    local folder=$cache/e2e-programs program
+    mkdir -p "$folder"
+    for program in "$TRILITH_E2E_PROGRAMS"/{trilith-node,trilith-operator,trilith} "$built"/{trilith-shop,e2e-workload-checker}; do
+        [ -x "$program" ] || fail "$program is missing"
+        ln -sf "$(realpath "$program")" "$folder/${program##*/}"
+    done
+    echo "$folder"
+}
+
+# Builds and loads the images of the earlier revision. They have another digest even with the same programs.
+bring_previous_images() {
+    local list
+    list=$(scripts/images.sh --binaries "$TRILITH_E2E_PREVIOUS/bin" --tag previous \
+        --revision "previous-$(cat "$TRILITH_E2E_PREVIOUS/commit")" trilith-node trilith-operator)
+    mapfile -t list <<<"$list"
+    "$cluster" load "${list[@]}"
 }
 
 # Builds and loads the images, unless the cluster already has them.
@@ -102,7 +127,7 @@ finish() {
 }
 
 main() {
-    local machines=4 scenarios started=$SECONDS
+    local machines=4 scenarios s3_server started=$SECONDS
     if is_existing; then
         machines=1
         [ -n "${TRILITH_E2E_REGISTRY:-}" ] ||
@@ -112,6 +137,17 @@ main() {
     "$cluster" build
     scenarios=$(build_scenarios)
     [ -x "$scenarios" ] || fail "cargo did not print the path of the scenarios"
+    [ -z "${TRILITH_E2E_PROGRAMS:-}" ] || built=$(combine_programs)
+    if [ "${1:-}" = upgrade ]; then
+        ! is_existing || fail "the images of the earlier revision cannot be loaded onto an existing cluster"
+        TRILITH_E2E_PREVIOUS=$(scripts/previous.sh "${2:-}")
+        export TRILITH_E2E_PREVIOUS
+        set -- upgrade
+    fi
+    if [[ ${1:-} =~ ^(torture|upgrade)$ ]]; then
+        s3_server=$("$cluster" tool versitygw)
+        PATH=$PATH:${s3_server%/*}
+    fi
     rm -rf "$logs/cluster"
 
     trap finish EXIT
@@ -126,6 +162,7 @@ main() {
     eval "$("$cluster" env)"
     if ! is_existing; then
         bring_images
+        [ "${1:-}" != upgrade ] || bring_previous_images
         [ "$keep" != yes ] || clear_up
     fi
     say "the cluster is running with the images after $((SECONDS - started)) s"

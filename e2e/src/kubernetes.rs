@@ -7,10 +7,12 @@
 //!     ├─ pods               pods, their machines and UIDs
 //!     ├─ events             Kubernetes Events
 //!     ├─ workload_checker   the application in the cluster
+//!     ├─ data_types         the application with all data types
 //!     ├─ deletion_auditor   checks that no pod or claim is deleted too early
 //!     ├─ logs               writes the logs of all pods to files
 //!     └─ evidence           saves the resources of a failed scenario
 //!   fault_plan random faults, determined by a seed
+//!   memory_check  whether the memory of the nodes grows
 //!   machines   kill, start, cut, join
 //!   chart      helm
 //!   operator   requests, memory and fault points of the operator
@@ -19,12 +21,14 @@
 
 pub mod chart;
 pub mod conditions;
+pub mod data_types;
 pub mod deletion_auditor;
 pub mod events;
 pub mod evidence;
 pub mod fault_plan;
 pub mod logs;
 pub mod machines;
+pub mod memory_check;
 pub mod objects;
 pub mod operator;
 pub mod pods;

@@ -6,11 +6,13 @@
 //!   server            its HTTP API for the scenarios
 //!   report            the messages of that API
 //!   bulk              writes many items, and counts them by index
+//!   data_types        another load: all data types, restores, and the memory of the nodes
 //!   isolated_reader   a reader on a machine that is disconnected: does it see stale data?
 //! ```
 
 pub mod bulk;
 pub mod checker;
+pub mod data_types;
 pub mod isolated_reader;
 pub mod random_items;
 pub mod report;
@@ -59,6 +61,9 @@ pub struct Settings {
     /// Only reads, from a single node, on a machine that will be disconnected.
     #[arg(long)]
     pub isolated: bool,
+    /// Runs the load with all data types instead. It needs a user, and the Redis port of the Service.
+    #[arg(long)]
+    pub data_types: bool,
     /// The listen address of the HTTP API.
     #[arg(long, default_value = "0.0.0.0:8080")]
     pub http: SocketAddr,

@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use clap::Parser as _;
 use e2e::workload_checker::Settings;
 use e2e::workload_checker::checker::Checker;
+use e2e::workload_checker::data_types::DataTypes;
 use e2e::workload_checker::isolated_reader::IsolatedReader;
 use e2e::workload_checker::report::Verdict;
 use e2e::workload_checker::server::{self, ServerState};
@@ -19,18 +20,26 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, watch};
 use tokio::time::interval;
 
+/// The port of the Redis protocol.
+const REDIS_PORT: u16 = 6379;
+
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
     let settings = Settings::parse();
     let listener = TcpListener::bind(settings.http).await.context("cannot bind the HTTP address")?;
     let mut terminate = signal(SignalKind::terminate())?;
-    if settings.isolated {
-        let reader = IsolatedReader::new(&settings)?;
-        tokio::spawn(Arc::clone(&reader).read());
+    if settings.isolated || settings.data_types {
+        let routes = if settings.isolated {
+            let reader = IsolatedReader::new(&settings)?;
+            tokio::spawn(Arc::clone(&reader).read());
+            server::isolated_reader_routes(reader)
+        } else {
+            server::data_types_routes(Arc::new(start_data_types(&settings)?))
+        };
         let ended = async move {
             terminate.recv().await;
         };
-        axum::serve(listener, server::isolated_reader_routes(reader)).with_graceful_shutdown(ended).await?;
+        axum::serve(listener, routes).with_graceful_shutdown(ended).await?;
         return Ok(ExitCode::SUCCESS);
     }
     let work = Checker::new(&settings)?;
@@ -56,6 +65,13 @@ async fn main() -> anyhow::Result<ExitCode> {
     verdict_sender.send_replace(Some(verdict.clone()));
     serving.await??;
     Ok(if verdict.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn start_data_types(settings: &Settings) -> anyhow::Result<DataTypes> {
+    let user_folder = settings.user_folder.as_deref().context("--data-types needs --user-folder")?;
+    let host = settings.endpoint.split(':').next().unwrap_or_default();
+    let (endpoints, redis) = (vec![settings.endpoint.clone()], [format!("{host}:{REDIS_PORT}")]);
+    DataTypes::start(endpoints, &redis, user_folder, settings.deadline(), settings.seed)
 }
 
 /// Runs the workload until `ended` completes, prints a report every second, and returns the

@@ -1,5 +1,7 @@
 //! Installs the Helm chart as a user would.
 
+use std::path::PathBuf;
+
 use anyhow::{Context as _, ensure};
 use tokio::process::Command;
 
@@ -16,6 +18,8 @@ pub const TAG: &str = "dev";
 /// Options of an installation.
 #[derive(Debug, Clone, Default)]
 pub struct InstallOptions {
+    /// The folder of another chart than that of the repository.
+    pub folder: Option<PathBuf>,
     /// Chart values, as `--set` takes them.
     pub values: Vec<String>,
     /// Returns before the operator is ready. Needed if the operator is to exit at a fault point.
@@ -26,7 +30,7 @@ pub struct InstallOptions {
 
 /// Installs the chart, or upgrades it to these values.
 pub async fn install(kube: &Kubernetes, options: &InstallOptions) -> anyhow::Result<()> {
-    let chart = repository().join("charts/trilith");
+    let chart = options.folder.clone().unwrap_or_else(|| repository().join("charts/trilith"));
     let machine = kube.stable_machine()?;
     let mut values = vec![
         format!("image.registry={}", kube.registry),

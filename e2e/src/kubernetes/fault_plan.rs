@@ -48,7 +48,7 @@ pub enum Fault {
     Updated(&'static str),
     /// The setting `max_connections` gets this value, which restarts the nodes.
     Configured(i64),
-    /// This many tables are declared, in addition to that of the workload checker.
+    /// This many tables are declared, in addition to those of the loads.
     TablesDeclared(usize),
 }
 
@@ -64,7 +64,7 @@ pub struct FaultPlan {
 }
 
 impl FaultPlan {
-    /// The plan of a seed, for a cluster of three nodes with one table.
+    /// The plan of a seed, for a cluster of three nodes without additional tables.
     pub fn new(seed: u64) -> Self {
         Self { random: StdRng::seed_from_u64(seed), nodes: MIN_NODES, tag: TAG, tables: 0 }
     }

@@ -104,7 +104,7 @@ impl Kubernetes {
             "operator.extraEnv[0].name=TRILITH_OPERATOR_FAULT".to_owned(),
             format!("operator.extraEnv[0].value={fault}"),
         ];
-        chart::install(self, &InstallOptions { values, no_wait: true, no_hooks: true }).await
+        chart::install(self, &InstallOptions { folder: None, values, no_wait: true, no_hooks: true }).await
     }
 
     /// Stops the operator and deletes its Lease. An operator that was killed still holds the Lease,

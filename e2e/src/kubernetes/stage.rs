@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::conditions::{HasConditions, is_settled};
+use super::data_types::DataTypesChecker;
 use super::deletion_auditor::DeletionAuditor;
 use super::objects::MANAGER;
 use super::pods::{self, Uids};
@@ -338,6 +339,13 @@ impl Stage {
         arguments.extend(user.map(|_| "--user-folder=/user"));
         let name = user.unwrap_or("workload-checker");
         self.start_checker_pod(name, self.kube.stable_machine()?, &arguments).await
+    }
+
+    /// Starts the load with all data types, with TLS and the Secret of a `KVUser`.
+    pub async fn start_data_types(&self, user: &str, cluster: &str) -> anyhow::Result<DataTypesChecker> {
+        let endpoint = format!("{cluster}.{}.svc:7400", self.namespace);
+        let arguments = ["--data-types", "--endpoint", &endpoint, "--user-folder=/user"];
+        Ok(DataTypesChecker(self.start_checker_pod(user, self.kube.stable_machine()?, &arguments).await?))
     }
 
     /// Starts a reader on a machine. It reads from a single node by its address.

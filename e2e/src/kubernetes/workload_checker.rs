@@ -162,7 +162,7 @@ impl WorkloadChecker {
         Ok(())
     }
 
-    async fn request<T: DeserializeOwned>(
+    pub(super) async fn request<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,

@@ -89,7 +89,8 @@ impl Connection {
     }
 }
 
-async fn next(
+/// Reads the next reply. `received` has the bytes that were read before, and keeps those after the reply.
+pub(crate) async fn next(
     stream: &mut (impl tokio::io::AsyncRead + Unpin),
     received: &mut Vec<u8>,
 ) -> anyhow::Result<(Reply, Vec<u8>)> {

@@ -55,6 +55,8 @@ impl Verdict {
 pub struct ClusterReport {
     /// The id.
     pub cluster: String,
+    /// The active cluster version.
+    pub cluster_version: u32,
     /// The name of the metadata leader.
     pub meta_leader: Option<String>,
     pub nodes: Vec<NodeReport>,
@@ -80,6 +82,10 @@ pub struct NodeReport {
     pub state: String,
     /// Whether the node is reachable.
     pub alive: bool,
+    /// The release that it runs.
+    pub version: String,
+    /// The highest cluster version that it supports.
+    pub supports_version: u32,
     /// The zone; empty if unknown.
     pub zone: String,
     /// The machine; empty if unknown.

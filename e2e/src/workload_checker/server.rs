@@ -18,6 +18,8 @@ use uuid::Uuid;
 
 use super::bulk;
 use super::checker::Checker;
+use super::data_types::DataTypes;
+use super::data_types::restore::RestorePoint;
 use super::isolated_reader::IsolatedReader;
 use super::random_items;
 use super::report::{ClusterReport, CounterValue, MoveReport, NodeReport, PartitionReport, Verdict};
@@ -37,6 +39,7 @@ pub struct ServerState {
 }
 
 type Response = Result<String, (StatusCode, String)>;
+type DataTypesState = State<Arc<DataTypes>>;
 
 /// The routes of the workload checker.
 pub fn checker_routes(state: ServerState) -> Router {
@@ -61,6 +64,29 @@ pub fn checker_routes(state: ServerState) -> Router {
 pub fn isolated_reader_routes(reader: Arc<IsolatedReader>) -> Router {
     let observations = async |State(reader): State<Arc<IsolatedReader>>| json(&reader.report());
     Router::new().route("/observations", get(observations)).with_state(reader)
+}
+
+/// The routes of the load with all data types. Each returns a `Result` with the status 200, because the
+/// client of Kubernetes would repeat a request after an error.
+pub fn data_types_routes(load: Arc<DataTypes>) -> Router {
+    Router::new()
+        .route("/report", post(async |State(load): DataTypesState| outcome(Ok(load.report()))))
+        .route("/stop", post(async |State(load): DataTypesState| outcome(load.stop().await)))
+        .route("/memory", post(async |State(load): DataTypesState| outcome(load.memory().await)))
+        .route("/back-up", post(async |State(load): DataTypesState| outcome(load.back_up().await)))
+        .route("/present-state", post(present_state))
+        .route("/restore", post(restore))
+        .with_state(load)
+}
+
+async fn present_state(State(load): DataTypesState, body: Bytes) -> Response {
+    let tables: Vec<String> = serde_json::from_slice(&body).map_err(|error| unavailable(error.into()))?;
+    outcome(load.present_state(&tables).await)
+}
+
+async fn restore(State(load): DataTypesState, body: Bytes) -> Response {
+    let point: RestorePoint = serde_json::from_slice(&body).map_err(|error| unavailable(error.into()))?;
+    outcome(load.restore(&point).await)
 }
 
 async fn get_cluster(State(state): State<ServerState>) -> Response {
@@ -117,6 +143,7 @@ async fn cluster_report(state: &ServerState) -> anyhow::Result<ClusterReport> {
     let leader = leader.clone().find(|entry| entry.node == status.meta_leader);
     Ok(ClusterReport {
         cluster: format_id(&status.cluster),
+        cluster_version: status.cluster_version,
         meta_leader: leader.map(|entry| entry.name.clone()),
         nodes: status.nodes.iter().map(node_report).collect(),
         moves: moves.iter().map(move_report).collect(),
@@ -167,6 +194,8 @@ fn node_report(node: &NodeStatus) -> NodeReport {
         name: entry.name,
         state: state.to_owned(),
         alive: node.alive,
+        version: node.version.clone(),
+        supports_version: entry.supports_version,
         zone: entry.zone,
         host: entry.host,
         replicas: load.replicas,
@@ -191,6 +220,10 @@ fn format_id(bytes: &[u8]) -> String {
 
 fn json(value: &impl Serialize) -> Response {
     serde_json::to_string(value).map_err(|error| unavailable(error.into()))
+}
+
+fn outcome(result: anyhow::Result<impl Serialize>) -> Response {
+    json(&result.map_err(|error| format!("{error:#}")))
 }
 
 fn unavailable(error: anyhow::Error) -> (StatusCode, String) {

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 const ITEMS: u64 = 20_000;
 const PEOPLE: &str = "people";
-const CREDENTIALS: &str = "backup-credentials";
+pub const CREDENTIALS: &str = "backup-credentials";
 const FAULT: &str = "after:restore";
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
@@ -79,7 +79,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.ensure_operator().await
 }
 
-fn credentials(store: &S3Server) -> anyhow::Result<Secret> {
+pub fn credentials(store: &S3Server) -> anyhow::Result<Secret> {
     let files = ["aws_access_key_id", "aws_secret_access_key"]
         .map(|name| fs::read(store.credentials().join(name)).map(|text| (name.to_owned(), ByteString(text))));
     let data: BTreeMap<_, _> = files.into_iter().collect::<Result<_, _>>()?;

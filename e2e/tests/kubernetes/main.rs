@@ -1,8 +1,9 @@
 //! Runs the scenarios on a real Kubernetes cluster, in order, and prints a table of results.
 //!
 //! `scripts/e2e.sh` runs them after it has started a cluster. Arguments select scenarios by number, or
-//! `torture`.
+//! `torture` or `upgrade`.
 
+mod application;
 mod backup;
 mod bad_spec;
 mod capacity;
@@ -34,6 +35,7 @@ mod shop;
 mod tables;
 mod tenants;
 mod torture;
+mod upgrade;
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -107,8 +109,11 @@ static SCENARIOS: [Scenario; 29] = [
     scenario(29, "tenants", Machines, |stage| Box::pin(tenants::run(stage))),
 ];
 
-/// Runs only on request, for as long as requested.
-static TORTURE: Scenario = scenario(0, "torture", Machines, |stage| Box::pin(torture::run(stage)));
+/// These run only on request, by their names.
+static ON_REQUEST: [Scenario; 2] = [
+    scenario(0, "torture", Machines, |stage| Box::pin(torture::run(stage))),
+    scenario(0, "upgrade", Api, |stage| Box::pin(upgrade::run(stage))),
+];
 
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
@@ -138,13 +143,15 @@ async fn main() -> anyhow::Result<ExitCode> {
 fn selected(arguments: impl Iterator<Item = String>) -> anyhow::Result<Vec<&'static Scenario>> {
     let mut numbers = BTreeSet::new();
     for argument in arguments {
-        if argument == "torture" {
-            return Ok(vec![&TORTURE]);
+        if let Some(scenario) = ON_REQUEST.iter().find(|scenario| argument == scenario.name) {
+            return Ok(vec![scenario]);
         }
         let known = SCENARIOS.iter().find(|scenario| argument == scenario.number.to_string());
         let all = SCENARIOS.len();
         numbers.insert(
-            known.with_context(|| format!("{argument:?} is not torture or one of 1 to {all}"))?.number,
+            known
+                .with_context(|| format!("{argument:?} is not torture, upgrade or one of 1 to {all}"))?
+                .number,
         );
     }
     Ok(SCENARIOS.iter().filter(|scenario| numbers.is_empty() || numbers.contains(&scenario.number)).collect())

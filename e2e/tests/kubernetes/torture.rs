@@ -1,37 +1,45 @@
 //! Random faults in a cluster under load, while its resources are changed. After each round, the
-//! cluster must recover. At the end, no acknowledged write may be lost.
+//! cluster must recover. At the end, no acknowledged write may be lost, the memory of the nodes must not
+//! have grown, and a restore of the continuous backup must equal the cluster.
 //!
 //! It runs only on request: `make torture-kube`. The seed determines the faults and their order.
 //! With an even seed, the volumes of the native cluster are not bound to machines.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use crds::cluster::{Retention, SettingValue};
-use crds::{KVCluster, KVTable};
+use crds::cluster::{Backup, Retention, SecurityMode, SettingValue};
+use crds::{KVCluster, KVTable, Switch};
 use e2e::kubernetes::conditions::{HasConditions as _, is_settled};
 use e2e::kubernetes::fault_plan::{Fault, FaultPlan, Round};
+use e2e::kubernetes::memory_check::MemoryCheck;
 use e2e::kubernetes::workload_checker::WorkloadChecker;
-use e2e::kubernetes::{Stage, events, machines, pods, samples};
-use e2e::until::poll;
+use e2e::kubernetes::{Stage, events, evidence, machines, pods, samples};
+use e2e::until::{poll, until_every};
 use e2e::{limit, scenario};
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Toleration};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt as _};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::application::{Application, TABLES, Verdicts, start_store};
+use crate::backup::CREDENTIALS;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longer than the 15 minutes for which frequent restarts of a node are reported as a problem.
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(1_000);
 /// A drain ends after this time, even if pods are left, as with `kubectl drain --timeout`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const MEMORY_LIMIT_MIB: u64 = 768;
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let (seed, lasts) = (scenario::seed()?, scenario::duration_or(300));
     stage.record("seed", seed);
-    let orders = samples::with_memory(samples::cluster("orders", 3), "768Mi");
+    let orders = samples::with_memory(samples::cluster("orders", 3), &format!("{MEMORY_LIMIT_MIB}Mi"));
     let mut orders = samples::with_repair_delay(orders, "20s");
     let pool = orders.spec.pools.first_mut().context("the cluster has no pool")?;
     // Kubernetes would delete the pods of a lost machine only after five minutes.
@@ -45,24 +53,59 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     if seed % 2 == 0 {
         pool.storage.storage_class_name = stage.kube.network_storage_class().await?;
     }
-    let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
+    stage.ensure_operator().await?;
+    let store = start_store(stage).await?;
+    orders.spec.security.as_mut().context("the cluster has no security mode")?.mode = SecurityMode::Required;
+    orders.spec.listeners.redis = Switch::Enabled;
+    // Without a schedule, the restore needs all changes of the run.
+    orders.spec.backup = Some(Backup {
+        store: store.url(),
+        credentials: Some(CREDENTIALS.to_owned()),
+        schedule: None,
+        keep: None,
+        test_schedule: None,
+    });
+    stage.declare(&orders).await?;
+    let application = Application::start(stage).await?;
+    // A run must not find out at its end that it has no samples.
+    until_every("all nodes report their memory", POLL_INTERVAL, async || {
+        let nodes = application.data_types.memory().await?;
+        ensure!(nodes.len() == 3, "only these do: {nodes:?}");
+        Ok(())
+    })
+    .await?;
 
-    let mut injector = FaultInjector { stage, orders, tables: 0, events: BTreeMap::new() };
-    let (began, mut count) = (Instant::now(), 0);
-    for round in FaultPlan::new(seed).take_while(|_| began.elapsed() < lasts) {
-        injector.inject_all(&round).await?;
-        injector.await_recovery(&checker).await?;
-        injector.check_nodes(&round).await?;
-        let report = checker.await_more_writes(100).await?;
-        stage.log(format_args!("the cluster has recovered; {} writes are acknowledged", report.acknowledged));
-        count += round.len();
+    let (mut verdicts, mut memory) = (Verdicts::default(), MemoryCheck::default());
+    let injector = FaultInjector { stage, orders, tables: 0, events: BTreeMap::new() };
+    let faults = tokio::select! {
+        faults = injector.run(&application, seed, lasts) => faults,
+        never = sample_memory(&application, &mut memory) => match never {},
+    };
+    verdicts.record(stage, "faults and changes", faults.map(|count| count.to_string()));
+    stage.log(memory.summary());
+    evidence::write(&evidence::results_folder(), "memory.csv", &memory.csv());
+    verdicts.record(stage, "memory", memory.verdict(MEMORY_LIMIT_MIB << 20));
+    // Faults may fail requests.
+    application.stop(stage, &mut verdicts).await;
+    let restored = check_restore(&application).await;
+    verdicts.record(stage, "restored", restored);
+    verdicts.check()
+}
+
+async fn sample_memory(application: &Application, memory: &mut MemoryCheck) -> Infallible {
+    let began = Instant::now();
+    loop {
+        // Without a metadata leader there are no samples.
+        for node in application.data_types.memory().await.unwrap_or_default() {
+            memory.add(began.elapsed().as_secs(), node);
+        }
+        sleep(SAMPLE_INTERVAL).await;
     }
-    stage.record("faults and changes", count);
-    let verdict = checker.finish().await?;
-    stage.record("writes", verdict.report.acknowledged);
-    stage.record("failed requests", verdict.report.failed_requests);
-    stage.record("longest gap", format!("{} ms", verdict.report.longest_gap_ms));
-    Ok(())
+}
+
+async fn check_restore(application: &Application) -> anyhow::Result<String> {
+    let present = application.data_types.present_state(&TABLES).await?;
+    Ok(application.data_types.check_restore(&present).await?.to_string())
 }
 
 struct FaultInjector<'a> {
@@ -76,6 +119,20 @@ struct FaultInjector<'a> {
 }
 
 impl FaultInjector<'_> {
+    /// Injects the rounds of a seed for this time. Returns the number of faults and changes.
+    async fn run(mut self, application: &Application, seed: u64, lasts: Duration) -> anyhow::Result<usize> {
+        let (began, mut count) = (Instant::now(), 0);
+        for round in FaultPlan::new(seed).take_while(|_| began.elapsed() < lasts) {
+            self.inject_all(&round).await?;
+            self.await_recovery(&application.checker).await?;
+            self.check_nodes(&round).await?;
+            self.stage.log("the cluster has recovered");
+            application.await_more_writes(self.stage).await?;
+            count += round.len();
+        }
+        Ok(count)
+    }
+
     async fn inject_all(&mut self, round: &Round) -> anyhow::Result<()> {
         let start = Instant::now();
         for (at, fault) in round {

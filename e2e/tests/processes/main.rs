@@ -10,6 +10,7 @@ mod clients;
 mod command_call;
 mod command_line;
 mod compaction;
+mod data_types;
 mod drain;
 mod events;
 mod examples;
