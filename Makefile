@@ -110,9 +110,14 @@ torture: ## Inject faults into real nodes under load, for example: make torture 
 	@$(if $(SEED),E2E_SEED='$(SEED)') E2E_SECONDS='$(SECONDS)' TRILITH_TORTURE_FAULTS='$(FAULTS)' \
 		cargo test --locked --workspace --test processes -- torture --include-ignored --nocapture
 
+# A folder with other programs than those of `make binaries`, for example those of `make release`:
+#     make torture-kube PROGRAMS=target/optimised
+PROGRAMS ?=
+
 .PHONY: torture-kube
 torture-kube: binaries ## Inject faults into a cluster on Kubernetes, for example: make torture-kube SEED=7 SECONDS=3600
-	@$(if $(SEED),E2E_SEED='$(SEED)') E2E_SECONDS='$(SECONDS)' scripts/e2e.sh torture
+	@$(if $(SEED),E2E_SEED='$(SEED)') E2E_SECONDS='$(SECONDS)' TRILITH_E2E_PROGRAMS='$(PROGRAMS)' \
+		scripts/e2e.sh torture
 
 # Each seed is a separate cluster with 30 seconds of load in simulated time, which takes about
 # four seconds of a core. The optimised build of `make soak` needs a third of that.
@@ -143,6 +148,8 @@ checks: prerequisites
 	@scripts/words.sh
 	@scripts/links.sh
 	@scripts/chart.sh
+	@scripts/version.sh >/dev/null
+	@scripts/breaking.sh
 	@actionlint=$$(e2e/cluster/cluster tool actionlint) && "$$actionlint" -shellcheck= -pyflakes=
 
 # Clones share the results of clippy. This argument makes it check again after another clone has run it.
@@ -153,6 +160,7 @@ lints: prerequisites console
 	@scripts/prerequisites.sh node
 	@npm --prefix storage-node/console run --silent check
 	@CARGO_TARGET_DIR='$(abspath $(BINARIES)/..)' scripts/generated.sh
+	@cargo test --quiet --locked --workspace --test breaking
 	@cargo clippy --locked --workspace --all-targets -- --deny warnings $(CLONE)
 	@cargo clippy --locked --workspace --test kubernetes -- --deny warnings $(CLONE)
 
@@ -245,10 +253,20 @@ images: ## Build the images of the node, the operator, the command line and the 
 	@scripts/images.sh $(ARGS)
 
 .PHONY: release
-release: prerequisites console ## Put optimised programs, images, the chart, SBOMs and checksums into dist/
-	@scripts/prerequisites.sh qemu
+release: prerequisites console ## Put programs, images, the chart, clients, SBOMs and checksums into dist/, and try each
+	@scripts/prerequisites.sh qemu buildah curl go java jq node python unzip zip
 	@scripts/optimised.sh trilith trilith-node trilith-operator trilith-shop
 	@scripts/release.sh '$(OPTIMISED)'
+	@e2e/release/check.sh dist
+
+.PHONY: fixtures
+fixtures: binaries ## Write the fixtures and the API baseline of this version, once for each release
+	@scripts/prerequisites.sh jq
+	@e2e/fixtures/write.sh '$(BINARIES)'
+
+.PHONY: site
+site: ## Build the documents into a site with a search, in target/site
+	@scripts/site.sh
 
 .PHONY: kube
 kube: ## Start a Kubernetes cluster on this machine, with the images loaded

@@ -11,7 +11,9 @@ case $1 in
     cargo-deny | helm) packages=(cargo-deny=0.19.0 kubernetes-helm=3.19.0) ;;
     kube* | etcd | coredns) packages=(kubernetes-{server,node,client}=1.34.3 etcd=3.4.16 coredns=1.8.4) ;;
     grpcurl) packages=(grpcurl=1.9.3) ;;
+    buf) packages=(buf=1.66.0) ;;
     actionlint) packages=(actionlint=1.7.12) ;;
+    mdbook) packages=(mdbook=0.5.2) ;;
     valkey-server) packages=(valkey-server=9.1.0) ;;
     docker-compose | docker-buildx | nginx) packages=(docker-compose=5.5.1 docker-buildx=0.34.1 nginx=1.30.0) ;;
     *) exit 1 ;;

@@ -8,6 +8,7 @@
 #
 #     ARGS   selects the tests whose names contain one of its words
 #     SEED   determines all random decisions (default: 1)
+#     FROM   the revision at which the part `upgrade` starts (default: the newest release)
 #     JOBS   the number of test processes at a time (default: two per core, at most eight)
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -16,6 +17,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 table='
 fast
 docs
+site
 models
 bugs
 counts      valgrind
@@ -33,6 +35,7 @@ api         python
 console     node chromium
 docker      docker
 kubernetes  cluster go versitygw kubernetes
+upgrade     cluster go versitygw kubernetes
 torture     root ip nft
 fuzz        nightly
 benchmarks  go etcd'
@@ -50,6 +53,7 @@ ulimit -n hard
 run_part() {
     case $part in
         docs) suite docs cargo test --locked --workspace --doc -- "${filters[@]}" ;;
+        site) suite site scripts/site.sh ;;
         models) suite models cargo test --locked --manifest-path e2e/models/Cargo.toml --lib -- "${filters[@]}" ;;
         counts) suite counts make counts ARGS= ;;
         clients)
@@ -81,6 +85,7 @@ run_part() {
             build && suite kubernetes scripts/e2e.sh "${filters[@]}"
             ! is_selected provisioner || suite provisioner go -C e2e/cluster/provisioner test -count=1 .
             ;;
+        upgrade) build && suite upgrade scripts/e2e.sh upgrade "${FROM:-}" ;;
         fuzz) suite fuzz scripts/fuzz.sh "${filters[@]}" ;;
         *) rust_tests ;;
     esac

@@ -24,7 +24,7 @@ wild clocks?=clock skew, wrong clock
 keeps the map=has a metadata replica'
 
 # Not checked: other authors, and generated files.
-others=(':!*.lock' ':!*-lock.json' ':!proto/src/generated' ':!scripts/words.sh')
+others=(':!*.lock' ':!*-lock.json' ':!proto/src/generated' ':!e2e/fixtures/releases' ':!scripts/words.sh')
 
 { git grep -InowiE "$(sed 's/=.*//' <<<"$WORDS" | paste -sd '|')" -- . "${others[@]}" || [ $? -eq 1 ]; } |
     awk -F: '

@@ -24,7 +24,7 @@
 //! definition if the estimated cost of its rules is too high. Therefore every value that a rule
 //! reads is bounded by `maxItems`, `maxProperties` or `maxLength`.
 //!
-//! Fields are only ever added.
+//! Fields are only ever added: `tests/breaking.rs` compares the definitions with those of all releases.
 
 #![expect(clippy::doc_markdown, reason = "kubectl explain shows doc comments as plain text")]
 #![expect(clippy::duplicated_attributes, reason = "several printer columns have the same type")]

@@ -1,11 +1,11 @@
-//! The samples in `examples/` use only fields that the types know.
+//! The samples in `examples/` and the resources of all releases use only fields that the types know.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
 use std::path::Path;
 
 use crds::annotations::COPY_OF;
-use crds::{KVCluster, KVTable, KVUser};
+use crds::{KVBackup, KVCluster, KVTable, KVUser};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -58,6 +58,34 @@ fn samples_use_only_known_fields() {
     assert_eq!(Some(user.spec.cluster), cluster.metadata.name);
     let user: KVUser = round_trip(&documents("service-account.yaml")[1]);
     assert!(!user.spec.authentication.is_default());
+}
+
+#[test]
+fn the_resources_of_all_releases_are_readable_and_valid() {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../e2e/fixtures");
+    let releases = std::fs::read_dir(fixtures.join("releases")).expect("`make fixtures` writes them");
+    for folder in releases.map(|release| release.unwrap().path()).chain([fixtures]) {
+        // An absolute path replaces the folder of the examples.
+        let resources = documents(folder.join("resources.yaml").to_str().unwrap());
+        for definition in crds::definitions::all() {
+            let kind = definition.spec.names.kind.as_str();
+            let schema = serde_json::to_value(&definition.spec.versions[0].schema).unwrap();
+            for resource in resources.iter().filter(|resource| resource["kind"] == kind) {
+                let stored = match kind {
+                    "KVBackup" => serde_json::to_value(round_trip::<KVBackup>(resource)),
+                    "KVCluster" => serde_json::to_value(round_trip::<KVCluster>(resource)),
+                    "KVTable" => serde_json::to_value(round_trip::<KVTable>(resource)),
+                    "KVUser" => serde_json::to_value(round_trip::<KVUser>(resource)),
+                    _ => panic!("add the kind {kind} to this test"),
+                };
+                let stored = stored.unwrap();
+                let validator = kube_cel::Validator::new();
+                if let Err(errors) = validator.validate(&schema["openAPIV3Schema"], &stored, Some(&stored)) {
+                    panic!("the {kind} of {} is invalid: {errors}", folder.display());
+                }
+            }
+        }
+    }
 }
 
 #[test]

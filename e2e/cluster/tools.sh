@@ -37,6 +37,11 @@ build_tool() {
             [ -x "$bin/actionlint" ] || GOBIN=$bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
             return
             ;;
+        buf)
+            "$scripts/prerequisites.sh" go-1.21
+            [ -x "$bin/buf" ] || GOBIN=$bin go install github.com/bufbuild/buf/cmd/buf@v1.66.0
+            return
+            ;;
         grpcurl)
             [ -x "$bin/grpcurl" ] || GOBIN=$bin go install github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.3
             return
@@ -65,7 +70,7 @@ build_tool() {
 # where_is NAME: prints the path of a tool. Other major versions of Helm render charts differently.
 where_is() {
     case $1 in
-        kubectl | actionlint | grpcurl | versitygw) ;;
+        kubectl | actionlint | buf | grpcurl | versitygw) ;;
         helm)
             if ! [[ $(helm version --short 2>/dev/null) = v3.* ]]; then
                 one_at_a_time build_tool helm >&2
@@ -73,7 +78,7 @@ where_is() {
                 return
             fi
             ;;
-        *) fail "$1 is not a known tool; choose kubectl, helm, actionlint, grpcurl or versitygw" ;;
+        *) fail "$1 is not a known tool; choose kubectl, helm, actionlint, buf, grpcurl or versitygw" ;;
     esac
     build_missing "$1" >&2
     PATH=$PATH:$bin command -v "$1"

@@ -36,6 +36,7 @@ mod redis_import;
 mod redis_jobs;
 mod redis_pub_sub;
 mod redis_queues;
+mod releases;
 mod rest;
 mod restart;
 mod security;

@@ -1,0 +1,194 @@
+//! The CRDs and the OpenAPI document are compatible with those of all releases.
+//!
+//! The baselines are in `e2e/fixtures/releases`. `scripts/breaking.sh` checks the protos.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Map, Value, json};
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+/// Keywords that are only for readers.
+const COMMENTS: [&str; 7] =
+    ["additionalPrinterColumns", "description", "example", "examples", "info", "summary", "tags"];
+
+#[derive(Clone, Copy, PartialEq)]
+enum Api {
+    Kubernetes,
+    /// Requests and responses share schemas, and a response may get a required field. So `required` is not
+    /// checked.
+    Rest,
+}
+
+/// Lists what `new` removes, changes or restricts.
+fn breaking_changes(api: Api, path: &str, old: &Value, new: &Value) -> Vec<String> {
+    match (old, new) {
+        (Value::Object(old), Value::Object(new)) => changes_of_object(api, path, old, new),
+        (Value::Array(old), Value::Array(new)) => {
+            old.iter().flat_map(|element| changes_of_element(api, path, element, new)).collect()
+        }
+        _ if old == new => Vec::new(),
+        (_, Value::Null) => vec![format!("{path} was removed")],
+        _ => vec![format!("{path} was changed from {old} to {new}")],
+    }
+}
+
+fn changes_of_object(
+    api: Api,
+    path: &str,
+    old: &Map<String, Value>,
+    new: &Map<String, Value>,
+) -> Vec<String> {
+    // A field may have the name of a keyword.
+    let has_keywords = !path.ends_with("/properties");
+    let mut changes = Vec::new();
+    for key in old.keys().chain(new.keys().filter(|key| !old.contains_key(*key))) {
+        if has_keywords && (COMMENTS.contains(&key.as_str()) || (api == Api::Rest && key == "required")) {
+            continue;
+        }
+        let path = format!("{path}/{key}");
+        let (old, new) = (old.get(key).unwrap_or(&Value::Null), new.get(key).unwrap_or(&Value::Null));
+        match is_stricter(key, old, new).filter(|_| has_keywords) {
+            Some(true) => changes.push(format!("{path} was restricted from {old} to {new}")),
+            None if !old.is_null() => changes.extend(breaking_changes(api, &path, old, new)),
+            _ => {}
+        }
+    }
+    changes
+}
+
+/// Versions and parameters are identified by their names. The order of a list does not matter.
+fn changes_of_element(api: Api, path: &str, old: &Value, new: &[Value]) -> Vec<String> {
+    if let Some(name) = old["name"].as_str() {
+        let same = new.iter().find(|other| other["name"] == name && other["in"] == old["in"]);
+        return breaking_changes(api, &format!("{path}/{name}"), old, same.unwrap_or(&Value::Null));
+    }
+    match new.iter().any(|other| breaking_changes(api, path, old, other).is_empty()) {
+        true => Vec::new(),
+        false => vec![format!("{path} has lost {old}")],
+    }
+}
+
+/// Whether a keyword may reject a value that it accepted before. `None`: the keyword is no restriction.
+fn is_stricter(keyword: &str, old: &Value, new: &Value) -> Option<bool> {
+    // Only the rule of a validation matters, not its message.
+    let elements = |list: &Value| -> Vec<Value> {
+        let list = list.as_array().into_iter().flatten();
+        list.map(|element| element.get("rule").unwrap_or(element).clone()).collect()
+    };
+    let has_more = |one: &Value, other: &Value| {
+        let other = elements(other);
+        elements(one).iter().any(|element| !other.contains(element))
+    };
+    let is_stricter = match keyword {
+        "required" | "x-kubernetes-validations" => has_more(new, old),
+        "enum" => has_more(old, new),
+        "format" | "pattern" => old != new,
+        "maximum" | "maxItems" | "maxLength" | "maxProperties" => new.as_f64() < old.as_f64(),
+        "minimum" | "minItems" | "minLength" | "minProperties" => new.as_f64() > old.as_f64(),
+        _ => return None,
+    };
+    Some(!new.is_null() && (old.is_null() || is_stricter))
+}
+
+/// Reads YAML or JSON. A missing file is null.
+fn read(file: &Path) -> Value {
+    let Ok(text) = fs::read_to_string(file) else { return Value::Null };
+    serde_json::from_str(&text).unwrap_or_else(|_| serde_yaml::from_str(&text).unwrap())
+}
+
+#[test]
+fn no_release_is_broken() {
+    let root = Path::new(ROOT);
+    let mut files = Vec::new();
+    for release in fs::read_dir(root.join("e2e/fixtures/releases")).expect("`make fixtures` writes them") {
+        let release = release.unwrap().path();
+        files.push((Api::Rest, release.join("openapi.json"), root.join("storage-node/console/openapi.json")));
+        for definition in fs::read_dir(release.join("crds")).unwrap() {
+            let definition = definition.unwrap();
+            let current = root.join("charts/trilith/crds").join(definition.file_name());
+            files.push((Api::Kubernetes, definition.path(), current));
+        }
+    }
+    assert!(!files.is_empty());
+    for (api, baseline, current) in files {
+        let (old, name) = (read(&baseline), baseline.display());
+        assert!(old.is_object(), "{name} is missing");
+        let changes = breaking_changes(api, "", &old, &read(&current)).join("\n");
+        assert!(
+            changes.is_empty(),
+            "breaking changes since {name}; see docs/reference/stability.md:\n{changes}"
+        );
+    }
+}
+
+/// The breaking changes if a key of the object at `pointer` is set. Null removes it.
+fn after_setting(api: Api, old: &Value, pointer: &str, key: &str, value: &Value) -> Vec<String> {
+    let mut new = old.clone();
+    let object = new.pointer_mut(pointer).unwrap().as_object_mut().unwrap();
+    let previous = match value {
+        Value::Null => object.remove(key),
+        _ => object.insert(key.to_owned(), value.clone()),
+    };
+    assert_ne!(previous.unwrap_or_default(), *value, "{pointer}/{key} does not change");
+    breaking_changes(api, "", old, &new)
+}
+
+#[test]
+fn only_breaking_changes_of_a_crd_are_reported() {
+    let old = json!({ "versions": [{ "name": "v1", "served": true, "schema": {
+        "required": ["size"],
+        "x-kubernetes-validations": [{ "rule": "a", "message": "old" }],
+        "properties": {
+            "description": { "type": "string", "description": "old", "pattern": "^a" },
+            "mode": { "type": "string", "enum": ["A", "B"], "default": "A" },
+            "size": { "type": "integer", "minimum": 1, "maximum": 9 },
+        },
+    }}]});
+    for (is_breaking, pointer, key, value) in [
+        (true, "", "name", json!("v2")),
+        (true, "", "served", json!(false)),
+        (true, "/schema", "required", json!(["size", "mode"])),
+        (true, "/schema", "x-kubernetes-validations", json!([{ "rule": "a" }, { "rule": "b" }])),
+        (true, "/schema/properties", "description", Value::Null),
+        (true, "/schema/properties/description", "maxLength", json!(5)),
+        (true, "/schema/properties/description", "pattern", json!("^b")),
+        (true, "/schema/properties/mode", "default", json!("B")),
+        (true, "/schema/properties/mode", "enum", json!(["A"])),
+        (true, "/schema/properties/size", "maximum", json!(8)),
+        (true, "/schema/properties/size", "minimum", json!(2)),
+        (true, "/schema/properties/size", "type", json!("string")),
+        (false, "/schema", "required", Value::Null),
+        (false, "/schema", "x-kubernetes-validations", json!([{ "rule": "a", "message": "new" }])),
+        (false, "/schema/properties", "format", json!({ "type": "string", "maxLength": 5 })),
+        (false, "/schema/properties/description", "description", json!("new")),
+        (false, "/schema/properties/description", "pattern", Value::Null),
+        (false, "/schema/properties/mode", "enum", json!(["C", "B", "A"])),
+        (false, "/schema/properties/size", "maximum", json!(10)),
+        (false, "/schema/properties/size", "minimum", json!(0)),
+    ] {
+        let changes = after_setting(Api::Kubernetes, &old, &format!("/versions/0{pointer}"), key, &value);
+        assert_eq!(changes.len(), usize::from(is_breaking), "{pointer}/{key} = {value}: {changes:?}");
+    }
+}
+
+#[test]
+fn only_breaking_changes_of_the_rest_api_are_reported() {
+    let old = json!({ "get": {
+        "parameters": [{ "name": "limit", "in": "query" }],
+        "responses": { "200": { "required": ["key"], "oneOf": [{ "$ref": "Item" }] } },
+    }});
+    for (is_breaking, pointer, key, value) in [
+        (true, "", "get", Value::Null),
+        (true, "/get", "parameters", json!([{ "name": "limit", "in": "header" }])),
+        (true, "/get/responses/200", "oneOf", json!([{ "$ref": "Other" }])),
+        (false, "", "put", json!({})),
+        (false, "/get", "parameters", json!([{ "name": "end" }, { "name": "limit", "in": "query" }])),
+        (false, "/get/responses/200", "required", json!(["key", "size"])),
+    ] {
+        let changes = after_setting(Api::Rest, &old, pointer, key, &value);
+        assert_eq!(changes.len(), usize::from(is_breaking), "{pointer}/{key} = {value}: {changes:?}");
+    }
+}

@@ -1,0 +1,78 @@
+//! This version reads the data folders, backups and resume tokens of all releases.
+//!
+//! `e2e/fixtures/write.sh` wrote them, and `e2e/fixtures/check.sh` knows their content.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context as _, ensure};
+use e2e::commands::shell;
+use e2e::programs::run_blocking;
+use e2e::{Cluster, ClusterOptions, Scenario};
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_folders_and_resume_tokens_of_all_releases_are_readable() -> anyhow::Result<()> {
+    let scenario = Scenario::start("data folders of releases")?;
+    for release in releases()? {
+        let files = unpack(&release.join("data.tar.gz"))?;
+        let key = format!("--encryption-key={}", files.path().join("key").display());
+        for (name, arguments) in [("plain", &[][..]), ("encrypted", &[key.as_str()][..])] {
+            scenario.log(format_args!("{}: {name}", release.display()));
+            let cluster = start_node(&release, files.path().join(name), arguments).await?;
+            cluster.await_healthy().await?;
+            check(cluster, name, &release, files.path()).await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backups_of_all_releases_are_restored() -> anyhow::Result<()> {
+    let scenario = Scenario::start("backups of releases")?;
+    for release in releases()? {
+        scenario.log(release.display());
+        let files = unpack(&release.join("backup.tar.gz"))?;
+        let cluster = start_node(&release, files.path().join("data"), &[]).await?;
+        check(cluster, "backup", &release, files.path()).await?;
+    }
+    Ok(())
+}
+
+fn releases() -> anyhow::Result<Vec<PathBuf>> {
+    let mut folders = Vec::new();
+    for entry in fs::read_dir(format!("{FIXTURES}/releases")).context("run `make fixtures`")? {
+        folders.push(entry?.path());
+    }
+    ensure!(!folders.is_empty(), "there are no fixtures: run `make fixtures`");
+    Ok(folders)
+}
+
+fn unpack(archive: &Path) -> anyhow::Result<tempfile::TempDir> {
+    let folder = tempfile::tempdir()?;
+    let (from, to) = (archive.display().to_string(), folder.path().display().to_string());
+    run_blocking("tar", &["-xzf", &from, "-C", &to])?;
+    Ok(folder)
+}
+
+/// Starts a node whose clock is a minute after the release's fixtures. Otherwise their TTLs and their history
+/// would expire some day.
+async fn start_node(release: &Path, data: PathBuf, arguments: &[&str]) -> anyhow::Result<Cluster> {
+    let written_seconds: i64 = fs::read_to_string(release.join("time"))?.trim().parse()?;
+    let now_seconds = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs())?;
+    let options = ClusterOptions { nodes: 0, fault_injection: true, ..ClusterOptions::default() };
+    let mut cluster = Cluster::start_nodes(options).await?;
+    let node = cluster.add_stopped_node(Some(data))?;
+    cluster.set_clock(node, (written_seconds + 60 - now_seconds) * 1000)?;
+    cluster.start_with(node, arguments).await?;
+    Ok(cluster)
+}
+
+async fn check(cluster: Cluster, name: &str, release: &Path, files: &Path) -> anyhow::Result<()> {
+    let (release, http, files) = (release.display(), cluster.http_address(0)?, files.display());
+    let line = format!("'{FIXTURES}/check.sh' {name} '{release}' {http} '{files}/backup'");
+    shell(&cluster.endpoints(), &line).await?.success()?;
+    cluster.finish()
+}

@@ -1,0 +1,56 @@
+#!/usr/bin/env bash
+# Rejects changes of the protos that break a release. `make fixtures` writes the baselines, and
+# docs/reference/stability.md has the rules. crds/tests/breaking.rs checks the CRDs and the REST API.
+set -euo pipefail
+shopt -s failglob
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+buf=$(e2e/cluster/cluster tool buf)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+# Code that users generate from the public files must still compile. The other files describe stored data and
+# calls between nodes, where only the encoding matters.
+public='{"version": "v2", "breaking": {"use": ["FILE"], "ignore": [
+    "trilith/v1/backup.proto", "trilith/v1/command.proto", "trilith/v1/meta.proto", "trilith/v1/peer.proto"]}}'
+internal='{"version": "v2", "breaking": {"use": ["WIRE", "RPC_NO_DELETE", "SERVICE_NO_DELETE"]}}'
+
+# compare FOLDER BASELINE: the exit status is 100 if there is a breaking change.
+compare() {
+    local baseline rules
+    baseline=$(realpath "$2")
+    for rules in "$public" "$internal"; do
+        env --chdir="$1" "$buf" breaking --config "$rules" --against "$baseline" || return
+    done
+}
+
+# expect STATUS FILE EDIT: tests the rules with an edit of a small API.
+expect() {
+    local status=0 folder=$work/protos/trilith/v1
+    mkdir -p "$folder"
+    echo 'syntax = "proto3"; package trilith.v1; message A { uint64 a = 1; }' >"$folder/kv.proto"
+    echo 'syntax = "proto3"; package trilith.v1; message B { uint64 b = 1; } service S { rpc R(B) returns (B); }' \
+        >"$folder/peer.proto"
+    [ -e "$work/baseline.binpb" ] || env --chdir="$work/protos" "$buf" build --output "$work/baseline.binpb"
+    sed -i "$3" "$folder/$2"
+    compare "$work/protos" "$work/baseline.binpb" >"$work/log" 2>&1 || status=$?
+    [ "$status" -eq "$1" ] || {
+        echo "The check of $3 in $2 exited with $status, not $1: $(cat "$work/log")" >&2
+        exit 1
+    }
+}
+
+expect 0 kv.proto 's/= 1;/= 1; bool c = 2;/'
+expect 100 kv.proto 's/ a = / c = /'
+expect 0 peer.proto 's/ b = / c = /'
+expect 0 peer.proto 's/uint64 b = 1/reserved 1/'
+expect 100 peer.proto 's/= 1/= 2/'
+expect 100 peer.proto 's/uint64/bytes/'
+expect 100 peer.proto 's/rpc R/rpc Q/'
+
+for baseline in e2e/fixtures/releases/*/protos.binpb; do
+    compare proto "$baseline" >&2 || {
+        echo "The protos are not compatible with $baseline: see docs/reference/stability.md." >&2
+        exit 1
+    }
+done
