@@ -3,6 +3,8 @@
 #
 #   kubectl apply -f examples/smallest.yaml
 #   kubectl wait --for=condition=Ready kvcluster/orders kvtable/default
+
+# [example]
 apiVersion: kv.trilith.dev/v1alpha1
 kind: KVCluster
 metadata:

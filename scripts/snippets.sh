@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
-# Checks that the code in docs/developing/clients.md equals that of the examples, which the tests run.
+# Checks that the code in documents equals that of the examples, which the tests run.
 #
 #   scripts/snippets.sh            checks, and changes nothing
-#   scripts/snippets.sh --update   writes the code to the document
+#   scripts/snippets.sh --update   writes the code to the documents
 #
 # The comment `<!-- FILE [SECTION] -->` is followed by the code between the comment `[SECTION]` and the
 # next one of this form in the file.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-page=docs/developing/clients.md
-code=$(awk '
+# with_current_code PAGE
+with_current_code() {
+    awk '
     function fail(message) {
         print FILENAME ":" FNR ": " message >"/dev/stderr"
         exit 1
@@ -45,14 +46,17 @@ code=$(awk '
         section(file, name)
         while ((getline) > 0 && $0 != "```") continue
     }
-    { print }' "$page")
+    { print }' "$1"
+}
 
-if [ "$code" = "$(cat "$page")" ]; then
-    exit
-elif [ "${1:-}" = --update ]; then
-    echo "$code" >"$page"
-else
-    diff "$page" <(echo "$code") >&2 || true
-    echo "The code in $page is out of date: scripts/snippets.sh --update writes it" >&2
-    exit 1
-fi
+status=0
+for page in $(git grep -lE '^<!-- [^ ]+ \[[a-z]+\] -->$' -- '*.md'); do
+    code=$(with_current_code "$page")
+    if [ "${1:-}" = --update ]; then
+        echo "$code" >"$page"
+    elif ! diff "$page" <(echo "$code") >&2; then
+        echo "The code in $page is out of date: scripts/snippets.sh --update writes it" >&2
+        status=1
+    fi
+done
+exit "$status"
