@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proto::v1::problem::Kind;
 use proto::v1::{
     ClusterEvent, Failure, ListEventsRequest, ListEventsResponse, Problem, RecordEvents, StatusSource,
 };
 use state_machine::meta::events::{self, EventLog};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::Member;
-use super::status::LEADER_TIMEOUT;
+use super::status::{LEADER_TIMEOUT, response_of_leader};
 use crate::control::identity::DataFolder;
 use crate::router::Context;
 use crate::seams::{clock, threads};
@@ -28,6 +30,23 @@ const LAST_RUN_INTERVAL: Duration = Duration::from_secs(3);
 /// Further pauses are not recorded while this many wait for a metadata leader.
 const MAX_PENDING_PAUSES: usize = 16;
 
+/// Detects the pauses of this process with the monotonic clock, so a jump of the wall clock is none.
+struct PauseDetector {
+    checked_at: Instant,
+    observes_from: Instant,
+}
+
+impl PauseDetector {
+    /// The duration of a pause since the previous check.
+    fn check(&mut self) -> Option<Duration> {
+        let gap = std::mem::replace(&mut self.checked_at, clock::now()).elapsed();
+        (gap > MAX_CHECK_GAP).then(|| {
+            self.observes_from = self.checked_at + RESUME_DELAY;
+            gap
+        })
+    }
+}
+
 impl Member {
     /// The events from the source that the request selects.
     pub(super) async fn list_events(
@@ -38,11 +57,8 @@ impl Member {
         match request.source() {
             StatusSource::MetadataLeader => self.admin.call(request, context.deadline).await,
             StatusSource::AnyNode if self.meta.has_recent_response(LEADER_TIMEOUT) => {
-                let timeout = context.remaining().min(LEADER_TIMEOUT);
-                match tokio::time::timeout(timeout, self.admin.call(request, context.deadline)).await {
-                    Ok(Ok(listed)) => Ok(listed),
-                    Ok(Err(_)) | Err(_) => Ok(self.local_events(request)),
-                }
+                let listed = response_of_leader(context, self.admin.call(request, context.deadline)).await;
+                Ok(listed.unwrap_or_else(|| self.local_events(request)))
             }
             StatusSource::AnyNode | StatusSource::AskedNode => Ok(self.local_events(request)),
         }
@@ -68,30 +84,32 @@ impl Member {
         }
     }
 
-    /// Records the pauses of this process. The monotonic clock measures them, so a jump of the wall clock is none.
-    pub(super) async fn record_pauses(self: Arc<Self>, name: String) {
+    /// Records the problems of the cluster and the pauses of this process.
+    pub(super) async fn record_events(self: Arc<Self>, name: String) {
         let (sender, mut pauses) = mpsc::channel::<ClusterEvent>(MAX_PENDING_PAUSES);
-        let mut checked_at = clock::now();
-        let mut check = || {
-            let gap = std::mem::replace(&mut checked_at, clock::now()).elapsed();
-            let now_ms = self.clocks.wall_ms();
-            events::downtime(&name, now_ms.saturating_sub(units::milliseconds(gap)), now_ms)
+        let detector = Mutex::new(PauseDetector { checked_at: clock::now(), observes_from: clock::now() });
+        // Queues the event of a pause. Returns whether this node can judge the other nodes.
+        let check = || {
+            let (mut detector, now_ms) = (detector.lock(), self.clocks.wall_ms());
+            let began_ms = detector.check().map(|gap| now_ms.saturating_sub(units::milliseconds(gap)));
+            if let Some(pause) = began_ms.and_then(|began_ms| events::downtime(&name, began_ms, now_ms)) {
+                let _ = sender.try_send(pause);
+            }
+            detector.checked_at >= detector.observes_from
         };
+        // The other loops wait for a metadata leader, which must not look like a pause.
         let detect = async {
             while !sender.is_closed() {
                 tokio::time::sleep(CHECK_INTERVAL).await;
-                if let Some(pause) = check() {
-                    let _ = sender.try_send(pause);
-                }
+                check();
             }
         };
-        // The wait for a metadata leader must not look like a pause, or hide one.
-        let record = async {
+        let record_pauses = async {
             while let Some(pause) = pauses.recv().await {
                 self.record_eventually(vec![pause]).await;
             }
         };
-        futures::future::join(detect, record).await;
+        futures::future::join3(detect, record_pauses, self.record_problems(&check)).await;
     }
 
     /// Records events as soon as there is a metadata leader.
@@ -103,18 +121,13 @@ impl Member {
 
     /// Compares the problems of the cluster with its events once per second. The metadata leader adds events
     /// for all nodes. Every other node adds what it saw while it had no metadata leader.
-    pub(super) async fn record_events(self: Arc<Self>) {
-        let (mut checked_at, mut observes_from) = (clock::now(), clock::now());
+    async fn record_problems(&self, can_observe: impl Fn() -> bool) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            if checked_at.elapsed() > MAX_CHECK_GAP {
-                observes_from = clock::now() + RESUME_DELAY;
-            }
-            checked_at = clock::now();
             let now_ms = self.clocks.wall_ms();
             let as_leader = self.meta.new_events(now_ms);
             if as_leader.is_none() && !self.meta.has_recent_response(LEADER_TIMEOUT) {
-                if checked_at >= observes_from {
+                if can_observe() {
                     self.observe(&self.local_status().problems, now_ms);
                 }
                 continue;

@@ -413,8 +413,7 @@ impl Member {
         tasks.spawn_finite("catch-up", this().catch_up());
         tasks.spawn("announcement", this().announce(Arc::clone(node)));
         tasks.spawn("removed nodes", this().reject_removed_nodes(Arc::clone(node)));
-        tasks.spawn("events", this().record_events());
-        tasks.spawn("pauses", this().record_pauses(node.config.name.clone()));
+        tasks.spawn("events", this().record_events(node.config.name.clone()));
         tasks.spawn("last run", this().store_last_run(Arc::clone(&node.folder)));
         tasks.spawn("metrics", this().record_metrics(Arc::clone(node)));
         let (map, throttle) = (self.router.watch_map(), Arc::clone(&self.throttle));

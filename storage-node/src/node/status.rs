@@ -18,6 +18,14 @@ use crate::router::Context;
 /// than an election.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The response to a call of the metadata leader. None: the node must respond with its own view.
+pub(super) async fn response_of_leader<T>(
+    context: &Context,
+    call: impl Future<Output = Result<T, Failure>>,
+) -> Option<T> {
+    tokio::time::timeout(context.remaining().min(LEADER_TIMEOUT), call).await.ok()?.ok()
+}
+
 impl Member {
     /// The status of the cluster from the source that the request selects.
     pub(super) async fn status(
@@ -35,11 +43,8 @@ impl Member {
                 for node in members.filter(|node| node.id != self.node) {
                     self.router.peers().peer(node.id);
                 }
-                let timeout = context.remaining().min(LEADER_TIMEOUT);
-                match tokio::time::timeout(timeout, self.status_of_leader(context, request)).await {
-                    Ok(Ok(status)) => status,
-                    Ok(Err(_)) | Err(_) => self.local_status(),
-                }
+                let status = response_of_leader(context, self.status_of_leader(context, request)).await;
+                status.unwrap_or_else(|| self.local_status())
             }
         };
         health::align_outages(&mut status);
