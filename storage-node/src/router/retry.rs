@@ -237,7 +237,14 @@ mod tests {
         kinds.into_iter().map(Operation::from).collect()
     }
 
-    /// Writes that differ from each other.
+    fn put_if(that: That) -> OperationKind {
+        let compares = vec![Compare { key: "k".into(), that: Some(that) }];
+        let then = operations([OperationKind::Put(put("k", "v"))]);
+        OperationKind::Txn(TxnRequest { compares, then, ..TxnRequest::default() })
+    }
+
+    /// Writes that differ from each other. New ones are appended, so that the fingerprints of the others
+    /// keep their checksum.
     fn writes() -> Vec<OperationKind> {
         let conditions = [Is::Absent(true), Is::Exists(true), Is::Version(1), Is::Version(2)];
         let conditions = conditions.map(|is| Some(Condition { is: Some(is) }));
@@ -263,7 +270,6 @@ mod tests {
             That::VersionEquals(1),
             That::VersionBelow(1),
             That::ValueEquals("1".into()),
-            That::Matches("1".into()),
         ];
         let copy = |replace, remove_source| {
             let (from, to) = ("k".into(), "l".into());
@@ -288,10 +294,7 @@ mod tests {
         }
         all.extend(changes.map(|change| OperationKind::Modify(modify(change))));
         all.extend([copy(false, false), copy(true, false), copy(false, true)]);
-        for that in compares {
-            let compares = vec![Compare { key: "k".into(), that: Some(that) }];
-            all.push(OperationKind::Txn(TxnRequest { compares, ..then(OperationKind::Put(put("k", "v"))) }));
-        }
+        all.extend(compares.map(put_if));
         all.extend(
             [get("k"), get("l"), exists, OperationKind::Put(put("k", "v"))]
                 .map(|kind| OperationKind::Txn(then(kind))),
@@ -300,6 +303,7 @@ mod tests {
         all.push(OperationKind::Txn(TxnRequest { otherwise, ..TxnRequest::default() }));
         let operations = operations([OperationKind::Put(put("k", "v"))]);
         all.push(OperationKind::Batch(BatchRequest { operations, atomic: true, ..BatchRequest::default() }));
+        all.push(put_if(That::Matches("1".into())));
         all
     }
 
@@ -353,10 +357,12 @@ mod tests {
     /// All releases must compute the same fingerprints.
     #[test]
     fn fingerprints_never_change() {
-        let all: Vec<u8> = writes().iter().flat_map(|write| fingerprint(write).to_le_bytes()).collect();
+        let all: Vec<u32> = writes().iter().map(fingerprint).collect();
+        let (filter_compare, others) = all.split_last().unwrap();
+        let others: Vec<u8> = others.iter().flat_map(|other| other.to_le_bytes()).collect();
         assert_eq!(
-            (fingerprint(&OperationKind::Put(put("k", "v"))), crc32c::crc32c(&all)),
-            (0x891f_821a, 0xaf34_0d4f)
+            (all[0], crc32c::crc32c(&others), *filter_compare),
+            (0x891f_821a, 0xb9a9_f843, 0x0b7c_f2bc)
         );
     }
 
