@@ -3,16 +3,24 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::ensure;
+use clap::Parser as _;
 use e2e::cluster::security::Certificates;
+use e2e::kubernetes::memory_check::MemoryCheck;
+use e2e::workload_checker::Settings;
+use e2e::workload_checker::checker::Checker;
 use e2e::workload_checker::data_types::restore::{Comparison, RestorePoint};
 use e2e::workload_checker::data_types::{COLLECTIONS, DOCUMENTS, DataTypes, DataTypesReport};
-use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, scenario, until};
 use tempfile::TempDir;
+use tokio::time::{Instant, interval};
 
 /// Enough for each key to be written and verified.
 const WRITES_PER_STEP: u64 = 120;
+const MEMORY_LIMIT_MIB: u64 = 768;
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-faults"]
@@ -20,12 +28,7 @@ async fn all_data_types_survive_restarts_and_are_restored() -> anyhow::Result<()
     let scenario = Scenario::start("data-types")?;
     let (certificates, store) = (Certificates::create().await?, tempfile::tempdir()?);
     let (mut cluster, user) = secure_cluster(&certificates, store.path()).await?;
-    let (mut endpoints, mut redis) = (Vec::new(), Vec::new());
-    for node in 0..cluster.node_count() {
-        endpoints.push(cluster.endpoint(node)?);
-        redis.push(cluster.redis_address(node)?.to_string());
-    }
-    let load = DataTypes::start(endpoints, &redis, user.path(), TIMEOUT, scenario.seed())?;
+    let load = start_load(&cluster, user.path(), scenario.seed())?;
     await_more_writes(&load).await?;
     let backup = load.back_up().await?;
     until("all nodes report their memory", async || {
@@ -62,9 +65,60 @@ async fn all_data_types_survive_restarts_and_are_restored() -> anyhow::Result<()
     cluster.finish()
 }
 
+/// The torture restarts its nodes too often to show where their memory stops growing.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make bench-limits"]
+async fn memory_stops_growing_without_restarts() -> anyhow::Result<()> {
+    let scenario = Scenario::start("steady-memory")?;
+    let (certificates, store) = (Certificates::create().await?, tempfile::tempdir()?);
+    let (cluster, user) = secure_cluster(&certificates, store.path()).await?;
+    let create = ["table", "create", "plain", "--partitions", "8", "--history-backup"];
+    cluster.trilith_as_owner(&create).await?.success()?;
+    let (endpoint, folder) = (cluster.endpoint(0)?, user.path().to_string_lossy());
+    let settings = Settings::try_parse_from([
+        "",
+        "--endpoint",
+        &endpoint,
+        "--user-folder",
+        &folder,
+        "--table",
+        "plain",
+    ])?;
+    let checker = Checker::new(&settings)?;
+    checker.start(&settings).await;
+    let load = start_load(&cluster, user.path(), scenario.seed())?;
+
+    let (began, mut memory) = (Instant::now(), MemoryCheck::default());
+    let mut samples = interval(SAMPLE_INTERVAL);
+    while began.elapsed() < scenario::duration_or(900) {
+        samples.tick().await;
+        for node in until("the nodes report their memory", async || load.memory().await).await? {
+            scenario.log(format_args!("{node:?}"));
+            memory.add(began.elapsed().as_secs(), node);
+        }
+    }
+    scenario.log(memory.summary());
+    let (verdict, report) = (checker.finish().await, load.stop().await?);
+    scenario.log(format_args!("{} and {} writes", verdict.report.acknowledged, report.acknowledged));
+    ensure!(verdict.is_clean(), "{verdict:?}");
+    report.check()?;
+    scenario.log(memory.verdict(MEMORY_LIMIT_MIB << 20)?);
+    cluster.finish()
+}
+
+fn start_load(cluster: &Cluster, user: &Path, seed: u64) -> anyhow::Result<DataTypes> {
+    let (mut endpoints, mut redis) = (Vec::new(), Vec::new());
+    for node in 0..cluster.node_count() {
+        endpoints.push(cluster.endpoint(node)?);
+        redis.push(cluster.redis_address(node)?.to_string());
+    }
+    DataTypes::start(endpoints, &redis, user, TIMEOUT, seed)
+}
+
 /// A cluster with the tables of the load, and the folder of its user.
 async fn secure_cluster(certificates: &Certificates, store: &Path) -> anyhow::Result<(Cluster, TempDir)> {
-    let arguments = certificates.arguments();
+    let mut arguments = certificates.arguments();
+    arguments.push(format!("--memory={MEMORY_LIMIT_MIB}MiB"));
     let options = ClusterOptions { partitions: 0, arguments, ..ClusterOptions::default() };
     let mut cluster = Cluster::form(options).await?;
     for line in [
