@@ -358,12 +358,10 @@ mod tests {
     #[test]
     fn fingerprints_never_change() {
         let all: Vec<u32> = writes().iter().map(fingerprint).collect();
-        let (filter_compare, others) = all.split_last().unwrap();
-        let others: Vec<u8> = others.iter().flat_map(|other| other.to_le_bytes()).collect();
-        assert_eq!(
-            (all[0], crc32c::crc32c(&others), *filter_compare),
-            (0x891f_821a, 0xb9a9_f843, 0x0b7c_f2bc)
-        );
+        let (first, appended) = all.split_at(42);
+        let first: Vec<u8> = first.iter().flat_map(|fingerprint| fingerprint.to_le_bytes()).collect();
+        assert_eq!((all[0], crc32c::crc32c(&first)), (0x891f_821a, 0xb9a9_f843));
+        assert_eq!(appended, [0x0b7c_f2bc]);
     }
 
     #[test]
