@@ -1,6 +1,7 @@
 //! The memory allocator of the node.
 
 use std::ffi::{c_int, c_long};
+use std::hint::black_box;
 
 /// An operation makes dozens of allocations on each of three nodes, on any thread.
 #[global_allocator]
@@ -11,8 +12,9 @@ const PURGE_DELAY_OPTION: c_int = 15;
 const SHORT_PURGE_DELAY_MS: c_long = 10;
 const SMALL_LIMIT_BYTES: usize = 1 << 30;
 
-#[expect(unsafe_code, reason = "these functions only access an integer, after a check of its index")]
+#[expect(unsafe_code, reason = "these functions take no pointers, and check the index of an option")]
 unsafe extern "C" {
+    safe fn mi_collect(force: bool);
     safe fn mi_option_set(option: c_int, value: c_long);
     #[cfg(test)]
     safe fn mi_option_get(option: c_int) -> c_long;
@@ -26,12 +28,44 @@ pub fn adapt_to_limit(bytes: Option<usize>) {
     }
 }
 
+/// Returns freed memory to the system now. Call this regularly: after a race between two threads, mimalloc
+/// 3.3 stops doing it by itself until the next call. See decision 0080.
+pub fn purge() {
+    // A thread that has never allocated has no heap, and mimalloc would ignore the call.
+    drop(black_box(Box::new(0_u8)));
+    mi_collect(true);
+}
+
 #[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
+
     use super::*;
+
+    /// The options are global.
+    static OPTIONS: Mutex<()> = Mutex::new(());
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_purge_on_another_thread_returns_freed_memory() {
+        let resident_mib = || {
+            let status = std::fs::read_to_string("/proc/self/status").unwrap();
+            let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+            line.trim_end_matches("kB").trim().parse::<u64>().unwrap() >> 10
+        };
+        let (_lock, delay) = (OPTIONS.lock(), mi_option_get(PURGE_DELAY_OPTION));
+        mi_option_set(PURGE_DELAY_OPTION, 3_600_000);
+        drop(black_box(vec![vec![1_u8; 1 << 20]; 64]));
+        let before = resident_mib();
+        std::thread::scope(|scope| drop(scope.spawn(purge)));
+        let after = resident_mib();
+        mi_option_set(PURGE_DELAY_OPTION, delay);
+        assert!(after + 48 < before, "{before} MiB before, {after} MiB after");
+    }
 
     #[test]
     fn only_a_small_limit_shortens_the_purge_delay() {
+        let _lock = OPTIONS.lock();
         adapt_to_limit(Some(4 << 30));
         assert_eq!(mi_option_get(PURGE_DELAY_OPTION), 1_000, "the option has another number now");
         adapt_to_limit(Some(512 << 20));

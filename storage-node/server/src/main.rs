@@ -41,6 +41,10 @@ mod console;
 const FENCED_VARIABLE: &str = "TRILITH_FENCED";
 /// The shutdown timeout for connections that clients or other nodes keep open.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Idle threads for blocking work take turns, and each keeps about 1 MiB. With tokio's default of ten
+/// seconds, a few operations a second keep all threads of the largest burst alive.
+const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(200);
+const PURGE_INTERVAL: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
     match start() {
@@ -70,6 +74,7 @@ fn start() -> anyhow::Result<()> {
         identity::check_before_creation(&config.data)?;
     }
     allocator::adapt_to_limit(config.memory);
+    threads::spawn("allocator", purge_regularly).context("cannot start a thread")?;
     let levels =
         logging::start(&logging::Logging { format: config.log_format, filter: config.log_level.clone() })?;
     if let Some(error) = cluster_settings_error {
@@ -81,12 +86,20 @@ fn start() -> anyhow::Result<()> {
     // Run tasks in FIFO order. A task that writes to a peer or to the log then finds the data of
     // all tasks that were ready before it, and one frame or one sync serves them all.
     runtime.disable_lifo_slot();
+    runtime.thread_keep_alive(IDLE_THREAD_TIMEOUT);
     if config.worker_threads > 0 {
         runtime.worker_threads(config.worker_threads.into());
     }
     let startup_settings = StartupSettings { node_settings, cached, levels };
     let runtime = runtime.enable_all().build().context("cannot start the runtime")?;
     runtime.block_on(serve(config, startup_settings, create))
+}
+
+fn purge_regularly() {
+    loop {
+        std::thread::sleep(PURGE_INTERVAL);
+        allocator::purge();
+    }
 }
 
 /// Whether this node must not use its data, so that a person can inspect or repair it.
