@@ -61,12 +61,15 @@ async fn backups_are_created_restored_and_deleted_in_azure() -> anyhow::Result<(
     check_restored(&cluster, "copy", &expected).await?;
     scenario.log("a mark was restored");
 
+    // The restored table gets an automatic backup, which can be complete before or after this list is read.
     let old = backup_ids(&admin).await?;
     trilith(&["backup", "now"]).await?;
     for id in &old {
         trilith(&["backup", "delete", id]).await?;
     }
-    anyhow::ensure!(backup_ids(&admin).await?.len() == 1, "deleted backups are listed");
+    let left = backup_ids(&admin).await?;
+    anyhow::ensure!(!old.is_empty() && !left.is_empty(), "backups are missing: {old:?}, then {left:?}");
+    anyhow::ensure!(left.iter().all(|id| !old.contains(id)), "deleted backups are listed: {left:?}");
     trilith(&["backup", "verify"]).await?;
     cluster.finish()
 }
