@@ -12,11 +12,16 @@
 //! state that grows and survives restarts.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::ensure;
 
 use crate::workload_checker::data_types::memory::NodeMemory;
 
+/// The memory limit of the nodes.
+pub const MEMORY_LIMIT_MIB: u64 = 768;
+/// The time between two samples of a node.
+pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 const MIB: u64 = 1 << 20;
 /// The samples of a younger process are not compared.
 const WARM_UP_SECONDS: u64 = 60;
@@ -31,6 +36,7 @@ const LONG_RUN_SECONDS: u64 = 900;
 /// The buffers of the Raft log may fill 8 % of the limit, and are not in the metrics. The rest is for client
 /// sessions and fragmentation.
 const MAX_GROWTH_PERCENT: u64 = 12;
+const MAX_STEADY_GROWTH_PERCENT: u64 = 2;
 const MAX_RESIDENT_PERCENT: u64 = 90;
 
 /// The samples of a run.
@@ -68,24 +74,29 @@ impl MemoryCheck {
         self.samples.push(Sample { seconds, started, max_replicas: max_replicas.max(node.replicas), node });
     }
 
-    /// Checks the samples of nodes with this memory limit. Returns the peak and the largest growth.
-    pub fn verdict(&self, limit_bytes: u64) -> anyhow::Result<String> {
-        let (peak, trends) = (self.peak_bytes(), self.trends());
+    /// Checks the samples. Returns the peak and the largest growth.
+    pub fn verdict(&self) -> anyhow::Result<String> {
+        self.check(MAX_GROWTH_PERCENT)
+    }
+
+    /// The same for nodes whose buffers have had enough time to fill.
+    pub fn steady_state_verdict(&self) -> anyhow::Result<String> {
+        self.check(MAX_STEADY_GROWTH_PERCENT)
+    }
+
+    fn check(&self, max_growth_percent: u64) -> anyhow::Result<String> {
+        let (peak, trends, limit_bytes) = (self.peak_bytes(), self.trends(), MEMORY_LIMIT_MIB * MIB);
         ensure!(peak > 0, "there are no samples");
-        let limit = limit_bytes / MIB;
-        ensure!(
-            peak * 100 <= limit_bytes * MAX_RESIDENT_PERCENT,
-            "a node used {} of {limit} MiB",
-            peak / MIB
-        );
-        let peak = format!("at most {} of {limit} MiB", peak / MIB);
+        let usage = format!("{} of {MEMORY_LIMIT_MIB} MiB", peak / MIB);
+        ensure!(peak * 100 <= limit_bytes * MAX_RESIDENT_PERCENT, "a node used {usage}");
+        let peak = format!("at most {usage}");
         let Some(trend) = trends.iter().max_by_key(|trend| trend.growth_bytes()) else {
             let is_short = self.samples.last().is_some_and(|last| last.seconds < LONG_RUN_SECONDS);
             ensure!(is_short, "no series has enough samples");
             return Ok(format!("{peak}, too short for a trend"));
         };
         let growth = trend.growth_bytes();
-        let is_steady = growth * 100 <= limit_bytes * MAX_GROWTH_PERCENT;
+        let is_steady = growth * 100 <= limit_bytes * max_growth_percent;
         ensure!(is_steady, "the memory of {} grew by {} MiB", trend.series, growth / MIB);
         Ok(format!("{peak}, grew by at most {} MiB", growth / MIB))
     }
@@ -160,7 +171,7 @@ mod tests {
             let (name, resident_bytes) = ("node".to_owned(), other * MIB + cache_bytes);
             check.add(seconds, NodeMemory { name, uptime_seconds, replicas, resident_bytes, cache_bytes });
         }
-        check.verdict(768 * MIB).map_err(|error| error.to_string())
+        check.verdict().map_err(|error| error.to_string())
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crds::cluster::{Backup, Retention, SecurityMode, SettingValue};
 use crds::{KVCluster, KVTable, Switch};
 use e2e::kubernetes::conditions::{HasConditions as _, is_settled};
 use e2e::kubernetes::fault_plan::{Fault, FaultPlan, Round};
-use e2e::kubernetes::memory_check::MemoryCheck;
+use e2e::kubernetes::memory_check::{MEMORY_LIMIT_MIB, MemoryCheck, SAMPLE_INTERVAL};
 use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, events, evidence, machines, pods, samples};
 use e2e::until::{poll, until_every};
@@ -33,8 +33,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(1_000);
 /// A drain ends after this time, even if pods are left, as with `kubectl drain --timeout`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
-const MEMORY_LIMIT_MIB: u64 = 768;
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let (seed, lasts) = (scenario::seed()?, scenario::duration_or(300));
@@ -84,7 +82,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     verdicts.record(stage, "faults and changes", faults.map(|count| count.to_string()));
     stage.log(memory.summary());
     evidence::write(&evidence::results_folder(), "memory.csv", &memory.csv());
-    verdicts.record(stage, "memory", memory.verdict(MEMORY_LIMIT_MIB << 20));
+    verdicts.record(stage, "memory", memory.verdict());
     // Faults may fail requests.
     application.stop(stage, &mut verdicts).await;
     let restored = check_restore(&application).await;

@@ -3,14 +3,14 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Parser as _;
 use e2e::cluster::security::Certificates;
-use e2e::kubernetes::memory_check::MemoryCheck;
+use e2e::kubernetes::memory_check::{MEMORY_LIMIT_MIB, MemoryCheck, SAMPLE_INTERVAL};
 use e2e::workload_checker::Settings;
 use e2e::workload_checker::checker::Checker;
+use e2e::workload_checker::data_types::memory::NodeMemory;
 use e2e::workload_checker::data_types::restore::{Comparison, RestorePoint};
 use e2e::workload_checker::data_types::{COLLECTIONS, DOCUMENTS, DataTypes, DataTypesReport};
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, scenario, until};
@@ -19,8 +19,6 @@ use tokio::time::{Instant, interval};
 
 /// Enough for each key to be written and verified.
 const WRITES_PER_STEP: u64 = 120;
-const MEMORY_LIMIT_MIB: u64 = 768;
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-faults"]
@@ -31,12 +29,7 @@ async fn all_data_types_survive_restarts_and_are_restored() -> anyhow::Result<()
     let load = start_load(&cluster, user.path(), scenario.seed())?;
     await_more_writes(&load).await?;
     let backup = load.back_up().await?;
-    until("all nodes report their memory", async || {
-        let nodes = load.memory().await?;
-        ensure!(nodes.len() == 3, "{nodes:?}");
-        Ok(())
-    })
-    .await?;
+    sample_memory(&load).await?;
 
     // The Redis clients use the first node that works.
     cluster.stop(0).await?;
@@ -88,22 +81,36 @@ async fn memory_stops_growing_without_restarts() -> anyhow::Result<()> {
     checker.start(&settings).await;
     let load = start_load(&cluster, user.path(), scenario.seed())?;
 
-    let (began, mut memory) = (Instant::now(), MemoryCheck::default());
+    let (began, lasts) = (Instant::now(), scenario::duration_or(3_600));
+    let (mut whole_run, mut second_half) = (MemoryCheck::default(), MemoryCheck::default());
     let mut samples = interval(SAMPLE_INTERVAL);
-    while began.elapsed() < scenario::duration_or(900) {
+    while began.elapsed() < lasts {
         samples.tick().await;
-        for node in until("the nodes report their memory", async || load.memory().await).await? {
+        for node in sample_memory(&load).await? {
             scenario.log(format_args!("{node:?}"));
-            memory.add(began.elapsed().as_secs(), node);
+            if began.elapsed() > lasts / 2 {
+                second_half.add(began.elapsed().as_secs(), node.clone());
+            }
+            whole_run.add(began.elapsed().as_secs(), node);
         }
     }
-    scenario.log(memory.summary());
+    scenario.log(whole_run.summary());
     let (verdict, report) = (checker.finish().await, load.stop().await?);
     scenario.log(format_args!("{} and {} writes", verdict.report.acknowledged, report.acknowledged));
     ensure!(verdict.is_clean(), "{verdict:?}");
     report.check()?;
-    scenario.log(memory.verdict(MEMORY_LIMIT_MIB << 20)?);
+    scenario.log(format_args!("whole run: {}", whole_run.verdict()?));
+    scenario.log(format_args!("second half: {}", second_half.steady_state_verdict()?));
     cluster.finish()
+}
+
+async fn sample_memory(load: &DataTypes) -> anyhow::Result<Vec<NodeMemory>> {
+    until("all nodes report their memory", async || {
+        let nodes = load.memory().await?;
+        ensure!(nodes.len() == 3, "{nodes:?}");
+        Ok(nodes)
+    })
+    .await
 }
 
 fn start_load(cluster: &Cluster, user: &Path, seed: u64) -> anyhow::Result<DataTypes> {
