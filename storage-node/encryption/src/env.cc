@@ -8,10 +8,12 @@
 #include <string>
 
 #include "rocksdb/c.h"
-#include "rocksdb/convenience.h"
+#include "rocksdb/cache.h"
 #include "rocksdb/env.h"
 #include "rocksdb/env_encryption.h"
 #include "rocksdb/file_system.h"
+#include "rocksdb/filter_policy.h"
+#include "rocksdb/sst_file_reader.h"
 #include "rocksdb/table.h"
 
 using namespace ROCKSDB_NAMESPACE;
@@ -148,7 +150,7 @@ extern "C" rocksdb_env_t* trilith_encrypted_env(const trilith_cipher* functions)
   return new rocksdb_env_t{env.release(), false};
 }
 
-// Verifies all blocks of an SST file without the block cache. `functions` is null for a file that is not
+// Verifies all blocks of an SST file without the node's block cache. `functions` is null for a file that is not
 // encrypted; otherwise this takes ownership of the state of the cipher. After a failure, `error` has the
 // message of RocksDB.
 extern "C" bool trilith_verify_sst(const trilith_cipher* functions, const char* path, bool direct_reads,
@@ -159,15 +161,21 @@ extern "C" bool trilith_verify_sst(const trilith_cipher* functions, const char* 
   }
   Options options;
   options.env = encrypted ? encrypted.get() : Env::Default();
+  options.use_direct_reads = direct_reads;
+  // VerifyChecksum skips the partitions of the filter. Open reads them, if there is a policy and a cache.
+  // This cache keeps nothing.
   BlockBasedTableOptions tables;
-  tables.no_block_cache = true;
+  tables.filter_policy.reset(NewBloomFilterPolicy(10));
+  tables.block_cache = NewLRUCache(0, 0);
   options.table_factory.reset(NewBlockBasedTableFactory(tables));
-  EnvOptions file;
-  file.use_direct_reads = direct_reads;
   ReadOptions reads;
   // Larger reads would delay those of clients.
   reads.readahead_size = 256 << 10;
-  const Status status = VerifySstFileChecksum(options, file, reads, path);
+  SstFileReader reader(options);
+  Status status = reader.Open(path);
+  if (status.ok()) {
+    status = reader.VerifyChecksum(reads);
+  }
   std::snprintf(error, error_bytes, "%s", status.ToString().c_str());
   return status.ok();
 }

@@ -30,8 +30,8 @@ const MAX_COMPACTION_FILES: u64 = 40;
 const LOW_LEVEL0_TRIGGERS: (i32, i32) = (8, 12);
 /// Smaller memtables mean that the node has little memory.
 const SMALL_MEMTABLE_BYTES: usize = 32 << 20;
-/// A partition of the index of a file holds 16 of the longest keys.
-const INDEX_PARTITION_BYTES: usize = 64 << 10;
+/// The size of a partition of the index or the filter of a file. It holds 16 of the longest keys.
+const METADATA_PARTITION_BYTES: usize = 64 << 10;
 /// Writes slow down when pending compactions must rewrite this fraction of the disk. Otherwise
 /// overwritten items could fill the disk, and writes would be rejected.
 const PENDING_COMPACTION_DIVISOR: u64 = 4;
@@ -245,10 +245,14 @@ impl RocksStateOptions {
             // Blocks of mapped files are not cached, so the filter of a whole file would be checked
             // for damage with each read of a key. Pinned to the open file, it is checked once.
             tables.set_unpartitioned_pinning_tier(BlockBasedTablePinningTier::All);
-        } else if self.has_little_memory() {
-            // With long keys, the index is a third of a file.
-            tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-            tables.set_metadata_block_size(INDEX_PARTITION_BYTES);
+            return tables;
+        }
+        // A block that does not fit into its shard of the cache is read again for each key. A shard is 1/64 of
+        // the cache. The filter of a file with small items has megabytes, and so has the index with long keys.
+        tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        tables.set_partition_filters(true);
+        tables.set_metadata_block_size(METADATA_PARTITION_BYTES);
+        if self.has_little_memory() {
             tables.set_partition_pinning_tier(BlockBasedTablePinningTier::None);
         }
         tables
@@ -267,6 +271,47 @@ impl RocksStateOptions {
         if self.compression == Compression::Zstd {
             // For the last level, whichever it is.
             options.set_bottommost_compression_type(Zstd);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+    use rocksdb::{BottommostLevelCompaction, CompactOptions, DB, WriteBatch};
+
+    use super::*;
+
+    /// Stores keys of this length in one file. Returns the bytes that the second read of a key gets from it.
+    fn bytes_of_second_read(keys: u32, length: usize) -> u64 {
+        let key = |number: u32| [&vec![0; length - 4][..], &number.to_be_bytes()].concat();
+        // A cache of this size has one shard.
+        let options =
+            RocksStateOptions { block_cache_bytes: 512 << 10, bloom_bits: 24, ..Default::default() };
+        let folder = tempfile::tempdir().unwrap();
+        let db = DB::open(&options.database(), folder.path()).unwrap();
+        let mut batch = WriteBatch::default();
+        (0..keys).for_each(|number| batch.put(key(number), b""));
+        db.write(batch).unwrap();
+        // A file that only moves from level 0 keeps its index and filter pinned.
+        let mut rewrite = CompactOptions::default();
+        rewrite.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+        db.compact_range_opt(None::<&[u8]>, None::<&[u8]>, &rewrite);
+
+        let read = || assert_eq!(db.get(key(2)).unwrap(), Some(Vec::new()));
+        read();
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut context = PerfContext::default();
+        context.reset();
+        read();
+        context.metric(PerfMetric::BlockReadByte)
+    }
+
+    #[test]
+    fn a_filter_or_an_index_that_exceeds_the_cache_is_not_read_for_each_key() {
+        // The first file has a filter of 750 KB, and the second one an index of about 2 MB.
+        for (keys, length) in [(250_000, 8), (1_500, 4_000)] {
+            assert_eq!(bytes_of_second_read(keys, length), 0, "{keys} keys");
         }
     }
 }
