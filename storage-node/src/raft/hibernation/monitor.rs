@@ -10,7 +10,6 @@ use tokio::sync::watch;
 
 use super::MANY_AWAKE_REPLICAS;
 use crate::raft::{Group, Groups};
-use crate::seams::runtime;
 
 /// How often each replica is checked. The loss of a leader is noticed later by this time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -19,9 +18,6 @@ const MAX_CONCURRENT_CHECKS: usize = 32;
 const MIN_TIMER_STARTS: usize = 2;
 /// Catch-ups take only a part of the room at a time. Leaders on other nodes wake followers here too.
 const CATCH_UP_DIVISOR: usize = 4;
-/// With more awake replicas, each one ticks about once per heartbeat interval instead of five times. Ticks
-/// are most of the cost of an idle replica, and without processor time all heartbeats are late.
-const MAX_REPLICAS_WITH_FAST_TICKS: usize = 32;
 
 /// Lets idle groups hibernate, and wakes groups whose leader is gone. Runs until it is dropped.
 pub async fn run(groups: Arc<Groups>) {
@@ -29,8 +25,6 @@ pub async fn run(groups: Arc<Groups>) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let mut due = groups.matching(|group| group.hibernation().needs_check());
         let awake = due.iter().filter(|group| !group.hibernation().is_hibernating()).count();
-        let slow_ticks = awake > MAX_REPLICAS_WITH_FAST_TICKS;
-        runtime::delay_ticks(if slow_ticks { groups.timing().heartbeat_interval } else { Duration::ZERO });
         start_deferred_timers(&due, awake);
         // Like deferred replicas, the postponed ones make the others hibernate sooner.
         let awake = awake + postpone_catch_ups(&mut due, awake);
