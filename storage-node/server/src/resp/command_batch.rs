@@ -17,7 +17,8 @@ use commands::arguments::parse_integer;
 use commands::reply::{Reply, Version};
 use commands::spec::{Access, Keys, Merge};
 use commands::{Command, Spec};
-use futures::future::join_all;
+use futures::FutureExt as _;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use placement::PartitionId;
 use proto::v1::{CommandLine, ExecuteRequest, ExecuteResponse, Failure, WatchedKey};
 
@@ -25,7 +26,7 @@ use super::errors;
 use super::parse::Request;
 use super::reply_writer::{ReplyWriter, SendError};
 use crate::Operations;
-use crate::connections::ALLOWANCE_BYTES;
+use crate::connections::{ALLOWANCE_BYTES, MemoryLimitReached};
 use crate::redis_commands::size_of_words;
 
 /// Timeout of an operation. Redis clients do not send one.
@@ -128,8 +129,14 @@ impl CommandBatch {
 
     /// Sends the next commands to their partitions. At least the first one gets its reply. Returns what scripts
     /// have published: a channel and a message in turn.
-    pub async fn run_round(&mut self, target: Target<'_>) -> Vec<Bytes> {
-        let mut published = Vec::new();
+    ///
+    /// `hold` reserves memory for replies that wait for other partitions. After its error, the batch is empty.
+    pub async fn run_round(
+        &mut self,
+        target: Target<'_>,
+        mut hold: impl FnMut(usize) -> Result<(), MemoryLimitReached>,
+    ) -> (Vec<Bytes>, Result<(), MemoryLimitReached>) {
+        let (mut published, mut held) = (Vec::new(), Ok(()));
         if self.lines.len() == self.answered + 1 {
             // Most clients send one command at a time, which needs no grouping.
             let positions = [self.answered];
@@ -137,15 +144,26 @@ impl CommandBatch {
             self.receive(&positions, response, target.version, &mut published);
         } else {
             let groups = self.next_by_partition(target);
-            let requests = groups.iter().map(|positions| self.request(positions, groups.len()));
-            let responses: Vec<_> = requests.map(|request| target.execute(request)).collect();
-            for (positions, response) in groups.iter().zip(join_all(responses).await) {
-                self.receive(positions, response, target.version, &mut published);
+            let execute = |group: usize| {
+                target
+                    .execute(self.request(&groups[group], groups.len()))
+                    .map(move |response| (group, response))
+            };
+            let mut responses: FuturesUnordered<_> = (0..groups.len()).map(execute).collect();
+            while let Some((group, response)) = responses.next().await {
+                self.receive(&groups[group], response, target.version, &mut published);
+                if held.is_ok() && self.reply_bytes > ALLOWANCE_BYTES && !responses.is_empty() {
+                    held = hold(self.reply_bytes);
+                }
+                // The other responses are still awaited, because they may have messages to publish.
+                if held.is_err() {
+                    *self = Self::default();
+                }
             }
         }
         self.give_up_large_reply(target.version);
         self.answered += self.lines.range(self.answered..).take_while(|line| line.reply.is_some()).count();
-        published
+        (published, held)
     }
 
     /// The next reply, if it is complete.

@@ -60,8 +60,9 @@ impl Session {
         while !self.batch.is_empty() {
             let target =
                 Target { operations: &self.server.operations, table: &self.table, version: self.version };
-            let published = self.batch.run_round(target).await;
+            let (published, held) = self.batch.run_round(target, |bytes| out.hold(bytes)).await;
             publish_for_scripts(target.operations, target.table, &published).await;
+            held?;
             self.batch.write_replies(self.version, out).await?;
         }
         Ok(())

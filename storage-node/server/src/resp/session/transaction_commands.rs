@@ -94,7 +94,8 @@ impl Session {
         let reply = loop {
             match batch.next_reply() {
                 Some(reply) => break reply,
-                None => drop(batch.run_round(self.target()).await),
+                // The replies are small.
+                None => drop(batch.run_round(self.target(), |_| Ok(())).await),
             }
         };
         // Copied, so that a key does not keep a message of another node.
