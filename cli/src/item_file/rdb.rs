@@ -178,7 +178,12 @@ impl<R: BufRead> RdbReader<R> {
             if !item.has_more() {
                 self.collection = None;
             }
-            return Ok(Some(Outcome::Item(item)));
+            // Old versions of Redis could save an empty collection. New ones skip it when they load the file.
+            let is_empty = item.part.as_ref().is_some_and(|part| part.elements.is_empty());
+            return Ok(Some(match is_empty {
+                true => Outcome::LeftOut(item.key, "without elements".to_owned()),
+                false => Outcome::Item(item),
+            }));
         }
         let Some(entry) = self.read_entry()? else { return Ok(None) };
         self.keys += 1;

@@ -135,6 +135,14 @@ fn the_encodings_of_old_versions_are_read() {
 }
 
 #[test]
+fn an_empty_collection_is_left_out() {
+    let found = read(b"REDIS0004\x02\x01e\x00\x02\x01s\x01\x01a\xff", 0, None);
+    let keys =
+        found.into_iter().map(|found| found.map(|(_, item)| item.key).map_err(|error| error.to_string()));
+    assert_eq!(keys.collect::<Vec<_>>(), [Err("the key e: without elements".to_owned()), Ok("s".into())]);
+}
+
+#[test]
 fn all_parts_of_a_collection_have_its_position() {
     let file = [&b"REDIS0004\x01\x01l\x47\xd1"[..], &b"\x01a".repeat(2_001), b"\xff"].concat();
     let parts = read(&file, 0, None).into_iter().map(Result::unwrap);
