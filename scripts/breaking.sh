@@ -2,7 +2,7 @@
 # Rejects changes of the protos that break a release. `make fixtures` writes the baselines, and
 # docs/reference/stability.md has the rules. crds/tests/breaking.rs checks the CRDs and the REST API.
 set -euo pipefail
-shopt -s failglob
+shopt -s nullglob
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 buf=$(e2e/cluster/cluster tool buf)
@@ -48,7 +48,8 @@ expect 100 peer.proto 's/= 1/= 2/'
 expect 100 peer.proto 's/uint64/bytes/'
 expect 100 peer.proto 's/rpc R/rpc Q/'
 
-for baseline in e2e/fixtures/releases/*/protos.binpb; do
+for release in e2e/fixtures/releases/*/; do
+    baseline=${release}protos.binpb
     compare proto "$baseline" >&2 || {
         echo "The protos are not compatible with $baseline: see docs/reference/stability.md." >&2
         exit 1

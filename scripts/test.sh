@@ -30,7 +30,7 @@ backups     root go node versitygw azurite
 s3          root go versitygw
 redis       go java node python redis sidekiq netcat socat clients libraries
 suites      go python suites
-programs    go java node python redis netcat nginx chromium openssl grpcurl clients libraries
+programs    root jq go java node python redis netcat nginx chromium openssl grpcurl clients libraries
 api         python
 console     node chromium
 docker      docker

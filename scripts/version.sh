@@ -29,11 +29,15 @@ expect clients/typescript/package-lock.json '  "version": "'
 expect examples/kafka/pom.xml '      <version>'
 expect storage-node/console/package.json '  "version": "'
 
+# The checks of compatibility pass for a release without fixtures.
+for release in $(sed -nE 's/^## ([^ ]+) - [0-9]{4}-[0-9]{2}-[0-9]{2}$/\1/p' CHANGELOG.md); do
+    [ -d "e2e/fixtures/releases/$release" ] || problems+=("$release has no fixtures: run \`make fixtures\`.")
+done
+
 if [ $# -gt 0 ]; then
     [ "$1" = "v$version" ] || problems+=("The tag is $1, but the workspace has the version $version.")
     grep -qE "^## $version - [0-9]{4}-[0-9]{2}-[0-9]{2}$" CHANGELOG.md ||
         problems+=("CHANGELOG.md has no date for $version.")
-    [ -d "e2e/fixtures/releases/$version" ] || problems+=("$version has no fixtures: run \`make fixtures\`.")
 fi
 if [ ${#problems[@]} -gt 0 ]; then
     printf '%s\n' "${problems[@]}" >&2

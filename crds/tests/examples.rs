@@ -63,8 +63,10 @@ fn samples_use_only_known_fields() {
 #[test]
 fn the_resources_of_all_releases_are_readable_and_valid() {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../e2e/fixtures");
-    let releases = std::fs::read_dir(fixtures.join("releases")).expect("`make fixtures` writes them");
-    for folder in releases.map(|release| release.unwrap().path()).chain([fixtures]) {
+    let releases = std::fs::read_dir(fixtures.join("releases")).unwrap();
+    for folder in
+        releases.map(|release| release.unwrap().path()).filter(|path| path.is_dir()).chain([fixtures])
+    {
         // An absolute path replaces the folder of the examples.
         let resources = documents(folder.join("resources.yaml").to_str().unwrap());
         for definition in crds::definitions::all() {

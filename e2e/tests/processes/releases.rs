@@ -6,48 +6,50 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context as _, ensure};
 use e2e::commands::shell;
-use e2e::programs::run_blocking;
+use e2e::programs::{find, run_blocking};
 use e2e::{Cluster, ClusterOptions, Scenario};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_data_folders_and_resume_tokens_of_all_releases_are_readable() -> anyhow::Result<()> {
-    let scenario = Scenario::start("data folders of releases")?;
-    for release in releases()? {
-        let files = unpack(&release.join("data.tar.gz"))?;
-        let key = format!("--encryption-key={}", files.path().join("key").display());
-        for (name, arguments) in [("plain", &[][..]), ("encrypted", &[key.as_str()][..])] {
-            scenario.log(format_args!("{}: {name}", release.display()));
-            let cluster = start_node(&release, files.path().join(name), arguments).await?;
-            cluster.await_healthy().await?;
-            check(cluster, name, &release, files.path()).await?;
+async fn the_fixtures_of_all_releases_are_readable() -> anyhow::Result<()> {
+    let scenario = Scenario::start("fixtures of releases")?;
+    for entry in fs::read_dir(format!("{FIXTURES}/releases"))? {
+        let release = entry?.path();
+        if release.is_dir() {
+            read_fixtures(&scenario, &release).await?;
         }
     }
     Ok(())
 }
 
+/// An unreleased version has no fixtures in the repository, so that its formats can change.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_backups_of_all_releases_are_restored() -> anyhow::Result<()> {
-    let scenario = Scenario::start("backups of releases")?;
-    for release in releases()? {
-        scenario.log(release.display());
-        let files = unpack(&release.join("backup.tar.gz"))?;
-        let cluster = start_node(&release, files.path().join("data"), &[]).await?;
-        check(cluster, "backup", &release, files.path()).await?;
-    }
-    Ok(())
+#[ignore = "make test-programs"]
+async fn this_version_writes_fixtures_and_reads_them() -> anyhow::Result<()> {
+    let scenario = Scenario::start("fixtures of this version")?;
+    let folder = tempfile::tempdir()?;
+    let release = folder.path().join("release");
+    let programs = find("trilith-node")?.with_file_name("");
+    let line = format!("'{FIXTURES}/write.sh' '{}' '{}'", programs.display(), release.display());
+    shell("", &line).await?.success()?;
+    read_fixtures(&scenario, &release).await
 }
 
-fn releases() -> anyhow::Result<Vec<PathBuf>> {
-    let mut folders = Vec::new();
-    for entry in fs::read_dir(format!("{FIXTURES}/releases")).context("run `make fixtures`")? {
-        folders.push(entry?.path());
+async fn read_fixtures(scenario: &Scenario, release: &Path) -> anyhow::Result<()> {
+    let files = unpack(&release.join("data.tar.gz"))?;
+    let key = format!("--encryption-key={}", files.path().join("key").display());
+    for (name, arguments) in [("plain", &[][..]), ("encrypted", &[key.as_str()][..])] {
+        scenario.log(format_args!("{}: {name}", release.display()));
+        let cluster = start_node(release, files.path().join(name), arguments).await?;
+        cluster.await_healthy().await?;
+        check(cluster, name, release, files.path()).await?;
     }
-    ensure!(!folders.is_empty(), "there are no fixtures: run `make fixtures`");
-    Ok(folders)
+    scenario.log(format_args!("{}: backup", release.display()));
+    let files = unpack(&release.join("backup.tar.gz"))?;
+    let cluster = start_node(release, files.path().join("data"), &[]).await?;
+    check(cluster, "backup", release, files.path()).await
 }
 
 fn unpack(archive: &Path) -> anyhow::Result<tempfile::TempDir> {
