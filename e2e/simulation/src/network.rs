@@ -1,18 +1,16 @@
 //! Adapters from the simulated network to the nodes and to gRPC.
 
-use std::io;
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use futures::Stream;
 use futures::future::BoxFuture;
-use futures::stream;
 use hyper_util::rt::TokioIo;
-use storage_node::seams::network::ConnectResult;
+use storage_node::seams::network::{AcceptResult, Acceptor, ConnectResult, Socket};
 use storage_node::seams::simulation::Network;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::codegen::http::Uri;
-use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Error};
 use tower::service_fn;
 use turmoil::net::{TcpListener, TcpStream};
@@ -40,22 +38,34 @@ async fn dial(to: Uri) -> io::Result<TokioIo<TcpStream>> {
     Ok(TokioIo::new(TcpStream::connect(address).await?))
 }
 
-/// Accepts connections to a port of the current node.
-pub async fn listen(port: u16) -> io::Result<impl Stream<Item = io::Result<Accepted>> + Send> {
-    let listener = TcpListener::bind(("0.0.0.0", port)).await?;
-    Ok(stream::unfold(listener, |listener| async move {
-        let accepted = listener.accept().await.map(|(stream, _)| Accepted(stream));
-        Some((accepted, listener))
-    }))
+/// Binds a port of the current node.
+pub async fn listen(port: u16) -> io::Result<Box<dyn Acceptor>> {
+    Ok(Box::new(Port(TcpListener::bind(("0.0.0.0", port)).await?)))
+}
+
+struct Port(TcpListener);
+
+impl Acceptor for Port {
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+
+    fn accept(&self) -> BoxFuture<'_, AcceptResult> {
+        Box::pin(async { Ok(Box::new(Accepted(self.0.accept().await?.0)) as _) })
+    }
 }
 
 /// An accepted connection.
-pub struct Accepted(TcpStream);
+struct Accepted(TcpStream);
 
-impl Connected for Accepted {
-    type ConnectInfo = ();
+impl Socket for Accepted {
+    fn peer_addr(&self) -> io::Result<SocketAddr> {
+        self.0.peer_addr()
+    }
 
-    fn connect_info(&self) {}
+    fn poll_peek(&mut self, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<usize>> {
+        self.0.poll_peek(context, into)
+    }
 }
 
 impl AsyncRead for Accepted {
@@ -75,6 +85,14 @@ impl AsyncWrite for Accepted {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write(context, &parts.iter().map(|part| &**part).collect::<Vec<_>>().concat())
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

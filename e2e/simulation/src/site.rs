@@ -11,13 +11,11 @@ use anyhow::Context as _;
 use backup_store::Retention;
 use placement::ClusterId;
 use proto::v1::Addresses;
-use server::grpc;
+use server::servers::{Listeners, Servers};
 use storage_node::backup::{OpenStore, RealStores};
 use storage_node::config::{self, Address, Machine, NodeConfig, Settings};
 use storage_node::control::node_settings::StartupSettings;
-use storage_node::node::PeerService;
 use storage_node::node::{Environment, Node};
-use storage_node::raft::network::rpc;
 use storage_node::seams::clock::{self, WallClock};
 use storage_node::seams::runtime::random_between;
 use uuid::Uuid;
@@ -31,6 +29,9 @@ use crate::redis::RedisPort;
 
 /// The gRPC port for clients.
 pub const GRPC_PORT: u16 = 7400;
+pub const HTTP_PORT: u16 = 7402;
+pub const TEXT_PORT: u16 = 7403;
+pub const REDIS_PORT: u16 = 6379;
 /// The name of all clusters in the backup store.
 pub const BACKUP_NAME: &str = "shop/orders";
 const PEER_PORT: u16 = 7401;
@@ -159,7 +160,16 @@ impl Site {
             let _running = running;
             std::future::pending::<()>().await;
         });
-        let (public, peers) = (network::listen(GRPC_PORT).await?, network::listen(PEER_PORT).await?);
+        let listeners = Listeners {
+            grpc: network::listen(GRPC_PORT).await?,
+            peer: network::listen(PEER_PORT).await?,
+            http: network::listen(HTTP_PORT).await?,
+            redis: Some(network::listen(REDIS_PORT).await?),
+            redis_cluster: None,
+            text: Some(network::listen(TEXT_PORT).await?),
+            admin_socket: None,
+            redis_socket: None,
+        };
         let now = turmoil::since_epoch().context("not called within a simulation")?;
         let clock = WallClock::simulated(now.as_millis() as u64);
         clock.shift(self.shift_ms.get());
@@ -177,16 +187,12 @@ impl Site {
         };
         let node = Node::start(self.config()?, self.addresses(), began, environment).await?;
         *self.node.borrow_mut() = Arc::downgrade(&node);
-        let peer_service = PeerService::new(Arc::clone(&node));
-        let connections = peer_service.clone().accept_simulated(peers);
-        let peers = rpc::server().add_service(rpc::service(peer_service)).serve_with_incoming(connections);
-        let public = grpc::server(&node).serve_with_incoming(public);
-        tokio::spawn(futures::future::join(peers, public));
+        let servers = Servers::start(&node, listeners, &[], None).await?;
         tokio::select! {
             () = node.damage.restart.cancelled() => {}
             ((), ()) = futures::future::join(self.work(&node), self.redis.serve(&node)) => {}
         }
-        node.leave().await;
+        servers.shut_down().await;
         self.must_restart.set(true);
         std::future::pending().await
     }

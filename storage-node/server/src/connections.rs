@@ -28,10 +28,11 @@ use state_machine::access::{AccessPolicy, SecurityMode};
 use storage_node::observability::Protocol;
 use storage_node::observability::metrics::Registry;
 use storage_node::seams::clock;
+use storage_node::seams::network::{Acceptor, Socket};
 use storage_node::security::access::{AccessControl, Action, Caller, Transport};
 use storage_node::security::tls::{ServerStream, Tls};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, UnixListener};
+use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -69,7 +70,7 @@ pub struct ClientConnection {
 
 impl ClientConnection {
     /// Accepts a connection over TCP, with or without TLS.
-    pub fn accept(protocol: Protocol, stream: TcpStream, tls: &Arc<Tls>) -> (ServerStream, Arc<Self>) {
+    pub fn accept(protocol: Protocol, stream: Box<dyn Socket>, tls: &Arc<Tls>) -> (ServerStream, Arc<Self>) {
         let address = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
         let must_authenticate = tls.access().policy().mode == SecurityMode::Required;
         let stream = tls.accept(stream);
@@ -157,7 +158,7 @@ impl ClientConnection {
 /// A TCP or Unix listener.
 pub enum Listener {
     /// Accepts connections over TCP, with or without TLS.
-    Tcp(TcpListener, Arc<Tls>),
+    Tcp(Box<dyn Acceptor>, Arc<Tls>),
     /// Accepts connections from this machine.
     Unix(UnixListener),
 }
@@ -181,9 +182,7 @@ impl Listener {
     async fn accept(&self, protocol: Protocol) -> std::io::Result<(Box<dyn Duplex>, Arc<ClientConnection>)> {
         match self {
             Self::Tcp(listener, tls) => {
-                let (stream, _) = listener.accept().await?;
-                // Responses are written whole, so waiting to fill a packet would only delay them.
-                let _ = stream.set_nodelay(true);
+                let stream = listener.accept().await?;
                 let (stream, client) = ClientConnection::accept(protocol, stream, tls);
                 Ok((Box::new(stream), client))
             }

@@ -65,11 +65,6 @@ pub fn serve_clients<I: Stream<Item = io::Result<AdmittedStream>>>(
     transport::serve(routes, incoming, stop)
 }
 
-/// A server with the same services for connections without limits, in simulations and tests.
-pub fn server(node: &Arc<Node>) -> GatedServer {
-    with_gate(builder(), node, Audience::Clients)
-}
-
 /// A server with the same services for a listener that only the owner of this node can connect to.
 pub fn system_server(node: &Arc<Node>) -> GatedServer {
     with_gate(builder(), node, Audience::Owner)

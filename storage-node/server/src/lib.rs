@@ -1,6 +1,7 @@
 //! The server: the network protocols of a node, and the program `trilith-node`.
 //!
 //! The protocols do not depend on each other. All of them call the router through [`operations`].
+//! [`servers`] starts them.
 //!
 //! ```text
 //!   grpc   http   resp   text  ──▶ Operations ──▶ storage_node::router
@@ -16,6 +17,7 @@ pub mod large_requests;
 pub mod operations;
 pub mod redis_commands;
 pub mod resp;
+pub mod servers;
 pub mod text;
 
 #[cfg(test)]

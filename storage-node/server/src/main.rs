@@ -10,28 +10,20 @@ use std::time::Duration;
 
 use anyhow::Context;
 use proto::v1::Addresses;
-use proto::v1::admin_server::AdminServer;
-use proto::v1::kv_server::KvServer;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use server::connections::{Connections, Listener};
-use server::resp::{self, RespServer};
-use server::text::connection::Limits;
-use server::{Operations, grpc, http, text};
+use server::servers::{Listeners, Servers};
 use storage_node::config::{
     ADMIN_SOCKET, Action, Address, CommandLine, Configured, Machine, MemoryBudget, NodeConfig, ThisMachine,
 };
 use storage_node::control::identity;
 use storage_node::control::node_settings::StartupSettings;
-use storage_node::node::PeerService;
 use storage_node::node::{Environment, Node};
-use storage_node::observability::Protocol;
 use storage_node::observability::logging;
+use storage_node::seams::network::Acceptor;
 use storage_node::seams::{clock, threads};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::server::TcpIncoming;
 use units::ByteSize;
 
 mod connection_info;
@@ -39,8 +31,6 @@ mod console;
 
 /// The operator sets this variable to the names of the nodes that must not use their data.
 const FENCED_VARIABLE: &str = "TRILITH_FENCED";
-/// The shutdown timeout for connections that clients or other nodes keep open.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Idle threads for blocking work take turns, and each keeps about 1 MiB. With tokio's default of ten
 /// seconds, a few operations a second keep all threads of the largest burst alive.
 const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(200);
@@ -164,7 +154,7 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
     let redis = bind_optional(config.listen_redis, "Redis", "--listen-redis").await?;
     let redis_cluster =
         bind_optional(config.listen_redis_cluster, "Redis cluster", "--listen-redis-cluster").await?;
-    let bound_address = |listener: &Option<TcpListener>| {
+    let bound_address = |listener: &Option<Box<dyn Acceptor>>| {
         listener.as_ref().and_then(|listener| listener.local_addr().ok()).map(|at| at.to_string())
     };
     let text = bind_optional(config.listen_text, "text", "--listen-text").await?;
@@ -177,7 +167,7 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
             (Some(address), Some(listener)) => address.bound_to(listener.local_addr()?).to_string(),
             _ => String::new(),
         },
-        text: advertised_text(&config, text.as_ref())?,
+        text: advertised_text(&config, text.as_deref())?,
     };
     tracing::info!(
         name = config.name,
@@ -188,8 +178,6 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
         "starting"
     );
     let ends_with_parent = config.exit_with_parent;
-    // Shared by all listeners of the text protocol.
-    let text_rules = Limits::from_config(&config);
 
     let environment = Environment { startup_settings, ..Environment::default() };
     let node = Node::start(config, addresses, began, environment).await.context("cannot start")?;
@@ -197,99 +185,14 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
     let created = if create { node.create().await } else { Ok(false) };
     let has_created =
         created.map_err(|failure| anyhow::anyhow!("cannot create a cluster: {}", failure.message))?;
-    // The connections of other nodes end last, because operations of clients still need them.
-    let (stop, stop_peers) = (CancellationToken::new(), CancellationToken::new());
-
-    let (reporter, health) = tonic_health::server::health_reporter();
-    reporter.set_serving::<KvServer<()>>().await;
-    reporter.set_serving::<AdminServer<()>>().await;
-    let reflection = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(proto::FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        .build_v1()
-        .context("cannot serve reflection")?;
-    let config = &node.config;
-    let connections = || Connections::new(config.max_connections, config.max_connection_bytes);
-    let grpc_connections = connections();
-    grpc_connections.register(node.metrics.registry(), &[("protocols", "grpc")]);
-    let tls = Arc::clone(&node.tls);
-    let public = grpc::serve_clients(
-        &node,
-        tonic::service::Routes::new(health.clone()).add_service(reflection.clone()),
-        grpc::connection::limit_connections(incoming(grpc), grpc_connections, Arc::clone(&tls)),
-        stop.clone(),
-    );
     let admin_socket = open_socket(&node.config.data.join(ADMIN_SOCKET));
     let redis_socket = open_socket(&node.config.redis_socket);
     let sockets = [&admin_socket, &redis_socket].into_iter().flatten();
     let sockets: Vec<PathBuf> =
         sockets.filter_map(|socket| Some(socket.local_addr().ok()?.as_pathname()?.to_owned())).collect();
-    let admin = admin_socket.map(|listener| {
-        grpc::system_server(&node)
-            .add_service(health)
-            .add_service(reflection)
-            .serve_with_incoming_shutdown(UnixListenerStream::new(listener), stop.clone().cancelled_owned())
-    });
-    let peer_service = PeerService::new(Arc::clone(&node));
-    let peer_connections = peer_service.clone().accept(incoming(peer));
-    let peers = grpc::peer_server(&node, peer_service)
-        .serve_with_incoming_shutdown(peer_connections, stop_peers.clone().cancelled_owned());
-    let peers = tokio::spawn(peers);
-    let health = Arc::clone(&node) as Arc<dyn http::Health>;
-    let probes = http::router(health, Arc::clone(&node.metrics), &node.access);
-    let console = http::console::router(console::FILES);
-    let all = probes
-        .clone()
-        .merge(http::rest::router(Operations::new(Arc::clone(&node), Protocol::Http)))
-        .merge(console);
-    let shared_connections = connections();
-    shared_connections.register(node.metrics.registry(), &[("protocols", "redis,text")]);
-    let shared = resp::Shared::new(Arc::clone(&shared_connections));
-    let allowed = http::hosts::allowed(&node.config, ThisMachine.host_name());
-    // HTTP has its own limit, so that health probes are always served.
-    let http_connections = connections();
-    http_connections.register(node.metrics.registry(), &[("protocols", "http")]);
-    let mut servers = vec![
-        tokio::spawn(async move {
-            public.await;
-            Ok(())
-        }),
-        tokio::spawn({
-            let shutdown = http::Shutdown { leaving: node.leaving.clone(), stop: stop.clone() };
-            let routers = http::Routers { admitted: all, probes };
-            let http = Listener::Tcp(http, Arc::clone(&tls));
-            async move {
-                http::serve(http, routers, allowed, http_connections, shutdown).await;
-                Ok(())
-            }
-        }),
-    ];
-    if let Some(admin) = admin {
-        servers.push(tokio::spawn(async move { admin.await.map_err(anyhow::Error::from) }));
-    }
-    let tcp = |listener| Listener::Tcp(listener, Arc::clone(&tls));
-    let resp_listeners = [
-        (redis.map(tcp), Protocol::Redis),
-        (redis_cluster.map(tcp), Protocol::RedisCluster),
-        (redis_socket.map(Listener::Unix), Protocol::Redis),
-    ];
-    for (listener, protocol) in resp_listeners {
-        let Some(listener) = listener else { continue };
-        let server = RespServer::new(Arc::clone(&node), protocol, shared.clone(), listener.to_string());
-        let stop = stop.clone();
-        servers.push(tokio::spawn(async move {
-            server.serve(listener, stop).await;
-            Ok(())
-        }));
-    }
-    if let Some(listener) = text {
-        let operations = Operations::new(Arc::clone(&node), Protocol::Text);
-        let server = text::serve(tcp(listener), operations, shared_connections, text_rules, stop.clone());
-        servers.push(tokio::spawn(async move {
-            server.await;
-            Ok(())
-        }));
-    }
+    let listeners = Listeners { grpc, peer, http, redis, redis_cluster, text, admin_socket, redis_socket };
+    let servers = Servers::start(&node, listeners, console::FILES, ThisMachine.host_name()).await;
+    let servers = servers.context("cannot serve reflection")?;
 
     if has_created {
         use std::io::Write;
@@ -298,15 +201,7 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
         let _ = std::io::stdout().write_all(info.as_bytes());
     }
     let end = wait_for_shutdown(&node, signals, ends_with_parent).await?;
-    reporter.set_not_serving::<KvServer<()>>().await;
-    reporter.set_not_serving::<AdminServer<()>>().await;
-    node.leave().await;
-    stop.cancel();
-    node.end_streams();
-    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, futures::future::join_all(servers)).await;
-    node.end_operations().await;
-    stop_peers.cancel();
-    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, peers).await;
+    servers.shut_down().await;
     node.stop().await;
     for socket in sockets {
         let _ = std::fs::remove_file(socket);
@@ -325,10 +220,11 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
     Ok(())
 }
 
-async fn bind(address: SocketAddr, protocol: &str, flag: &str) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| {
+async fn bind(address: SocketAddr, protocol: &str, flag: &str) -> anyhow::Result<Box<dyn Acceptor>> {
+    let listener = TcpListener::bind(address).await.with_context(|| {
         format!("cannot listen on {address} for {protocol} connections: if another node uses the port, choose a different one with {flag} or --port-offset")
-    })
+    })?;
+    Ok(Box::new(listener))
 }
 
 /// Binds a listener that can be off.
@@ -336,7 +232,7 @@ async fn bind_optional(
     address: Option<SocketAddr>,
     protocol: &str,
     flag: &str,
-) -> anyhow::Result<Option<TcpListener>> {
+) -> anyhow::Result<Option<Box<dyn Acceptor>>> {
     match address {
         None => Ok(None),
         Some(address) => bind(address, protocol, flag).await.map(Some),
@@ -370,16 +266,12 @@ fn bind_socket(path: &Path) -> anyhow::Result<UnixListener> {
 
 /// The advertised address of the text protocol; empty if it is off. It has no setting: if the node
 /// listens on all addresses, the host of the gRPC address is used.
-fn advertised_text(config: &NodeConfig, text: Option<&TcpListener>) -> anyhow::Result<String> {
-    let Some(listening) = text.map(TcpListener::local_addr).transpose()? else { return Ok(String::new()) };
+fn advertised_text(config: &NodeConfig, text: Option<&dyn Acceptor>) -> anyhow::Result<String> {
+    let Some(listening) = text.map(Acceptor::local_addr).transpose()? else { return Ok(String::new()) };
     if !listening.ip().is_unspecified() {
         return Ok(listening.to_string());
     }
     Ok(Address::new(config.advertise_grpc.host(), listening.port())?.to_string())
-}
-
-fn incoming(listener: TcpListener) -> TcpIncoming {
-    TcpIncoming::from(listener).with_nodelay(Some(true))
 }
 
 /// What follows the shutdown.

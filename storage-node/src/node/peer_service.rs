@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::{self, Stream, StreamExt};
+use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt as _};
 use placement::{ClusterId, NodeId, PartitionId, Revision};
 use proto::v1::peer_server::Peer;
 use proto::v1::{
@@ -14,8 +14,6 @@ use proto::v1::{
     ReportResponse, SnapshotChunk, SnapshotResponse, WatchMapRequest, WatchMapResponse,
     WatchPartitionRequest, WatchPartitionResponse,
 };
-use tokio::net::TcpStream;
-use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::control::meta_leader::is_not_leader;
@@ -26,7 +24,7 @@ use crate::raft::network::acceptor::{PeekedConnection, accept};
 use crate::raft::network::snapshot_fetch::SnapshotStream;
 use crate::raft::network::transport::FramedTransport;
 use crate::raft::signal::Signal;
-use crate::seams::network::ByteStream;
+use crate::seams::network::{Acceptor, incoming};
 use crate::security::tls::ServerStream;
 use crate::watch::partition_watch::PartitionWatch;
 use crate::watch::remote;
@@ -52,20 +50,14 @@ impl PeerService {
     /// the returned stream has the others, which use gRPC.
     pub fn accept(
         self,
-        incoming: impl Stream<Item = io::Result<TcpStream>> + Send,
-    ) -> impl Stream<Item = io::Result<PeekedConnection<ServerStream>>> + Send {
+        port: Box<dyn Acceptor>,
+    ) -> BoxStream<'static, io::Result<PeekedConnection<ServerStream>>> {
         let tls = Arc::clone(&self.node.tls);
-        self.accept_simulated(incoming.map(move |stream| stream.map(|stream| tls.accept_peer(stream))))
-    }
-
-    /// As [`Self::accept`], for connections of a simulated network. They never use TLS.
-    pub fn accept_simulated<C: Connected + ByteStream>(
-        self,
-        incoming: impl Stream<Item = io::Result<C>> + Send,
-    ) -> impl Stream<Item = io::Result<PeekedConnection<C>>> + Send {
-        accept(incoming, move |transport| {
+        let streams = incoming(port).map_ok(move |stream| tls.accept_peer(stream));
+        accept(streams, move |transport| {
             tokio::spawn(self.clone().serve_connection(transport));
         })
+        .boxed()
     }
 
     async fn serve_connection(self, transport: FramedTransport) {

@@ -1,13 +1,17 @@
-//! Connections to other nodes.
+//! Connections to other nodes, and the ports on which a node accepts connections.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
 
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Error, Uri};
 use tower::service_fn;
@@ -18,6 +22,50 @@ use super::simulation;
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<W: AsyncRead + AsyncWrite + Send + Unpin + 'static> ByteStream for W {}
+
+/// An accepted TCP connection, real or simulated.
+pub trait Socket: ByteStream {
+    fn peer_addr(&self) -> io::Result<SocketAddr>;
+
+    /// Reads bytes without consuming them.
+    fn poll_peek(&mut self, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<usize>>;
+}
+
+impl Socket for TcpStream {
+    fn peer_addr(&self) -> io::Result<SocketAddr> {
+        Self::peer_addr(self)
+    }
+
+    fn poll_peek(&mut self, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<usize>> {
+        Self::poll_peek(self, context, into)
+    }
+}
+
+/// A bound TCP port, real or simulated.
+pub trait Acceptor: Send + Sync + 'static {
+    fn local_addr(&self) -> io::Result<SocketAddr>;
+
+    /// Waits for the next connection. Cancel safe.
+    fn accept(&self) -> BoxFuture<'_, AcceptResult>;
+}
+
+impl Acceptor for TcpListener {
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Self::local_addr(self)
+    }
+
+    fn accept(&self) -> BoxFuture<'_, AcceptResult> {
+        Box::pin(async {
+            let (stream, _) = Self::accept(self).await?;
+            // Responses are written whole, so waiting to fill a packet would only delay them.
+            let _ = stream.set_nodelay(true);
+            Ok(Box::new(stream) as _)
+        })
+    }
+}
+
+/// The result of accepting a connection.
+pub type AcceptResult = io::Result<Box<dyn Socket>>;
 
 /// The result of opening a connection.
 pub type ConnectResult = io::Result<Box<dyn ByteStream>>;
@@ -48,6 +96,11 @@ pub fn set_tls(current: impl Fn() -> PeerTls + Send + Sync + 'static) {
 /// The DNS name in the certificates of all nodes. So a node can have any address.
 pub fn peer_name() -> ServerName<'static> {
     ServerName::try_from(proto::PEER_NAME).expect("this is a valid DNS name")
+}
+
+/// All connections to a port.
+pub fn incoming(acceptor: Box<dyn Acceptor>) -> BoxStream<'static, AcceptResult> {
+    Box::pin(stream::unfold(acceptor, |acceptor| async { Some((acceptor.accept().await, acceptor)) }))
 }
 
 /// Opens a gRPC connection: by TCP, or through the simulated network if this node is simulated.

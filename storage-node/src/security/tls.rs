@@ -19,12 +19,11 @@ use std::time::Duration;
 
 use proto::v1::SecurityReport;
 use state_machine::access::SecurityMode;
-use tokio::net::TcpStream;
 
 use self::certificates::{Folder, load_for_clients, load_for_peers};
 pub use self::server_stream::ServerStream;
 use super::access::AccessControl;
-use crate::seams::network::{self, PeerTls};
+use crate::seams::network::{self, PeerTls, Socket};
 use crate::seams::threads;
 
 /// The interval at which the files are read again.
@@ -93,13 +92,13 @@ impl Tls {
 
     /// Accepts a connection of a client, with or without TLS. The handshake is part of the first
     /// read or write.
-    pub fn accept(self: &Arc<Self>, stream: TcpStream) -> ServerStream {
+    pub fn accept(self: &Arc<Self>, stream: Box<dyn Socket>) -> ServerStream {
         ServerStream::new(Arc::clone(self), Audience::Clients, stream)
     }
 
     /// Accepts a connection of another node. If security is required, it must use TLS, even from
     /// this machine: a peer has all rights.
-    pub fn accept_peer(self: &Arc<Self>, stream: TcpStream) -> ServerStream {
+    pub fn accept_peer(self: &Arc<Self>, stream: Box<dyn Socket>) -> ServerStream {
         ServerStream::new(Arc::clone(self), Audience::Peers, stream)
     }
 

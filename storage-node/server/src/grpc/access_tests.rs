@@ -13,7 +13,6 @@ use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
-use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Request};
 
@@ -26,7 +25,7 @@ async fn start(folder: &TempDir) -> (Arc<Node>, Channel) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let incoming =
-        limit_connections(TcpIncoming::from(listener), Connections::new(10, 1 << 20), Arc::clone(&node.tls));
+        limit_connections(Box::new(listener), Connections::new(10, 1 << 20), Arc::clone(&node.tls));
     tokio::spawn(super::serve_clients(&node, Routes::default(), incoming, CancellationToken::new()));
     let channel = Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap();
     (node, channel)

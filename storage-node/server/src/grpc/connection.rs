@@ -8,12 +8,12 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures::{Stream, StreamExt as _};
+use futures::stream::{BoxStream, StreamExt as _};
 use parking_lot::Mutex;
 use storage_node::observability::Protocol;
+use storage_node::seams::network::{Acceptor, incoming};
 use storage_node::security::tls::{ServerStream, Tls};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Sleep;
@@ -146,30 +146,32 @@ impl GrpcConnection {
 /// Applies the connection limit to accepted connections, and serves them with TLS if they use it. A
 /// connection over the limit is closed, so that its client tries another node.
 pub fn limit_connections(
-    incoming: impl Stream<Item = io::Result<TcpStream>>,
+    port: Box<dyn Acceptor>,
     connections: Arc<Connections>,
     tls: Arc<Tls>,
-) -> impl Stream<Item = io::Result<AdmittedStream>> {
-    incoming.filter_map(move |accepted| {
-        let admit = |stream: TcpStream| {
-            let (stream, client) = ClientConnection::accept(Protocol::Grpc, stream, &tls);
-            let memory = ConnectionMemory::new(connections.admit(client)?);
-            let connection = GrpcConnection::new(memory);
-            let (all, tables) = (Arc::clone(&connections), connection.memory.empty_reservation());
-            let frames = Frames { missing: PREFACE_BYTES, header: Vec::new() };
-            Some(AdmittedStream {
-                stream,
-                connection,
-                has_written: false,
-                all,
-                frames,
-                turn: Turn::default(),
-                tables,
-                pause: None,
-            })
-        };
-        ready(accepted.map(admit).transpose())
-    })
+) -> BoxStream<'static, io::Result<AdmittedStream>> {
+    incoming(port)
+        .filter_map(move |accepted| {
+            let admit = |stream| {
+                let (stream, client) = ClientConnection::accept(Protocol::Grpc, stream, &tls);
+                let memory = ConnectionMemory::new(connections.admit(client)?);
+                let connection = GrpcConnection::new(memory);
+                let (all, tables) = (Arc::clone(&connections), connection.memory.empty_reservation());
+                let frames = Frames { missing: PREFACE_BYTES, header: Vec::new() };
+                Some(AdmittedStream {
+                    stream,
+                    connection,
+                    has_written: false,
+                    all,
+                    frames,
+                    turn: Turn::default(),
+                    tables,
+                    pause: None,
+                })
+            };
+            ready(accepted.map(admit).transpose())
+        })
+        .boxed()
 }
 
 impl AdmittedStream {
@@ -285,8 +287,7 @@ impl AsyncWrite for AdmittedStream {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
-    use tokio::net::TcpListener;
-    use tonic::transport::server::TcpIncoming;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
     use crate::node_for_tests::tls_without_certificates;
@@ -307,11 +308,8 @@ mod tests {
         let (connections, listener) =
             (Connections::new(1, 0), TcpListener::bind("127.0.0.1:0").await.unwrap());
         let address = listener.local_addr().unwrap();
-        let mut incoming = limit_connections(
-            TcpIncoming::from(listener),
-            Arc::clone(&connections),
-            tls_without_certificates(),
-        );
+        let mut incoming =
+            limit_connections(Box::new(listener), Arc::clone(&connections), tls_without_certificates());
         let _first = TcpStream::connect(address).await.unwrap();
         let admitted = incoming.next().await;
         let mut another = TcpStream::connect(address).await.unwrap();

@@ -14,7 +14,11 @@ use storage_node::raft::network::rpc;
 use storage_node::seams::clock;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
-use tonic::transport::server::TcpIncoming;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+
+use super::connection::limit_connections;
+use crate::connections::Connections;
 
 /// Longer than any step of these tests takes on a busy machine.
 const DEADLINE: Duration = Duration::from_mins(4);
@@ -38,10 +42,11 @@ async fn start(name: &str, folder: &TempDir) -> (Arc<Node>, String) {
     };
     let node = Node::start(config, addresses, clock::now(), Environment::default()).await.unwrap();
     let peer_service = PeerService::new(Arc::clone(&node));
-    let peer_connections = peer_service.clone().accept(TcpIncoming::from(peers));
+    let peer_connections = peer_service.clone().accept(Box::new(peers));
     let peers = rpc::server().add_service(rpc::service(peer_service));
     tokio::spawn(peers.serve_with_incoming(peer_connections));
-    tokio::spawn(super::server(&node).serve_with_incoming(TcpIncoming::from(public)));
+    let incoming = limit_connections(Box::new(public), Connections::new(100, 1 << 20), Arc::clone(&node.tls));
+    tokio::spawn(super::serve_clients(&node, Routes::default(), incoming, CancellationToken::new()));
     (node, address)
 }
 

@@ -43,7 +43,7 @@ impl Server {
         let routers = Routers { admitted: router.clone().route("/more", get(livez)), probes: router };
         let connections = Connections::new(2, 1 << 20);
         let allowed = AllowedHosts::parse(&["kv.example.com".to_owned()]).unwrap();
-        let listener = Listener::Tcp(listener, tls_without_certificates());
+        let listener = Listener::Tcp(Box::new(listener), tls_without_certificates());
         let serving = serve_until(listener, routers, allowed, connections, shutdown.clone(), last_answers);
         let serving = tokio::spawn(serving);
         Self { address, health, access, shutdown, serving }

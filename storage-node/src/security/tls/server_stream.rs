@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use state_machine::access::SecurityMode;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Sleep, Timeout};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
@@ -18,7 +17,7 @@ use tonic::transport::server::Connected;
 
 use super::{Audience, Tls, certificates};
 use crate::seams::clock::WallClock;
-use crate::seams::network::ByteStream;
+use crate::seams::network::{ByteStream, Socket};
 use crate::security::access::Transport;
 
 /// The first byte of a TLS connection: the type of a handshake record. No other protocol of a node
@@ -41,17 +40,17 @@ pub struct ServerStream {
 
 enum State {
     /// The client has sent nothing yet.
-    Undecided(TcpStream, Arc<Tls>, Audience),
-    Handshake(Pin<Box<Timeout<Accept<TcpStream>>>>, Audience),
-    Plain(TcpStream),
+    Undecided(Box<dyn Socket>, Arc<Tls>, Audience),
+    Handshake(Pin<Box<Timeout<Accept<Box<dyn Socket>>>>>, Audience),
+    Plain(Box<dyn Socket>),
     /// A peer without TLS, and a future that ends once security is required.
-    PlainPeer(TcpStream, BoxFuture<'static, ()>),
-    Tls(Box<TlsStream<TcpStream>>),
+    PlainPeer(Box<dyn Socket>, BoxFuture<'static, ()>),
+    Tls(Box<TlsStream<Box<dyn Socket>>>),
     Failed,
 }
 
 impl ServerStream {
-    pub(super) fn new(tls: Arc<Tls>, audience: Audience, stream: TcpStream) -> Self {
+    pub(super) fn new(tls: Arc<Tls>, audience: Audience, stream: Box<dyn Socket>) -> Self {
         // Without an address, the client is gone already. It must not count as local.
         let client = stream.peer_addr().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |address| address.ip());
         let state = State::Undecided(stream, tls, audience);
@@ -66,7 +65,7 @@ impl ServerStream {
     /// The stream, once the first byte and the handshake are complete.
     fn decided(&mut self) -> Option<Pin<&mut dyn ByteStream>> {
         let stream: &mut dyn ByteStream = match &mut self.state {
-            State::Plain(stream) | State::PlainPeer(stream, _) => stream,
+            State::Plain(stream) | State::PlainPeer(stream, _) => &mut **stream,
             State::Tls(stream) => &mut **stream,
             State::Undecided(..) | State::Handshake(..) | State::Failed => return None,
         };
@@ -79,7 +78,7 @@ impl ServerStream {
         while !matches!(self.state, State::Plain(_) | State::PlainPeer(..) | State::Tls(_)) {
             // After an error, the state stays `Failed`.
             match std::mem::replace(&mut self.state, State::Failed) {
-                State::Undecided(stream, tls, audience) => {
+                State::Undecided(mut stream, tls, audience) => {
                     let mut first = [0];
                     let Poll::Ready(length) = stream.poll_peek(context, &mut ReadBuf::new(&mut first))?
                     else {
@@ -133,7 +132,7 @@ impl ServerStream {
 
 impl Tls {
     /// The next state of a connection that has sent its first byte.
-    fn decide(&self, audience: Audience, stream: TcpStream, uses_tls: bool) -> io::Result<State> {
+    fn decide(&self, audience: Audience, stream: Box<dyn Socket>, uses_tls: bool) -> io::Result<State> {
         if uses_tls {
             let certificates = match audience {
                 Audience::Clients => self.clients.current(),

@@ -12,7 +12,7 @@ use rustls::{ClientConfig, RootCertStore};
 use state_machine::access::{AccessPolicy, Caller};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -88,7 +88,7 @@ async fn listen() -> (TcpListener, SocketAddr) {
 /// Greets each client before it reads, as HTTP/2 servers do, and returns what the client sends.
 async fn serve(tls: Arc<Tls>, listener: TcpListener) {
     loop {
-        let mut stream = tls.accept(listener.accept().await.unwrap().0);
+        let mut stream = tls.accept(Box::new(listener.accept().await.unwrap().0));
         tokio::spawn(async move {
             stream.write_all(b"hello ").await?;
             let mut request = [0; 4];
@@ -108,7 +108,7 @@ async fn exchange(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin) -> Stri
 
 /// The first read from the next connection to the peer port.
 async fn first_peer_read(tls: &Arc<Tls>, listener: &TcpListener) -> io::Result<u8> {
-    tls.accept_peer(listener.accept().await?.0).read_u8().await
+    tls.accept_peer(Box::new(listener.accept().await?.0)).read_u8().await
 }
 
 #[tokio::test]
@@ -136,7 +136,7 @@ async fn a_handshake_has_a_timeout() {
     let (listener, address) = listen().await;
     let mut client = TcpStream::connect(address).await.unwrap();
     client.write_all(&[0x16]).await.unwrap();
-    let mut accepted = tls.accept(listener.accept().await.unwrap().0);
+    let mut accepted = tls.accept(Box::new(listener.accept().await.unwrap().0));
     assert_eq!(accepted.read_u8().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
 }
 
@@ -184,7 +184,7 @@ async fn the_names_in_a_client_certificate_identify_a_user() {
     let (listener, address) = listen().await;
     let connect = async |names: Vec<SanType>| {
         let accept = async {
-            let mut stream = tls.accept(listener.accept().await.unwrap().0);
+            let mut stream = tls.accept(Box::new(listener.accept().await.unwrap().0));
             let read = stream.read_u8().await;
             read.map(|_| access.caller_without_secret(stream.transport()).unwrap())
         };
@@ -248,7 +248,7 @@ async fn only_certificates_of_the_peers_ca_identify_a_peer() {
     access.update(AccessPolicy { mode: SecurityMode::Offered, ..AccessPolicy::default() });
     let mut plain = TcpStream::connect(&address).await.unwrap();
     plain.write_u8(7).await.unwrap();
-    let mut accepted = tls.accept_peer(listener.accept().await.unwrap().0);
+    let mut accepted = tls.accept_peer(Box::new(listener.accept().await.unwrap().0));
     assert_eq!(accepted.read_u8().await.unwrap(), 7);
     let require =
         async { access.update(AccessPolicy { mode: SecurityMode::Required, ..AccessPolicy::default() }) };
