@@ -29,12 +29,18 @@ mkdir -p "$target"
 cc -O2 -fPIC -c -o "$target/processor.o" scripts/processor.c
 ln -sfn "$host/dist" "$optimised"
 
+# The simulation needs the assertions of openraft. It is built alone, so that no other program gets them.
+assertions=()
+if [ "$*" = trilith-simulation ]; then
+    assertions=(--config=profile.dist.package.{openraft,quorum-set,validit}.debug-assertions=true)
+fi
+
 # build FLAGS PROGRAM...: FLAGS is empty, or a file with further flags for rustc. With --target, the flags
 # do not apply to build scripts and macros.
 build() {
     local flags="$baseline, '-Clink-arg=$target/processor.o'${1:+, '@$1'}"
     shift
-    cargo build --locked --workspace --exclude trilith-fuzz --profile dist \
+    cargo build --locked --workspace --exclude trilith-fuzz --profile dist "${assertions[@]}" \
         --target "$host" --config "build.rustflags=[$flags]" "${@/#/--bin=}"
 }
 

@@ -24,9 +24,6 @@ pub enum Bug {
     PurgedBeforeFlush,
     /// A restarted node votes at once, although it may have acknowledged the lease of a leader.
     MissingVoteGuard,
-    /// A restarted leader continues in its old term, although it may have lost entries that it had
-    /// sent.
-    LeaderKeepsTerm,
     /// Each node computes expiry times from its own clock, even if that clock jumps.
     UncheckedClock,
     /// The lease of one leader is longer than the election timeout of its followers.
@@ -89,7 +86,7 @@ impl Bug {
     /// The safety rule of the nodes that is disabled.
     pub(crate) fn disabled_rule(self) -> Option<Rule> {
         match self {
-            Self::LeaderKeepsTerm => Some(Rule::RestartedLeadersNeedElection),
+            Self::MissingVoteGuard => Some(Rule::RestartedFollowersKeepLease),
             Self::UncheckedClock => Some(Rule::ClocksAreCompared),
             Self::LeaseTooLong => Some(Rule::FollowersLimitLease),
             Self::LaterChangesRestored => Some(Rule::RestoresEndAtTheirTime),

@@ -31,6 +31,7 @@ use anyhow::{Context as _, anyhow};
 pub use bugs::Bug;
 use trace::Trace;
 
+mod assertions;
 mod backup_store;
 mod bugs;
 mod checks;
@@ -85,6 +86,7 @@ fn run_on_thread(
     e2e::limit::enforce();
     // Use memory if possible, because nodes sync the few files that they write there. The name of
     // the folder is random only on this thread.
+    assertions::check()?;
     let memory = Path::new("/dev/shm");
     let folder = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
     let folder = folder.context("cannot create a folder for the nodes")?;

@@ -10071,8 +10071,9 @@ pub struct VoteRequest {
     pub vote: ::core::option::Option<Vote>,
     #[prost(message, optional, tag = "2")]
     pub last: ::core::option::Option<LogId>,
-    #[prost(bool, tag = "3")]
-    pub leadership_transfer: bool,
+    /// The vote of the leader that transfers its leadership to the candidate.
+    #[prost(message, optional, tag = "4")]
+    pub transfer_from: ::core::option::Option<Vote>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoteResponse {

@@ -10,8 +10,8 @@
 //! - Both reject vote requests meanwhile.
 //!
 //! A node does not know how much of the processor other programs leave to it. So it also counts as busy while its own
-//! checks run late, and then delays the ticks of all replicas until they are punctual. Otherwise late heartbeats cause
-//! vote requests, which use the rest of the processor and time out too.
+//! checks run late, and then throttles the remaining timers: they run from one check to the next, and pause again.
+//! Otherwise late heartbeats cause vote requests, which use the rest of the processor and time out too.
 //!
 //! Safety does not depend on this module: such a replica behaves like one with a slow clock.
 
@@ -30,22 +30,33 @@ const AWAKE_REPLICAS_PER_PROCESSOR: f64 = 256.0;
 const MIN_BUSY_TIME: Duration = Duration::from_secs(10);
 /// A simulated node becomes busy at one of this many checks.
 const SIMULATED_CHECKS_PER_OVERLOAD: u64 = 200;
-/// With more awake replicas, each one ticks about once per heartbeat interval instead of five times. Ticks
-/// are most of the cost of an idle replica, and without processor time all heartbeats are late.
-const MAX_REPLICAS_WITH_FAST_TICKS: usize = 32;
-/// The longest delay between ticks, in heartbeat intervals.
-const MAX_TICK_DELAY_INTERVALS: u32 = 32;
-/// A punctual check shortens the delay between ticks by one part in this many. So 22 checks halve it.
-const TICK_DELAY_DECAY_DIVISOR: u32 = 32;
+/// The timers of this many awake replicas are too few to make a check late.
+const MAX_UNTHROTTLED_REPLICAS: usize = 32;
+/// The longest pause of throttled timers, in heartbeat intervals.
+const MAX_PAUSE_INTERVALS: u32 = 32;
+/// A punctual check shortens the pause by one part in this many. So 22 checks halve it.
+const PAUSE_DECAY_DIVISOR: u32 = 32;
 
-/// The delay between ticks after a check that ran this much too late.
-fn next_tick_delay(delay: Duration, awake: usize, lateness: Duration, interval: Duration) -> Duration {
-    if awake <= MAX_REPLICAS_WITH_FAST_TICKS {
-        return Duration::ZERO;
+/// The pause of the timers after a check that ran this much too late. None: they are not throttled.
+fn next_pause(
+    pause: Option<Duration>,
+    awake: usize,
+    lateness: Duration,
+    interval: Duration,
+) -> Option<Duration> {
+    if awake <= MAX_UNTHROTTLED_REPLICAS {
+        return None;
     }
-    let shorter = delay.saturating_sub(delay / TICK_DELAY_DECAY_DIVISOR);
-    let next = if lateness > interval { delay * 2 } else { shorter };
-    next.clamp(interval, interval * MAX_TICK_DELAY_INTERVALS)
+    if lateness > interval {
+        return Some(pause.map_or(interval, |pause| pause * 2).min(interval * MAX_PAUSE_INTERVALS));
+    }
+    pause.map(|pause| pause.saturating_sub(pause / PAUSE_DECAY_DIVISOR)).filter(|pause| *pause > interval / 2)
+}
+
+/// The end of a pause. It is random, so that the replicas do not start their timers together.
+fn end_of(pause: Duration) -> Instant {
+    let longest_ms = pause.as_millis() as u64;
+    clock::now() + Duration::from_millis(runtime::random_between(longest_ms / 2, longest_ms))
 }
 
 /// The time in which the leaders of a node coalesce heartbeats. The node announces it earlier and for longer, so
@@ -66,23 +77,24 @@ impl BusyPeriod {
 
 /// Checks all awake replicas once per heartbeat interval. Runs until it is dropped.
 pub async fn run(groups: Arc<Groups>, peers: Arc<Peers>, processors: f64) {
-    let (timing, mut period) = (groups.timing(), BusyPeriod::default());
-    let (interval, mut tick_delay) = (timing.heartbeat_interval, Duration::ZERO);
+    let timing = groups.timing();
+    let interval = timing.heartbeat_interval;
+    let mut period = BusyPeriod::default();
+    let mut pause = None;
     loop {
         let due = clock::now() + interval;
         tokio::time::sleep_until(due).await;
         let lateness = due.elapsed();
         let awake = groups.matching(|group| !group.hibernation().is_hibernating());
-        tick_delay = next_tick_delay(tick_delay, awake.len(), lateness, interval);
-        runtime::delay_ticks(tick_delay);
+        pause = next_pause(pause, awake.len(), lateness, interval);
         let is_busy = awake.len() as f64 > processors * AWAKE_REPLICAS_PER_PROCESSOR
-            || tick_delay > interval
+            || pause.is_some()
             || peers.entry_slots.is_overloaded()
             || simulation::happens_once_in(SIMULATED_CHECKS_PER_OVERLOAD);
         let (is_announced, may_coalesce) = period.update(is_busy, clock::now(), timing.node_timeout());
         peers.liveness().announce_coalescing(is_announced);
         for group in awake {
-            group.coalesce_heartbeats(may_coalesce, timing).await;
+            group.coalesce_heartbeats(may_coalesce, pause.map(end_of), timing).await;
         }
     }
 }
@@ -92,18 +104,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_slow_down_while_checks_are_late_and_recover_afterwards() {
-        let (interval, late) = (Duration::from_millis(100), Duration::from_secs(1));
-        let after = |checks, delay, awake, lateness| {
-            (0..checks).fold(delay, |delay, _| next_tick_delay(delay, awake, lateness, interval))
+    fn timers_pause_for_longer_while_checks_are_late_and_recover_afterwards() {
+        let interval = Duration::from_millis(100);
+        let late = Duration::from_secs(1);
+        let after = |checks, pause, awake, lateness| {
+            (0..checks).fold(pause, |pause, _| next_pause(pause, awake, lateness, interval))
         };
-        assert_eq!(after(100, Duration::ZERO, 400, interval), interval);
-        assert_eq!(after(2, interval, 400, late), interval * 4);
-        let longest = after(100, interval, 400, late);
-        assert_eq!(longest, interval * MAX_TICK_DELAY_INTERVALS);
-        assert!(after(10, longest, 400, Duration::ZERO) > longest / 2);
-        assert_eq!(after(120, longest, 400, Duration::ZERO), interval);
-        assert_eq!(after(1, longest, MAX_REPLICAS_WITH_FAST_TICKS, late), Duration::ZERO);
+        assert_eq!(after(100, None, 400, interval), None);
+        assert_eq!(after(3, None, 400, late), Some(interval * 4));
+        let longest = interval * MAX_PAUSE_INTERVALS;
+        assert_eq!(after(100, None, 400, late), Some(longest));
+        assert!(after(10, Some(longest), 400, Duration::ZERO) > Some(longest / 2));
+        assert_eq!(after(140, Some(longest), 400, Duration::ZERO), None);
+        assert_eq!(after(1, Some(longest), MAX_UNTHROTTLED_REPLICAS, late), None);
     }
 
     #[test]

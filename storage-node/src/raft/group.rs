@@ -38,7 +38,6 @@ use super::proposals::{Evaluation, MemoryReservation, Proposals, ProposeError, P
 use super::raft_state_machine::{AppliedState, FlushPoint, StateMachine};
 use super::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig, log_id_of};
 use crate::observability::metrics::Metrics;
-use crate::seams::simulation::{self, Rule};
 
 mod heartbeats;
 mod hold;
@@ -193,10 +192,10 @@ fn config(group: PartitionId, timing: Timing) -> Config {
         election_timeout_max: ms(timing.election_timeout_max),
         // A successful append replaces a heartbeat, if the next one comes before the election
         // timeout.
-        heartbeat_min_interval: (timing.heartbeat_interval.mul_f64(2.25) < timing.election_timeout_min)
+        heartbeat_min_interval: (timing.heartbeat_interval * 2 < timing.election_timeout_min)
             .then(|| ms(timing.heartbeat_interval)),
-        // A restarted leader must win an election: its latest entries may be missing on its disk.
-        enable_leader_restore: Some(!simulation::is_enabled(Rule::RestartedLeadersNeedElection)),
+        // Otherwise a restarted leader starts an election at once, without Pre-Vote and vote guard.
+        enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
         snapshot_policy: SnapshotPolicy::Never,
         // `Retention` decides what is purged.
@@ -209,7 +208,6 @@ fn config(group: PartitionId, timing: Timing) -> Config {
         api_channel_size: Some(256),
         notification_channel_size: Some(1024),
         state_machine_channel_size: Some(256),
-        backoff: "50ms 100ms 200ms ..500ms".to_owned(),
         ..Config::default()
     }
 }
@@ -236,6 +234,7 @@ impl Group {
         let mut machine = StateMachine::load(group, bootstrap, Arc::clone(&engine))?;
         machine.set_counters(metrics.entries_applied.clone(), Arc::clone(&peers.recent_writes));
         machine.set_ownership(ownership);
+        machine.set_log(log.clone());
         if let Some(split_children) = split_children {
             machine.set_split_children(split_children);
         }
@@ -259,11 +258,11 @@ impl Group {
         let guard = Arc::new(guard);
         let proposals = Arc::new(Proposals::default());
         // Must come before `run`: a running replica may start an election at once.
-        let allow_elections = guard.suppress_elections(&raft);
-        raft.run();
         let hibernation =
             Hibernation::new(group, replica, raft.clone(), Arc::clone(&guard), Arc::clone(&peers), timing);
         let hibernation = Arc::new(hibernation);
+        raft.run();
+        let allow_elections = Arc::clone(&hibernation).allow_elections_after_guard();
         let endpoint = RaftEndpoint::new(raft.clone(), guard);
         let min_index = MinLogIndex::new(group, Arc::clone(&engine), Arc::clone(&applied));
         let endpoint = Arc::new(HibernationEndpoint::new(endpoint, min_index, Arc::clone(&hibernation)));

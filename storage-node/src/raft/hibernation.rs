@@ -18,11 +18,10 @@
 //!
 //! # Deferred timers
 //!
-//! The timer of an awake replica fires five times per heartbeat interval. If a thousand replicas started
-//! theirs at once, all messages would be late, no election would succeed, and no group could hibernate. So
-//! a replica that starts on a node with many awake ones defers its timers. The [`monitor`] starts them
-//! when others have hibernated, and a request or a message from a leader starts them at once. A replica
-//! needs no timer to vote.
+//! If a thousand replicas started their timers at once, all messages would be late, no election would
+//! succeed, and no group could hibernate. So a replica that starts on a node with many awake ones
+//! defers its timers. The [`monitor`] starts them when others have hibernated, and a request or a
+//! message from a leader starts them at once. A replica needs no timer to vote.
 //!
 //! # Safety
 //!
@@ -32,7 +31,7 @@
 //! # What wakes a replica
 //!
 //! - Any request to the leader: a write, a read, a membership change, a leadership transfer.
-//! - Any message from another replica of the group. So a leader that wakes up also wakes its
+//! - Entries, heartbeats and snapshots from the leader. So a leader that wakes up also wakes its
 //!   followers, once they have processed its first append or heartbeat.
 //! - The leader wakes up if a node responds again that did not when the group started to hibernate.
 //! - A follower wakes up if the leader's node stops responding or restarts; see
@@ -42,10 +41,12 @@
 //!   has just started. Its request is rejected, as during a leader's lease. The leader receives the
 //!   same request and renews the hibernation. If a follower does not agree, the leader wakes up and
 //!   sends a heartbeat to all.
-//! - A follower wakes up if its leader has not renewed the hibernation for a long time.
+//! - A follower wakes up if its leader has not renewed the hibernation for a long time, or if a
+//!   leadership transfer has not succeeded within an election timeout.
 
 pub mod endpoint;
 pub mod monitor;
+mod timers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -59,6 +60,7 @@ use proto::v1::HibernateRequest;
 use proto::v1::message::Body;
 use tokio::time::Instant;
 
+use self::timers::{Role, Timers};
 use super::group::{RaftHandle, Timing};
 use super::network::connection::{ConnectionKind, Route};
 use super::network::liveness::Process;
@@ -78,7 +80,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Replicas that start then defer their timers.
 const MANY_AWAKE_REPLICAS: usize = 128;
 
-/// The hibernation of one replica.
+/// The hibernation of one replica. No other type starts or stops its timers.
 pub struct Hibernation {
     group: PartitionId,
     replica: ReplicaId,
@@ -89,35 +91,15 @@ pub struct Hibernation {
     /// Counts requests and messages. The replica is idle while the count does not change.
     uses: AtomicU64,
     idle: Mutex<(u64, Instant)>,
-    hibernating: AtomicBool,
-    /// Whether the timers have not been started yet.
-    deferred: AtomicBool,
-    /// Whether the timers are stopped although the replica is awake; see `raft::coalescing`.
-    coalescing: AtomicBool,
+    timers: Mutex<Timers>,
+    /// A copy of [`Timers::start_on_use`], so that requests take no lock.
+    starts_on_use: AtomicBool,
     /// When the last append or heartbeat arrived.
     heard_at: Mutex<Option<Instant>>,
     /// The last term whose leader has announced a leadership transfer.
     transferred_term: AtomicU64,
     /// Whether this leader has paused its heartbeats since its last entry.
     has_paused: AtomicBool,
-    state: Mutex<Option<HibernationState>>,
-}
-
-/// The state of a hibernating replica.
-#[derive(Debug)]
-struct HibernationState {
-    since: Instant,
-    role: Role,
-}
-
-/// The role of a hibernating replica.
-#[derive(Debug)]
-enum Role {
-    /// The leader, with the nodes of followers that did not respond. The renewal is due at once if a
-    /// follower may be awake.
-    Leader { unresponsive: Vec<NodeId>, renewal_due: bool },
-    /// A follower, with the node and the process of its leader.
-    Follower { leader: NodeId, process: Process },
 }
 
 /// What a periodic check does.
@@ -141,6 +123,7 @@ struct IdleGroup {
 }
 
 impl Hibernation {
+    /// Must be called before the replica runs, so that it starts no election during its guard.
     pub(super) fn new(
         group: PartitionId,
         replica: ReplicaId,
@@ -149,57 +132,60 @@ impl Hibernation {
         peers: Arc<Peers>,
         timing: Timing,
     ) -> Self {
-        let idle = Mutex::new((0, clock::now()));
-        let (uses, hibernating, has_paused) =
-            (AtomicU64::new(0), AtomicBool::new(false), AtomicBool::new(false));
-        Self {
+        let hibernation = Self {
             group,
             replica,
             raft,
             guard,
             peers,
             timing,
-            uses,
-            idle,
-            hibernating,
-            deferred: AtomicBool::new(false),
-            coalescing: AtomicBool::new(false),
+            uses: AtomicU64::new(0),
+            idle: Mutex::new((0, clock::now())),
+            timers: Mutex::new(Timers::Running),
+            starts_on_use: AtomicBool::new(false),
             heard_at: Mutex::default(),
             transferred_term: AtomicU64::new(0),
-            has_paused,
-            state: Mutex::default(),
-        }
+            has_paused: AtomicBool::new(false),
+        };
+        hibernation.configure_raft(&Timers::Running);
+        hibernation
+    }
+
+    /// Waits for the end of the vote guard, and then lets the election timer run.
+    pub(super) async fn allow_elections_after_guard(self: Arc<Self>) {
+        self.guard.ended().await;
+        self.configure_raft(&self.timers.lock());
     }
 
     /// Counts a request. Wakes the replica and keeps it awake for a while.
     pub fn touch(&self) {
         self.uses.fetch_add(1, Ordering::SeqCst);
-        if self.hibernating.load(Ordering::SeqCst) {
-            self.wake();
-        } else if self.is_deferred() && self.deferred.swap(false, Ordering::SeqCst) {
-            // Elections are not enabled here, because the guard of a restarted replica may forbid them.
-            self.raft.runtime_config().tick(true);
+        if self.starts_on_use.load(Ordering::SeqCst) {
+            self.change_timers(|timers| timers.start_on_use().then_some(Timers::Running));
         }
     }
 
     /// Defers the timers of a replica that has just started, if this many others are awake.
     pub(in crate::raft) fn defer_if_busy(&self, awake: usize) {
         if awake >= MANY_AWAKE_REPLICAS && self.group != PartitionId::META {
-            self.raft.runtime_config().tick(false);
-            self.deferred.store(true, Ordering::SeqCst);
+            self.change_timers(|_| Some(Timers::Deferred));
         }
     }
 
     /// Whether the timers of the replica have not been started yet.
     pub(in crate::raft) fn is_deferred(&self) -> bool {
-        self.deferred.load(Ordering::SeqCst)
+        *self.timers.lock() == Timers::Deferred
     }
 
     /// Whether this leader has paused its heartbeats since the last call. It must then renew its lease before
     /// Raft accepts a write.
     pub(super) fn take_has_paused(&self) -> bool {
-        self.is_coalescing()
-            || self.has_paused.load(Ordering::SeqCst) && self.has_paused.swap(false, Ordering::SeqCst)
+        if !self.has_paused.load(Ordering::SeqCst) {
+            return false;
+        }
+        let timers = self.timers.lock();
+        self.has_paused.store(*timers != Timers::Running, Ordering::SeqCst);
+        true
     }
 
     /// Counts a message of the leader, like a request.
@@ -216,58 +202,49 @@ impl Hibernation {
 
     /// Whether the replica is awake, but relies on the pings between the nodes instead of its timers.
     pub fn is_coalescing(&self) -> bool {
-        self.coalescing.load(Ordering::SeqCst)
+        *self.timers.lock() == Timers::Coalescing
     }
 
-    /// Stops or restarts the timers of an awake replica.
-    pub(super) fn set_coalescing(&self, coalescing: bool) {
-        if self.is_coalescing() == coalescing {
-            return;
-        }
-        let state = self.state.lock();
-        if state.is_none() && !self.is_deferred() {
-            self.has_paused.store(true, Ordering::SeqCst);
-            self.coalescing.store(coalescing, Ordering::SeqCst);
-            self.raft.runtime_config().tick(!coalescing);
-        }
+    /// Stops or restarts the timers of an awake replica; see [`Timers::after_check`].
+    pub(super) fn adapt_timers(&self, is_coalescing: bool, pause_until: Option<Instant>) {
+        self.change_timers(|timers| timers.after_check(is_coalescing, pause_until, clock::now()));
     }
 
     /// Whether the replica hibernates.
     pub fn is_hibernating(&self) -> bool {
-        self.hibernating.load(Ordering::SeqCst)
+        matches!(*self.timers.lock(), Timers::Hibernating { .. })
     }
 
     fn wake(&self) {
-        let mut state = self.state.lock();
-        if let Some(HibernationState { role, .. }) = state.take() {
-            // Before the replica counts as awake.
-            self.has_paused.store(matches!(role, Role::Leader { .. }), Ordering::SeqCst);
-            self.hibernating.store(false, Ordering::SeqCst);
-            self.enable_timers(true);
-            tracing::trace!(partition = %self.group, replica = %self.replica, "awake");
-        }
+        self.change_timers(|timers| matches!(timers, Timers::Hibernating { .. }).then_some(Timers::Running));
     }
 
-    /// Starts hibernation, unless the replica must not vote yet.
-    fn start(&self, role: Role) -> bool {
-        // `wake` would allow an election before the guard does.
-        if self.guard.is_active() {
-            return false;
-        }
-        tracing::trace!(partition = %self.group, replica = %self.replica, ?role, "hibernating");
-        let mut state = self.state.lock();
-        *state = Some(HibernationState { since: clock::now(), role });
-        self.hibernating.store(true, Ordering::SeqCst);
-        self.coalescing.store(false, Ordering::SeqCst);
-        self.enable_timers(false);
-        true
+    fn hibernate(&self, role: Role, duration: Duration) {
+        self.change_timers(|_| Some(Timers::Hibernating { until: clock::now() + duration, role }));
     }
 
-    /// Starts or stops the timers for heartbeats and for elections.
-    fn enable_timers(&self, enabled: bool) {
+    fn change_timers(&self, next: impl FnOnce(&Timers) -> Option<Timers>) {
+        let mut timers = self.timers.lock();
+        let Some(next) = next(&timers) else { return };
+        tracing::trace!(partition = %self.group, replica = %self.replica, ?next, "the timers change");
+        *timers = next;
+        // Before a request can find the replica awake.
+        self.has_paused.store(true, Ordering::SeqCst);
+        self.starts_on_use.store(timers.start_on_use(), Ordering::SeqCst);
+        self.configure_raft(&timers);
+    }
+
+    /// Starts or stops the timers of Raft. Each change of a switch wakes its task.
+    fn configure_raft(&self, timers: &Timers) {
         let config = self.raft.runtime_config();
-        config.elect(enabled);
-        config.tick(enabled);
+        let sends_heartbeats = *timers == Timers::Running;
+        let starts_elections = sends_heartbeats && !self.guard.is_active();
+        if config.is_tick_enabled() != sends_heartbeats {
+            config.tick(sends_heartbeats);
+        }
+        if config.is_elect_enabled() != starts_elections {
+            config.elect(starts_elections);
+        }
     }
 
     /// How long the replica has been idle, as precisely as this is called.
@@ -309,17 +286,16 @@ impl Hibernation {
     fn next_step(&self) -> Step {
         let liveness = self.peers.liveness();
         let responds = |node: &NodeId| !liveness.is_unresponsive(*node, Duration::ZERO);
-        let state = self.state.lock();
-        let Some(HibernationState { since, role }) = &*state else { return Step::Hibernate };
+        let timers = self.timers.lock();
+        let Timers::Hibernating { until, role } = &*timers else { return Step::Hibernate };
+        let is_due = clock::now() >= *until;
         match role {
             Role::Follower { leader, process } => {
                 let is_gone = liveness.is_gone(*leader, *process, self.timing.node_timeout());
-                if is_gone || since.elapsed() > RENEWAL_TIMEOUT { Step::Wake } else { Step::Wait }
+                if is_gone || is_due { Step::Wake } else { Step::Wait }
             }
-            Role::Leader { renewal_due, .. } if *renewal_due || since.elapsed() >= RENEWAL_INTERVAL => {
-                Step::Hibernate
-            }
-            Role::Leader { unresponsive, .. } if unresponsive.iter().any(responds) => Step::CatchUp,
+            Role::Leader { .. } if is_due => Step::Hibernate,
+            Role::Leader { unresponsive } if unresponsive.iter().any(responds) => Step::CatchUp,
             Role::Leader { .. } => Step::Wait,
         }
     }
@@ -340,11 +316,15 @@ impl Hibernation {
                 Ok(Ok(Body::HibernateResponse(answer))) if answer.hibernating
             )
         });
-        join_all(requests).await.into_iter().all(|hibernating| hibernating)
-            && self.start(Role::Leader { unresponsive, renewal_due: !self.is_hibernating() })
-            // `touch` first counts and then checks whether the replica hibernates. This is the opposite
-            // order, so one of them always notices the other.
-            && self.uses.load(Ordering::SeqCst) == uses
+        if join_all(requests).await.contains(&false) {
+            return false;
+        }
+        // The first renewal is due at once, because a late heartbeat may wake a follower.
+        let duration = if self.is_hibernating() { RENEWAL_INTERVAL } else { Duration::ZERO };
+        self.hibernate(Role::Leader { unresponsive }, duration);
+        // `touch` first counts and then checks whether the replica hibernates. This is the opposite
+        // order, so one of them always notices the other.
+        self.uses.load(Ordering::SeqCst) == uses
     }
 
     /// None unless this replica is the leader of an idle group. A majority of the voters must
@@ -357,7 +337,7 @@ impl Hibernation {
         let membership = metrics.membership_config.membership();
         let settled = metrics.membership_config.log_id() == metrics.committed_membership_config.log_id()
             && membership.get_joint_config().len() == 1
-            && membership.learner_ids().next().is_none();
+            && membership.non_write_voter_ids().next().is_none();
         let leads = metrics.vote.is_committed() && metrics.vote.leader_id().voted_for == self.replica.0;
         if !leads || !settled || metrics.last_log_index != Some(last.index()) {
             return None;
@@ -404,7 +384,10 @@ impl Hibernation {
             })
             .await
             .map_err(|fatal| fatal.to_string())?;
-        Ok(follows && self.start(role))
+        if follows {
+            self.hibernate(role, RENEWAL_TIMEOUT);
+        }
+        Ok(follows)
     }
 
     fn alive(&self, node: NodeId) -> Option<Process> {
@@ -416,18 +399,28 @@ impl Hibernation {
     /// Whether vote requests are rejected: the leader sends no heartbeats because it hibernates,
     /// or few because it coalesces them, but its node responds.
     fn rejects_votes(&self) -> bool {
-        match self.state.lock().as_ref().map(|hibernating| &hibernating.role) {
-            Some(Role::Follower { leader, process }) => self.alive(*leader) == Some(*process),
-            Some(Role::Leader { .. }) => true,
-            None => self.is_coalescing(),
+        match &*self.timers.lock() {
+            Timers::Hibernating { role: Role::Follower { leader, process }, .. } => {
+                self.alive(*leader) == Some(*process)
+            }
+            Timers::Hibernating { role: Role::Leader { .. }, .. } | Timers::Coalescing => true,
+            Timers::Running | Timers::Deferred | Timers::Throttled { .. } => false,
         }
     }
 
     /// As a hibernating leader: renews the hibernation at the next check.
     fn renew_soon(&self) {
-        if let Some(HibernationState { role: Role::Leader { renewal_due, .. }, .. }) = &mut *self.state.lock()
-        {
-            *renewal_due = true;
+        if let Timers::Hibernating { until, role: Role::Leader { .. } } = &mut *self.timers.lock() {
+            *until = clock::now();
+        }
+    }
+
+    /// Records that the leader of a term transfers its leadership. If that fails, the followers must
+    /// elect a leader. A hibernating one first leaves an election timeout to the chosen candidate.
+    fn record_transfer(&self, term: u64) {
+        self.transferred_term.fetch_max(term, Ordering::SeqCst);
+        if let Timers::Hibernating { until, .. } = &mut *self.timers.lock() {
+            *until = (clock::now() + self.timing.election_timeout_min).min(*until);
         }
     }
 }

@@ -1,11 +1,12 @@
 //! The log of one replica: the adapter for openraft.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -21,6 +22,7 @@ use crate::raft::log::Log;
 use crate::raft::log::error::LogError;
 use crate::raft::log::replica::ReplicaLog;
 use crate::raft::log::writer::Done;
+use crate::seams::simulation::{self, Rule};
 
 /// The maximum size of one read for replication or applying, not counting its first entry. An entry
 /// may be as large as the largest batch of a client, 16 MiB. With this limit a message stays below
@@ -33,6 +35,31 @@ pub struct LogStore {
     log: Arc<ReplicaLog>,
 }
 
+/// Reads the commands that [`LogStore::entries_stream`] leaves out, for one batch of committed
+/// entries. At most [`READ_BYTES`] are read ahead.
+pub struct CommandReader {
+    log: Arc<ReplicaLog>,
+    read_ahead: VecDeque<Entry>,
+}
+
+impl CommandReader {
+    /// Returns the entry with its commands. The batch has at least `following` further entries.
+    pub async fn complete(&mut self, entry: Entry, following: usize) -> io::Result<Entry> {
+        let mut stored = self.read_ahead.pop_front();
+        if !matches!(&entry.payload, EntryPayload::Normal(data) if data.0.is_empty()) {
+            return Ok(entry);
+        }
+        let id = entry.log_id;
+        if stored.is_none() {
+            let end = id.index() + 1 + following as u64;
+            self.read_ahead = self.log.read(id.index()..end, READ_BYTES).await?.into();
+            stored = self.read_ahead.pop_front();
+        }
+        let stored = stored.filter(|stored| stored.log_id == id);
+        stored.ok_or_else(|| io::Error::other(format!("the committed entry {id} is not in the log")))
+    }
+}
+
 impl Log {
     /// The log of an existing replica, for openraft.
     pub fn store(&self, group: PartitionId, replica: ReplicaId) -> Result<LogStore, LogError> {
@@ -41,6 +68,11 @@ impl Log {
 }
 
 impl LogStore {
+    /// A reader for one batch of entries.
+    pub fn command_reader(&self) -> CommandReader {
+        CommandReader { log: Arc::clone(&self.log), read_ahead: VecDeque::new() }
+    }
+
     /// The last vote. Does not wait.
     pub fn vote(&self) -> Option<Vote> {
         self.log.positions().vote
@@ -142,7 +174,8 @@ async fn synced(write: impl FnOnce(Done) -> Result<(), LogError>) -> Result<(), 
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
-    /// Reads in steps, so that a long log is never in memory as a whole.
+    /// The entries to apply, without their commands. openraft collects a thousand entries or more
+    /// in memory, whatever their size. So the state machine uses a [`CommandReader`].
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -154,7 +187,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let steps = stream::try_unfold(rest, |(log, rest)| async move {
             let entries = log.read(rest.clone(), READ_BYTES).await?;
             let next = entries.last().map(|entry| entry.log_id.index() + 1..rest.end);
-            let entries = stream::iter(entries.into_iter().map(Ok));
+            let entries = stream::iter(entries.into_iter().map(without_commands).map(Ok));
             Ok::<_, io::Error>(next.map(|next| (entries, (log, next))))
         });
         Box::pin(steps.try_flatten())
@@ -168,6 +201,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
+        if !simulation::is_enabled(Rule::RestartedFollowersKeepLease) {
+            // Only a committed vote has a lease.
+            return Ok(self.vote().map(|vote| Vote { committed: false, ..vote }));
+        }
         Ok(self.vote())
     }
 
@@ -216,6 +253,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         Ok(self.log.purge(log_id)?)
     }
+}
+
+fn without_commands(mut entry: Entry) -> Entry {
+    if let EntryPayload::Normal(data) = &mut entry.payload {
+        data.0 = Bytes::new();
+    }
+    entry
 }
 
 fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {

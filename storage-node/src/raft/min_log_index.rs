@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use placement::PartitionId;
 use state_machine::engine::StateEngine;
 use state_machine::group_state::max_ranges;
@@ -55,7 +55,7 @@ impl MinLogIndex {
         self: &Arc<Self>,
         endpoint: &impl Endpoint,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, String>> {
+    ) -> BoxStream<'static, Result<AppendResult<TypeConfig>, String>> {
         if !self.rejects(None) {
             return endpoint.append_stream(input);
         }

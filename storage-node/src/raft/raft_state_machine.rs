@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::groups::{Ownership, SplitChildren, descriptor_in};
 use super::health::{Health, PinnedEntry, ReplicaHealth};
+use super::log_store::LogStore;
 use super::network::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource};
 use super::network::wire::{decode_snapshot_meta, encode_snapshot_meta};
 use super::proposals::RecentWrites;
@@ -270,6 +271,7 @@ pub struct StateMachine {
     /// Creates replicas of partitions that are split off.
     split_children: Option<Arc<SplitChildren>>,
     ownership: Ownership,
+    log: Option<LogStore>,
 }
 
 type PendingResponse = (ApplyResponder<TypeConfig>, Vec<CommandResult>);
@@ -312,6 +314,7 @@ impl StateMachine {
             recent_writes: Arc::default(),
             split_children: None,
             ownership: Ownership::default(),
+            log: None,
         })
     }
 
@@ -323,6 +326,11 @@ impl StateMachine {
     /// Sets the lock that a snapshot needs, because it can add buckets.
     pub fn set_ownership(&mut self, ownership: Ownership) {
         self.ownership = ownership;
+    }
+
+    /// Sets the log that has the commands of the entries from Raft.
+    pub fn set_log(&mut self, log: LogStore) {
+        self.log = Some(log);
     }
 
     /// Records the applied entries there from now on.
@@ -380,8 +388,12 @@ impl StateMachine {
     {
         let (mut pending, mut applied, mut bytes) = (Vec::new(), 0, 0);
         let mut turn = None;
+        let mut reader = self.log.as_ref().map(LogStore::command_reader);
         while let Some(next) = entries.next().await {
-            let (entry, responder) = next?;
+            let (mut entry, responder) = next?;
+            if let Some(reader) = &mut reader {
+                entry = reader.complete(entry, entries.size_hint().0).await?;
+            }
             if let EntryPayload::Normal(data) = &entry.payload
                 && self.is_paced(data.0.len())
             {

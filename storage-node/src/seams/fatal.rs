@@ -7,13 +7,16 @@ use futures::FutureExt;
 
 use super::simulation;
 
+/// Ends the task of a simulated node that has stopped.
+struct SimulatedStop;
+
 /// Logs the reason and aborts the process at once, without flushing. A disk that has failed once is
 /// not written to again, and no doubtful data is served.
 pub fn stop(what: &str, why: &dyn Display) -> ! {
     tracing::error!(error = %why, "{what}; this node stops, because it can no longer guarantee its data");
     if simulation::is_active() {
         simulation::note_stop(format!("{what}: {why}"));
-        resume_unwind(Box::new("this node has stopped"));
+        resume_unwind(Box::new(SimulatedStop));
     }
     std::process::abort()
 }
@@ -22,9 +25,13 @@ pub fn stop(what: &str, why: &dyn Display) -> ! {
 pub async fn stop_on_panic<T>(work: impl Future<Output = T>) -> T {
     match AssertUnwindSafe(work).catch_unwind().await {
         Ok(done) => done,
-        // The reason is recorded already. The runtime must not see the panic, which would end the
-        // simulation.
-        Err(_) if simulation::is_active() => std::future::pending().await,
+        // The runtime must not see the panic, which would end the simulation.
+        Err(panic) if simulation::is_active() => {
+            if !panic.is::<SimulatedStop>() {
+                simulation::note_stop("a task of this node has panicked".to_owned());
+            }
+            std::future::pending().await
+        }
         Err(_) => stop("a task of this node has panicked", &"see the previous log message"),
     }
 }

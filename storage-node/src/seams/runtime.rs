@@ -1,24 +1,17 @@
-//! The runtime that openraft runs on: tokio with seedable randomness, and with ticks that can be delayed.
+//! The runtime that openraft runs on: tokio with seedable randomness.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::Future;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::{AsyncRuntime, Instant as _, OptionalSend};
-use openraft_rt_tokio::{TokioInstant, TokioRuntime};
+use openraft::{AsyncRuntime, OptionalSend};
+use openraft_rt_tokio::TokioRuntime;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng, TryRng};
 use uuid::Uuid;
 
 use super::fatal;
-
-/// openraft waits for a deadline only between ticks, and for this long to batch completed writes.
-const IO_BATCH_INTERVAL: Duration = Duration::from_micros(1);
-
-/// Shared by the whole process, like the processor time that it saves.
-static TICK_DELAY_MS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static RANDOM: RefCell<SmallRng> = RefCell::new(rand::make_rng());
@@ -27,16 +20,6 @@ thread_local! {
 /// Seeds the random numbers of this thread. A simulation runs on one thread and calls it once.
 pub fn seed_randomness(seed: u64) {
     RANDOM.with_borrow_mut(|random| *random = SmallRng::seed_from_u64(seed));
-}
-
-/// Adds this time between the ticks of all replicas. openraft has no setting for the tick interval.
-pub fn delay_ticks(delay: Duration) {
-    TICK_DELAY_MS.store(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
-}
-
-fn with_tick_delay(deadline: TokioInstant, delay: Duration) -> TokioInstant {
-    let is_delayed = !delay.is_zero() && deadline > TokioInstant::now() + IO_BATCH_INTERVAL;
-    if is_delayed { deadline + delay } else { deadline }
 }
 
 /// A random number.
@@ -75,7 +58,7 @@ impl TryRng for SeededRandom {
     }
 }
 
-/// The tokio runtime, except for its random numbers and the delay of ticks.
+/// The tokio runtime, except for its random numbers and the handling of panics.
 #[derive(Debug)]
 pub struct NodeRuntime(TokioRuntime);
 
@@ -106,8 +89,7 @@ impl AsyncRuntime for NodeRuntime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        let delay = Duration::from_millis(TICK_DELAY_MS.load(Ordering::Relaxed));
-        TokioRuntime::sleep_until(with_tick_delay(deadline, delay))
+        TokioRuntime::sleep_until(deadline)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
@@ -141,18 +123,5 @@ impl AsyncRuntime for NodeRuntime {
         F: Future<Output = T>,
     {
         self.0.block_on(future)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn ticks_are_delayed_but_completed_writes_are_not() {
-        let (now, delay) = (TokioInstant::now(), Duration::from_millis(100));
-        let (tick, batch) = (now + Duration::from_millis(20), now + IO_BATCH_INTERVAL);
-        assert_eq!(with_tick_delay(tick, delay), tick + delay);
-        assert_eq!(with_tick_delay(batch, delay), batch);
     }
 }

@@ -24,8 +24,8 @@ pub struct Network {
 /// A safety rule that a simulation can disable, to check that it finds the resulting bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// A restarted leader must win an election before it leads again.
-    RestartedLeadersNeedElection,
+    /// A restarted follower is bound by the lease of its last leader.
+    RestartedFollowersKeepLease,
     /// A node compares its clock with those of other nodes.
     ClocksAreCompared,
     /// A leader's lease is no longer than the time that its followers report.

@@ -145,7 +145,7 @@ impl Group {
         self.read = self.read.filter(|read| read.by != at);
         self.asked = self.asked.filter(|(asked, _)| *asked != at);
         let replica = &mut self.replicas[at];
-        // A restarted leader is no longer leader (`enable_leader_restore`).
+        // A restarted leader is no longer leader.
         let committed = replica.committed && !matches!(replica.role, Role::Leader { .. });
         *replica = Replica {
             committed,

@@ -89,12 +89,6 @@ fn finds_later_changes_in_a_restore_to_a_time() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "make test-bugs"]
-fn finds_a_restarted_leader_that_keeps_its_term() -> anyhow::Result<()> {
-    is_found("leader-keeps-term", 26, 40)
-}
-
-#[test]
-#[ignore = "make test-bugs"]
 fn finds_expiry_by_a_clock_that_jumps() -> anyhow::Result<()> {
     is_found("unchecked-clock", 5, 10)
 }

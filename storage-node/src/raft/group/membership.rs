@@ -40,7 +40,7 @@ impl Group {
             let metrics = metrics.borrow_watched();
             let now = metrics.membership_config.membership();
             let strays: BTreeSet<u64> =
-                now.learner_ids().filter(|learner| !voters.contains(learner)).collect();
+                now.non_write_voter_ids().filter(|learner| !voters.contains(learner)).collect();
             (voters.iter().all(|voter| now.get_node(voter).is_some()), strays)
         };
         if !known || !voters.contains(&self.replica.0) {
@@ -80,7 +80,10 @@ impl Group {
         if expected_membership.is_some() && expected_membership != now {
             return Err(GroupError::Rejected(MEMBERSHIP_CHANGED));
         }
-        self.raft.trigger().transfer_leader(to.0).await.map_err(|_| GroupError::Unavailable)
+        self.raft.trigger().transfer_leader(to.0).await.map_err(|_| GroupError::Unavailable)?;
+        // If the transfer fails, this replica needs its timer to start an election.
+        self.hibernation.touch();
+        Ok(())
     }
 
     /// Transfers leadership to the voter with the longest log, if this replica is the leader.

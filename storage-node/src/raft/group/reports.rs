@@ -47,7 +47,7 @@ impl Group {
             expired_keys: 0,
             followers,
             voters: membership.voter_ids().collect(),
-            learners: membership.membership().learner_ids().collect(),
+            learners: membership.membership().non_write_voter_ids().collect(),
             joint: configs.len() > 1 || metrics.membership_config.log_id() != membership.log_id(),
             last_index: metrics.last_log_index.unwrap_or(0),
             indexes: if leads { self.applied.indexes() } else { Vec::new() },

@@ -79,7 +79,7 @@ impl Group {
         let answers =
             |replica| membership.get_node(replica).is_some_and(|place| self.peers.is_responsive(place.node));
         let mut followers = metrics.replication.iter().flatten();
-        membership.membership().learner_ids().next().is_some()
+        membership.membership().non_write_voter_ids().next().is_some()
             || followers
                 .any(|(replica, matched)| *replica != self.replica.0 && matched.is_none() && answers(replica))
     }

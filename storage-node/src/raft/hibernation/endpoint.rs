@@ -1,12 +1,11 @@
 //! The endpoint of a replica that may hibernate and has a minimum log index.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
 
@@ -19,9 +18,9 @@ use crate::raft::type_config::{LogId, SnapshotMeta, TypeConfig, Vote};
 /// Wakes the replica when a message arrives, and lets it hibernate at the request of its leader.
 /// Rejects entries and snapshots as [`MinLogIndex`] says.
 ///
-/// A message from the leader wakes a follower only after it is processed. During hibernation the
-/// follower has received no heartbeats. If its election timer ran again before that, it could start
-/// an election against its leader.
+/// A message wakes a follower only after it is processed, and a pre-vote does not wake it. During
+/// hibernation the follower has received no heartbeats. If its election timer ran again before
+/// that, it would start an election against its leader or the candidate at once.
 pub struct HibernationEndpoint<E> {
     inner: E,
     min_index: Arc<MinLogIndex>,
@@ -43,8 +42,7 @@ impl<E: Endpoint> HibernationEndpoint<E> {
         &self,
         request: &VoteRequest<TypeConfig>,
     ) -> Option<Result<VoteResponse<TypeConfig>, String>> {
-        if request.leadership_transfer || !self.hibernation.rejects_votes() {
-            self.hibernation.wake();
+        if request.leadership_transfer_from.is_some() || !self.hibernation.rejects_votes() {
             return None;
         }
         self.hibernation.renew_soon();
@@ -65,7 +63,7 @@ impl<E: Endpoint> Endpoint for HibernationEndpoint<E> {
     fn append_stream(
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, String>> {
+    ) -> BoxStream<'static, Result<AppendResult<TypeConfig>, String>> {
         let hibernation = Arc::clone(&self.hibernation);
         let results = self.min_index.append_stream(&self.inner, input);
         results.inspect(move |_| hibernation.record_append()).boxed()
@@ -74,7 +72,7 @@ impl<E: Endpoint> Endpoint for HibernationEndpoint<E> {
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, String> {
+    ) -> Result<AppendResult<TypeConfig>, String> {
         let result = match self.min_index.check_entries(&request) {
             Ok(()) => self.inner.append(request).await,
             Err(rejection) => Err(rejection),
@@ -86,7 +84,11 @@ impl<E: Endpoint> Endpoint for HibernationEndpoint<E> {
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, String> {
         match self.rejection(&request).await {
             Some(rejection) => rejection,
-            None => self.inner.vote(request).await,
+            None => {
+                let response = self.inner.vote(request).await;
+                self.hibernation.wake();
+                response
+            }
         }
     }
 
@@ -101,10 +103,13 @@ impl<E: Endpoint> Endpoint for HibernationEndpoint<E> {
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<TransferLeaderResponse<TypeConfig>, String> {
-        // If the transfer fails, the followers must elect a leader without further delay.
-        self.hibernation.transferred_term.fetch_max(request.from_leader().leader_id().term, Ordering::SeqCst);
-        self.hibernation.touch();
-        self.inner.transfer_leader(request).await
+        self.hibernation.record_transfer(request.from_leader().leader_id().term);
+        let is_candidate = *request.to_node_id() == self.hibernation.replica.0;
+        let response = self.inner.transfer_leader(request).await;
+        if is_candidate {
+            self.hibernation.touch();
+        }
+        response
     }
 
     async fn install_snapshot(
@@ -113,9 +118,10 @@ impl<E: Endpoint> Endpoint for HibernationEndpoint<E> {
         meta: SnapshotMeta,
         files: SnapshotFiles,
     ) -> Result<Vote, String> {
-        self.hibernation.touch();
         self.min_index.check_snapshot(&meta, &files).await?;
-        self.inner.install_snapshot(vote, meta, files).await
+        let response = self.inner.install_snapshot(vote, meta, files).await;
+        self.hibernation.touch();
+        response
     }
 
     async fn hibernate(&self, vote: Vote, last: LogId) -> Result<bool, String> {

@@ -374,6 +374,13 @@ async fn limited_reads_stay_within_a_mebibyte_beyond_their_first_entry() {
         );
         let streamed: Vec<_> = store.entries_stream(0..40).await.try_collect().await.unwrap();
         assert_eq!(streamed.len(), 40, "a stream continues after the limit of one read");
+        let bytes: usize = streamed.iter().map(super::cache::entry_size).sum();
+        assert!(bytes < 10_000, "openraft would hold {bytes} bytes");
+        let mut reader = store.command_reader();
+        for (entry, stored) in streamed.into_iter().zip(store.try_get_log_entries(0..40).await.unwrap()) {
+            let following = 39 - entry.log_id.index() as usize;
+            assert_eq!(reader.complete(entry, following).await.unwrap(), stored);
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
 
@@ -27,13 +27,13 @@ pub trait Endpoint: Send + Sync + 'static {
     fn append_stream(
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, String>>;
+    ) -> BoxStream<'static, Result<AppendResult<TypeConfig>, String>>;
 
     /// Processes a single append: a heartbeat.
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, String>;
+    ) -> Result<AppendResult<TypeConfig>, String>;
 
     /// Processes a vote request.
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, String>;

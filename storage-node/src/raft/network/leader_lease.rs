@@ -2,9 +2,9 @@
 //!
 //! A follower that acknowledges an append or a heartbeat votes for no other leader for a while.
 //! That time starts when the follower processes the message, so the leader may count it from when
-//! it *sent* that message. openraft records such a time too, but takes it from the newest message
-//! that the response could belong to. After a process was paused, an old response could then count
-//! as a new acknowledgement. Here each response counts only for its own message.
+//! it *sent* that message. openraft records such a time too, but infers the message from a log
+//! id, and assumes that all nodes have the same timeout. Here each response counts only for its own
+//! message, and for as long as its sender says.
 //!
 //! With a valid lease, a leader serves reads from its applied state without contacting a quorum. If
 //! a follower applied an entry first, a client could see it there, by a watch or as the start of

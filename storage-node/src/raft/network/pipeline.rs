@@ -29,7 +29,7 @@ use std::time::Duration;
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::errors::{RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use proto::v1::PipelineEnd;
 use proto::v1::message::Body;
 use tokio::sync::mpsc;
@@ -66,7 +66,7 @@ const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(4);
 const BATCH_INTERVAL: Duration = Duration::from_millis(4);
 
 /// The result type that openraft expects.
-pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(super) type RpcResult = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Delays the entries for a follower that the majority does not need.
 struct Batching {
@@ -258,7 +258,7 @@ where
     }
 
     /// Processes a response. The pipeline ends after one that is not a success.
-    fn process_response(&mut self, answer: PipelineResponse) -> AppendResult {
+    fn process_response(&mut self, answer: PipelineResponse) -> RpcResult {
         let lease_ms = answer.response.lease_ms;
         let result = wire::decode_append_result(answer.response).map_err(|error| error.to_string());
         let result = result.and_then(|result| result).map_err(unreachable);
@@ -312,7 +312,7 @@ where
         last > self.initial_purge_index && self.matched.is_some_and(|matched| matched < last)
     }
 
-    fn end(&mut self, last: AppendResult) -> Poll<Option<AppendResult>> {
+    fn end(&mut self, last: RpcResult) -> Poll<Option<RpcResult>> {
         self.ended = true;
         Poll::Ready(Some(last))
     }
@@ -322,9 +322,9 @@ impl<S> Stream for Pipeline<S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
-    type Item = AppendResult;
+    type Item = RpcResult;
 
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<AppendResult>> {
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<RpcResult>> {
         let this = self.get_mut();
         if this.ended {
             return Poll::Ready(None);

@@ -5,17 +5,16 @@ use std::sync::Arc;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use openraft::Raft;
-use openraft::entry::RaftEntry;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::storage::{RaftStateMachine, Snapshot};
 
 use super::endpoint::Endpoint;
 use super::snapshot_files::SnapshotFiles;
 use super::vote_guard::VoteGuard;
-use crate::raft::type_config::{Entry, SnapshotMeta, TypeConfig, Vote};
+use crate::raft::type_config::{SnapshotMeta, TypeConfig, Vote};
 
 /// The endpoint of a replica.
 pub struct RaftEndpoint<SM>
@@ -30,8 +29,7 @@ impl<SM> RaftEndpoint<SM>
 where
     SM: RaftStateMachine<TypeConfig, SnapshotData = SnapshotFiles>,
 {
-    /// Creates the endpoint of a replica. The guard must also prevent elections: see
-    /// [`VoteGuard::suppress_elections`].
+    /// Creates the endpoint of a replica.
     pub fn new(raft: Raft<TypeConfig, SM>, guard: Arc<VoteGuard>) -> Self {
         Self { raft, guard }
     }
@@ -49,9 +47,9 @@ where
         Ok(VoteResponse::new(vote, last, false))
     }
 
-    async fn end_guard_by_transfer(&self, request: &TransferLeaderRequest<TypeConfig>) -> Result<(), String> {
+    async fn end_guard_by_transfer(&self, from_leader: &Vote) -> Result<(), String> {
         if self.guard.is_active() {
-            self.guard.end_by_transfer(request.from_leader(), &self.stored_vote().await?);
+            self.guard.end_by_transfer(from_leader, &self.stored_vote().await?);
         }
         Ok(())
     }
@@ -65,28 +63,22 @@ where
     fn append_stream(
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, String>> {
+    ) -> BoxStream<'static, Result<AppendResult<TypeConfig>, String>> {
         self.raft.stream_append(input).map(|result| result.map_err(|fatal| fatal.to_string())).boxed()
     }
 
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, String> {
+    ) -> Result<AppendResult<TypeConfig>, String> {
         // The same as a stream with one append, but without openraft's task for a stream.
-        let previous = request.prev_log_id;
-        let last = request.entries.last().map(Entry::log_id).or(previous);
-        let answer = self.raft.append_entries(request).await.map_err(|error| error.to_string())?;
-        match (answer, previous) {
-            (AppendEntriesResponse::Success, _) => Ok(Ok(last)),
-            (AppendEntriesResponse::PartialSuccess(upto), _) => Ok(Ok(upto)),
-            (AppendEntriesResponse::HigherVote(vote), _) => Ok(Err(StreamAppendError::HigherVote(vote))),
-            (AppendEntriesResponse::Conflict, Some(at)) => Ok(Err(StreamAppendError::Conflict(at))),
-            (AppendEntriesResponse::Conflict, None) => Err("conflict before the first entry".to_owned()),
-        }
+        self.raft.append_entries(request).await.map_err(|error| error.to_string())
     }
 
     async fn vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, String> {
+        if let Some(from_leader) = &request.leadership_transfer_from {
+            self.end_guard_by_transfer(from_leader).await?;
+        }
         if self.guard.is_active() {
             return self.not_granted().await;
         }
@@ -104,13 +96,13 @@ where
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<TransferLeaderResponse<TypeConfig>, String> {
-        self.end_guard_by_transfer(&request).await?;
+        self.end_guard_by_transfer(request.from_leader()).await?;
         let answer =
             self.raft.handle_transfer_leader(request.clone()).await.map_err(|fatal| fatal.to_string())?;
         // openraft waits for the entries that the chosen replica is still missing. They also bring
         // the leader's vote, if it was not stored yet.
         if answer.is_ok() {
-            self.end_guard_by_transfer(&request).await?;
+            self.end_guard_by_transfer(request.from_leader()).await?;
         }
         Ok(answer)
     }

@@ -21,7 +21,7 @@ use proto::v1::message::Body;
 use super::connection::{ConnectionKind, PeerConnection, Route, backoff};
 use super::leader_lease::LeaderLease;
 use super::peers::{Peer, Peers};
-use super::pipeline::{AppendResult, Pipeline, unreachable};
+use super::pipeline::{Pipeline, RpcResult, unreachable};
 use super::snapshot_files::SnapshotFiles;
 use super::snapshot_sender::{SendError, SnapshotSender};
 use super::wire;
@@ -109,11 +109,7 @@ impl Network {
         }
     }
 
-    async fn heartbeat(
-        &self,
-        mut append: AppendEntriesRequest<TypeConfig>,
-        option: &RPCOption,
-    ) -> AppendResult {
+    async fn heartbeat(&self, mut append: AppendEntriesRequest<TypeConfig>, option: &RPCOption) -> RpcResult {
         append.leader_commit = self.lease.follower_commit(append.leader_commit);
         let body = Body::Append(wire::encode_append(&append, 0, 0));
         let sent = clock::now();
@@ -154,7 +150,7 @@ impl NetStreamAppend<TypeConfig> for Network {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RPCError<TypeConfig>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, RpcResult>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -179,15 +175,15 @@ impl NetStreamAppend<TypeConfig> for Network {
 }
 
 /// The results if the connection is in its backoff, and rejects the pipeline. It may be open again
-/// when there is something to send. If the stream failed without taking an append, openraft could
-/// reopen it in a busy loop while the peer is down.
+/// when there is something to send. If the stream failed without taking an append, each idle group
+/// would reopen it again and again while the peer is down.
 fn open_with_first_append<S>(
     connection: Arc<PeerConnection>,
     route: Route,
     input: S,
     timeout: Duration,
     lease: Arc<LeaderLease>,
-) -> impl Stream<Item = AppendResult> + Send
+) -> impl Stream<Item = RpcResult> + Send
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
@@ -206,11 +202,7 @@ where
 
 /// Each heartbeat has its own stream. So sequential requests are as good as a pipeline, and leave
 /// no state at the receiver.
-fn heartbeats<S>(
-    network: &Network,
-    input: S,
-    option: RPCOption,
-) -> impl Stream<Item = AppendResult> + Send + '_
+fn heartbeats<S>(network: &Network, input: S, option: RPCOption) -> impl Stream<Item = RpcResult> + Send + '_
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
@@ -242,7 +234,7 @@ impl NetVote<TypeConfig> for Network {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = Body::PreVote(wire::encode_vote_request(&request));
-        match self.request(RPCTypes::Vote, body, &option).await? {
+        match self.request(RPCTypes::PreVote, body, &option).await? {
             Body::PreVoteResponse(answer) => wire::decode_vote_response(answer).map_err(unreachable),
             _ => Err(unexpected_response()),
         }

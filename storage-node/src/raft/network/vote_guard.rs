@@ -8,6 +8,9 @@
 //! That is the maximum length of a lease. A new replica has acknowledged nothing and needs no
 //! guard.
 //!
+//! openraft also renews the lease at the start of a follower, but with the current timeout. The
+//! guard lasts longer if the previous process had a longer one.
+//!
 //! # Early end
 //!
 //! Only the leader that holds the lease can release it. It does so when it transfers leadership:
@@ -16,26 +19,14 @@
 //! acknowledges a message of that leader. So if the vote in the message equals the stored committed
 //! vote, the message is from the leader that holds the lease, and the guard ends.
 //!
-//! A vote request that belongs to a transfer does **not** end the guard, although a replica without
-//! a guard grants such a request in spite of a lease. The request carries the vote of the candidate
-//! and not of the leader that started the transfer, so a guarded replica cannot tell *which*
-//! transfer it belongs to. A leader that was deposed without knowing it may transfer leadership
-//! that it no longer has. Its candidate, whose term may well be the highest, would then get a vote
-//! that violates the lease of the real leader.
-//!
-//! Rejecting the request costs at most the rest of the guard's time, and only if the leader's own
-//! message is lost or late. The leader sends that message to the voters and to the candidate at the
-//! same time.
+//! The vote request of the chosen candidate carries the same vote, and has the same effect.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::Raft;
-use openraft::storage::RaftStateMachine;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::raft::type_config::{TypeConfig, Vote};
+use crate::raft::type_config::Vote;
 use crate::seams::clock;
 
 /// The vote guard of one replica.
@@ -85,31 +76,12 @@ impl VoteGuard {
             }
         }
     }
-
-    /// Prevents elections by this replica until the guard has ended. The call disables them at
-    /// once. The returned future enables them again and must run to its end.
-    ///
-    /// A running replica may start an election at once, so this must be called before `Raft::run`.
-    /// The order is: `Raft::build`, this function, `Raft::run`, then spawn the future. A call
-    /// inside the spawned future would be too late.
-    pub fn suppress_elections<SM>(
-        self: &Arc<Self>,
-        raft: &Raft<TypeConfig, SM>,
-    ) -> impl Future<Output = ()> + Send + 'static + use<SM>
-    where
-        SM: RaftStateMachine<TypeConfig>,
-    {
-        raft.runtime_config().elect(!self.is_active());
-        let (guard, raft) = (Arc::clone(self), raft.clone());
-        async move {
-            guard.ended().await;
-            raft.runtime_config().elect(true);
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     const LONG: Duration = Duration::from_secs(3600);

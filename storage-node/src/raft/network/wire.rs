@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use proto::v1::{self, append_response, transfer_response};
@@ -84,14 +84,15 @@ pub fn decode_append(append: v1::AppendRequest) -> Result<AppendEntriesRequest<T
 /// Encodes the result of an append. An error ends the pipeline.
 pub fn encode_append_result(
     pipeline: u64,
-    result: Result<StreamAppendResult<TypeConfig>, String>,
+    result: Result<AppendResult<TypeConfig>, String>,
 ) -> v1::AppendResponse {
     use append_response::Outcome;
     let outcome = match result {
         Ok(Ok(Some(flushed))) => Outcome::Flushed(encode_log_id(&flushed)),
         Ok(Ok(None)) => Outcome::FlushedNothing(true),
-        Ok(Err(StreamAppendError::Conflict(at))) => Outcome::Conflict(encode_log_id(&at)),
-        Ok(Err(StreamAppendError::HigherVote(vote))) => Outcome::HigherVote(encode_vote(&vote)),
+        // Without the hint, the leader finds the end of the common log by a binary search.
+        Ok(Err(AppendError::Conflict { log_id, hint: _ })) => Outcome::Conflict(encode_log_id(&log_id)),
+        Ok(Err(AppendError::HigherVote(vote))) => Outcome::HigherVote(encode_vote(&vote)),
         Err(why) => Outcome::Broken(why),
     };
     v1::AppendResponse { pipeline, outcome: Some(outcome), lease_ms: 0 }
@@ -99,13 +100,13 @@ pub fn encode_append_result(
 
 pub fn decode_append_result(
     answer: v1::AppendResponse,
-) -> Result<Result<StreamAppendResult<TypeConfig>, String>, BadMessage> {
+) -> Result<Result<AppendResult<TypeConfig>, String>, BadMessage> {
     use append_response::Outcome;
     Ok(match answer.outcome.ok_or(BadMessage::Missing("outcome"))? {
         Outcome::Flushed(id) => Ok(Ok(Some(decode_log_id(id)))),
         Outcome::FlushedNothing(_) => Ok(Ok(None)),
-        Outcome::Conflict(id) => Ok(Err(StreamAppendError::Conflict(decode_log_id(id)))),
-        Outcome::HigherVote(vote) => Ok(Err(StreamAppendError::HigherVote(decode_vote(Some(vote))?))),
+        Outcome::Conflict(id) => Ok(Err(AppendError::Conflict { log_id: decode_log_id(id), hint: None })),
+        Outcome::HigherVote(vote) => Ok(Err(AppendError::HigherVote(decode_vote(Some(vote))?))),
         Outcome::Broken(why) => Err(why),
     })
 }
@@ -114,13 +115,14 @@ pub fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> v1::VoteRequest
     v1::VoteRequest {
         vote: Some(encode_vote(&request.vote)),
         last: request.last_log_id.as_ref().map(encode_log_id),
-        leadership_transfer: request.leadership_transfer,
+        transfer_from: request.leadership_transfer_from.as_ref().map(encode_vote),
     }
 }
 
 pub fn decode_vote_request(request: v1::VoteRequest) -> Result<VoteRequest<TypeConfig>, BadMessage> {
     let mut decoded = VoteRequest::new(decode_vote(request.vote)?, request.last.map(decode_log_id));
-    decoded.leadership_transfer = request.leadership_transfer;
+    decoded.leadership_transfer_from =
+        request.transfer_from.map(|from| decode_vote(Some(from))).transpose()?;
     Ok(decoded)
 }
 
@@ -239,8 +241,8 @@ mod tests {
         let results = [
             Ok(Ok(Some(id(3, 9)))),
             Ok(Ok(None)),
-            Ok(Err(StreamAppendError::Conflict(id(2, 7)))),
-            Ok(Err(StreamAppendError::HigherVote(Vote::new(8, 1)))),
+            Ok(Err(AppendError::Conflict { log_id: id(2, 7), hint: None })),
+            Ok(Err(AppendError::HigherVote(Vote::new(8, 1)))),
             Err("closed".to_owned()),
         ];
         for result in results {
@@ -251,7 +253,7 @@ mod tests {
     #[test]
     fn votes_and_transfers_round_trip() {
         let mut request = VoteRequest::<TypeConfig>::new(Vote::new(5, 2), Some(id(4, 1)));
-        request.leadership_transfer = true;
+        request.leadership_transfer_from = Some(Vote::new_committed(4, 1));
         assert_eq!(decode_vote_request(encode_vote_request(&request)).unwrap(), request);
         let answer = VoteResponse::<TypeConfig>::new(Vote::new_committed(6, 1), None, true);
         assert_eq!(decode_vote_response(encode_vote_response(&answer)).unwrap(), answer);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
 use state_machine::memory::MemoryState;
@@ -96,7 +96,7 @@ impl Endpoint for Slow {
     fn append_stream(
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, String>> {
+    ) -> BoxStream<'static, Result<AppendResult<TypeConfig>, String>> {
         let is_slow = Arc::clone(&self.is_slow);
         let late = move |answer| {
             let pause = if is_slow.load(Ordering::SeqCst) { Duration::from_secs(1) } else { Duration::ZERO };
@@ -111,7 +111,7 @@ impl Endpoint for Slow {
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, String> {
+    ) -> Result<AppendResult<TypeConfig>, String> {
         self.inner.append(request).await
     }
 

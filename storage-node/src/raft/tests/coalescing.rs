@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 
-use super::hibernation::{ThreeReplicas, vote_request};
+use super::hibernation::{ThreeReplicas, starts_election, vote_request};
 use super::replica_node::{ReplicaNode, TIMING, leader_of, put, write};
 use super::step_timeout;
 use crate::seams::clock;
@@ -13,7 +13,7 @@ async fn check_until(sites: &[ReplicaNode], what: &str, mut holds: impl FnMut() 
     while !holds() {
         assert!(clock::now() < deadline, "{what} within {:?}", step_timeout());
         for site in sites {
-            site.group.coalesce_heartbeats(true, TIMING).await;
+            site.group.coalesce_heartbeats(true, None, TIMING).await;
         }
         tokio::time::sleep(TIMING.heartbeat_interval).await;
     }
@@ -75,7 +75,7 @@ async fn followers_elect_as_soon_as_the_leaders_node_is_gone() {
     three.disconnect(leader).await;
     three.sites[leader].group.stop().await;
     let follower = &three.sites[(leader + 1) % 3].group;
-    follower.coalesce_heartbeats(true, TIMING).await;
+    follower.coalesce_heartbeats(true, None, TIMING).await;
     assert!(!follower.hibernation().is_coalescing(), "after {:?}", since.elapsed());
     another_leader(&three.sites, leader).await;
 }
@@ -108,6 +108,39 @@ async fn the_first_write_after_coalescing_succeeds() {
     let (three, leader) = coalescing().await;
     tokio::time::sleep(TIMING.node_timeout()).await;
     let group = &three.sites[leader].group;
-    group.coalesce_heartbeats(false, TIMING).await;
+    group.coalesce_heartbeats(false, None, TIMING).await;
     group.propose(put("key", "second"), None).await.unwrap();
+}
+
+#[tokio::test]
+async fn coalescing_and_deferred_followers_start_no_election() {
+    let (three, leader) = coalescing().await;
+    let follower = &three.sites[(leader + 1) % 3];
+    assert!(!starts_election(follower).await);
+    follower.group.hibernation().defer_if_busy(usize::MAX);
+    assert!(!starts_election(follower).await);
+    follower.group.hibernation().touch();
+    assert!(starts_election(follower).await);
+}
+
+#[tokio::test]
+async fn throttled_timers_run_only_between_their_pauses() {
+    let three = ThreeReplicas::start().await;
+    let leader = leader_of(&three.sites).await;
+    write(&three.sites[leader], "key", "value").await;
+    let pause = 10 * TIMING.node_timeout();
+    let check = async |site: &ReplicaNode| {
+        site.group.coalesce_heartbeats(false, Some(clock::now() + pause), TIMING).await;
+    };
+    join_all(three.sites.iter().map(&check)).await;
+    let follower = &three.sites[(leader + 1) % 3];
+    for _ in 0..2 {
+        assert!(!starts_election(follower).await);
+        assert!(!three.sites[leader].group.lease_holds());
+        three.sites[leader].group.propose(put("key", "second"), None).await.unwrap();
+        check(follower).await;
+    }
+    tokio::time::sleep(pause).await;
+    check(follower).await;
+    assert!(starts_election(follower).await);
 }

@@ -10,7 +10,6 @@ use super::replica_node::{ReplicaNode, all_equal, dump, leader_of, members, writ
 use crate::raft::network::tests::node::TestAddressBook;
 use crate::raft::network::vote_guard::VoteGuard;
 use crate::seams::clock;
-use crate::seams::simulation::{self, Rule};
 
 /// The final state of the three replicas.
 struct Outcome {
@@ -68,15 +67,4 @@ async fn a_leader_that_lost_its_tail_recovers_it() {
     let outcome = timeout(DEADLINE, a_leader_loses_its_tail()).await.expect("the group stopped responding");
     assert!(outcome.lost.is_empty(), "{:?}", outcome.lost);
     assert!(outcome.equal);
-}
-
-/// The reason why `enable_leader_restore` is off. Otherwise the leader would propose other entries
-/// with the ids of those that it lost.
-#[tokio::test]
-async fn a_leader_that_continued_its_old_term_would_diverge() {
-    simulation::disable_rule(Some(Rule::RestartedLeadersNeedElection));
-    let outcome = timeout(DEADLINE, a_leader_loses_its_tail()).await;
-    simulation::disable_rule(None);
-    let outcome = outcome.expect("the group stopped responding");
-    assert!(!outcome.lost.is_empty() || !outcome.equal, "the disabled rule caused no error");
 }

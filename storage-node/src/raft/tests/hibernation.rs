@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::thread;
+use std::time::Duration;
 
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use state_machine::memory::MemoryState;
@@ -94,6 +95,14 @@ fn awake(site: &ReplicaNode) -> bool {
 pub(super) fn vote_request(candidate: &ReplicaNode) -> VoteRequest<TypeConfig> {
     let last = candidate.group.applied().progress().applied.map(log_id_of);
     VoteRequest::new(Vote::new(99, candidate.number), last)
+}
+
+/// Whether the election timer of a replica fires within two timeouts. Without Pre-Vote, its term shows that.
+pub(super) async fn starts_election(site: &ReplicaNode) -> bool {
+    let before = site.group.report().term;
+    site.group.raft().runtime_config().pre_vote(false);
+    tokio::time::sleep(2 * TIMING.node_timeout()).await;
+    site.group.report().term > before
 }
 
 /// Some callers do not retry, such as the index build. And a retried command comes after later
@@ -207,20 +216,62 @@ async fn followers_wake_and_elect_when_the_leaders_node_is_gone() {
     assert_eq!(three.sites[leader].value("key").unwrap(), "after");
 }
 
-/// The end of the guard would start its election timer again, or waking up would start it before
-/// the guard ends.
-#[tokio::test]
-async fn a_follower_does_not_hibernate_before_it_may_vote() {
+/// Restarts a follower with a guard of this duration, and lets the group hibernate.
+async fn hibernating_with_guard(duration: Duration) -> (ThreeReplicas, usize) {
     let mut three = ThreeReplicas::start().await;
     let leader = leader_of(&three.sites).await;
     let follower = (leader + 1) % 3;
-    let guard = VoteGuard::after_restart(clock::now(), 2 * DEADLINE);
-    three.sites[follower].crash(|| (), guard).await;
+    three.sites[follower].crash(|| (), VoteGuard::after_restart(clock::now(), duration)).await;
     write(&three.sites[leader], "key", "second").await;
-    all_equal(&three.sites).await;
-    let last = three.sites[leader].group.applied().progress().applied.map(log_id_of).unwrap();
-    let vote = Vote::new_committed(**last.committed_leader_id(), three.sites[leader].number);
-    assert_eq!(three.sites[follower].group.endpoint().hibernate(vote, last).await, Ok(false));
+    three.tick_until_hibernating().await;
+    (three, follower)
+}
+
+#[tokio::test]
+async fn a_follower_that_wakes_up_starts_no_election_before_its_guard_ends() {
+    let (three, follower) = hibernating_with_guard(DEADLINE).await;
+    three.sites[follower].group.hibernation().touch();
+    assert!(!starts_election(&three.sites[follower]).await);
+    for other in [(follower + 1) % 3, (follower + 2) % 3] {
+        three.sites[other].group.stop().await;
+    }
+    tokio::time::sleep(DEADLINE).await;
+    assert!(starts_election(&three.sites[follower]).await);
+}
+
+#[tokio::test]
+async fn the_end_of_the_guard_starts_no_election_during_hibernation() {
+    let (three, follower) = hibernating_with_guard(DEADLINE).await;
+    tokio::time::sleep(DEADLINE).await;
+    assert!(!starts_election(&three.sites[follower]).await);
+}
+
+/// The election deadlines of all followers have passed, but none may compete with the candidate.
+#[tokio::test]
+async fn a_hibernating_group_transfers_its_leadership_in_one_election() {
+    let (three, leader) = ThreeReplicas::hibernating().await;
+    let term = three.sites[leader].group.report().term;
+    assert!(!starts_election(&three.sites[(leader + 1) % 3]).await);
+    let candidate = &three.sites[(leader + 2) % 3].group;
+    three.sites[leader].group.transfer_leader(candidate.replica, None).await.unwrap();
+    three.tick_until("the candidate leads", |_| candidate.lease_holds()).await;
+    assert_eq!(candidate.leading_term(), Some(term + 1));
+}
+
+#[tokio::test]
+async fn a_hibernating_group_elects_a_leader_after_a_failed_transfer() {
+    let (three, leader) = ThreeReplicas::hibernating().await;
+    let term = three.sites[leader].group.leading_term();
+    let candidate = &three.sites[(leader + 1) % 3].group;
+    candidate.stop().await;
+    let since = clock::now();
+    three.sites[leader].group.transfer_leader(candidate.replica, None).await.unwrap();
+    three
+        .tick_until("a new term has a leader", |sites| {
+            sites.iter().any(|site| site.group.leading_term() > term)
+        })
+        .await;
+    assert!(since.elapsed() < 3 * TIMING.node_timeout());
 }
 
 #[tokio::test]

@@ -41,9 +41,7 @@ fn all(engine: &dyn StateEngine) -> BTreeMap<Bytes, Bytes> {
 
 /// A vote request that every replica without a lease or a guard grants.
 fn candidate() -> VoteRequest<TypeConfig> {
-    let mut request = VoteRequest::new(Vote::new(1000, 99), Some(LogId::new_term_index(999, 9999)));
-    request.leadership_transfer = true;
-    request
+    VoteRequest::new(Vote::new(1000, 99), Some(LogId::new_term_index(999, 9999)))
 }
 
 /// Each replica would stop at such an entry, again after each restart.

@@ -12,7 +12,7 @@ use openraft::entry::RaftEntry;
 use openraft::errors::RPCError;
 use openraft::network::{NetStreamAppend, NetVote, RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
 use parking_lot::Mutex;
@@ -67,7 +67,7 @@ impl Drop for CountedWhenDropped {
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it is the type of a replica's result")]
-fn flushed(append: &AppendEntriesRequest<TypeConfig>) -> StreamAppendResult<TypeConfig> {
+fn flushed(append: &AppendEntriesRequest<TypeConfig>) -> AppendResult<TypeConfig> {
     Ok(append.entries.last().map(Entry::log_id).or(append.prev_log_id))
 }
 
@@ -76,7 +76,7 @@ impl Endpoint for Recorder {
     fn append_stream(
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, String>> {
+    ) -> BoxStream<'static, Result<AppendResult<TypeConfig>, String>> {
         let (permits, told) = (Arc::clone(&self.permits), Arc::clone(&self.commit_indexes));
         let counted = CountedWhenDropped(Arc::clone(&self.streams_ended));
         input
@@ -95,7 +95,7 @@ impl Endpoint for Recorder {
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, String> {
+    ) -> Result<AppendResult<TypeConfig>, String> {
         self.appended.fetch_add(1, Ordering::Relaxed);
         self.commit_indexes.lock().push(request.leader_commit.map(|id| id.index()));
         Ok(flushed(&request))
@@ -152,7 +152,7 @@ async fn network_to_second(node: &Node, group: u64) -> Network {
 async fn results(
     network: &mut Network,
     appends: Vec<AppendEntriesRequest<TypeConfig>>,
-) -> Vec<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
+) -> Vec<Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>> {
     let stream = network.stream_append(futures::stream::iter(appends), option()).await;
     tokio::time::timeout(DEADLINE, stream.unwrap().collect()).await.unwrap()
 }

@@ -49,10 +49,8 @@ impl Replica {
         let factory = node.peers.factory(PartitionId(GROUP), ReplicaId(number), applied_up_to);
         let raft = Raft::build(number, config(), factory, log.clone(), machine.clone()).await.unwrap();
         let guard = Arc::new(guard);
-        let standing = guard.suppress_elections(&raft);
         node.add_replica(GROUP, number, Arc::new(RaftEndpoint::new(raft.clone(), guard)));
         raft.run();
-        tokio::spawn(standing);
         Self { raft, log, machine }
     }
 }

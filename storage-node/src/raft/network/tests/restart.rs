@@ -8,7 +8,7 @@ use openraft::raft::VoteRequest;
 
 use super::eventually;
 use super::node::{Node, TestAddressBook};
-use super::replicas::{GROUP, Replica, check_all_have, group_of_three, leader_of, write};
+use super::replicas::{GROUP, Replica, check_all_have, config, group_of_three, leader_of, write};
 use crate::raft::network::endpoint::{Endpoint, Replicas};
 use crate::raft::network::vote_guard::VoteGuard;
 use crate::raft::type_config::{LogId, TypeConfig, Vote};
@@ -30,32 +30,46 @@ async fn restart(nodes: &[Node], replicas: &mut [Replica], number: u64, guard: D
 }
 
 /// A vote request that every replica without a lease or a guard grants.
-fn candidate(transfer: bool) -> VoteRequest<TypeConfig> {
-    let mut request = VoteRequest::new(Vote::new(1000, 99), Some(LogId::new_term_index(999, 9999)));
-    request.leadership_transfer = transfer;
-    request
+fn candidate(leadership_transfer_from: Option<Vote>) -> VoteRequest<TypeConfig> {
+    let last_log_id = Some(LogId::new_term_index(999, 9999));
+    VoteRequest { vote: Vote::new(1000, 99), last_log_id, leadership_transfer_from }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_replica_grants_no_vote_until_its_guard_ends() {
-    let book = Arc::new(TestAddressBook::default());
-    let (nodes, mut replicas, leader) = group_of_three(&book).await;
+/// Restarts a follower with a guard and stops the others. Returns when openraft's own lease has
+/// expired, with the endpoint of the follower and the vote of its leader.
+async fn follower_without_lease(guard: Duration) -> (Vec<Node>, Arc<dyn Endpoint>, Vote) {
+    let (nodes, mut replicas, leader) = group_of_three(&Arc::default()).await;
     let number = (1..=3).find(|number| *number != leader).unwrap();
-    let node = &nodes[usize::try_from(number).unwrap() - 1];
-    restart(&nodes, &mut replicas, number, LONG).await;
-    for transfer in [false, true] {
-        let vote = endpoint(node, number).vote(candidate(transfer)).await.unwrap();
+    let at = usize::try_from(number).unwrap() - 1;
+    for other in [(at + 1) % 3, (at + 2) % 3] {
+        replicas[other].raft.shutdown().await.unwrap();
+    }
+    restart(&nodes, &mut replicas, number, guard).await;
+    tokio::time::sleep(Duration::from_millis(2 * config().election_timeout_max)).await;
+    let vote = replicas[at].raft.metrics().borrow_watched().vote;
+    let follower = endpoint(&nodes[at], number);
+    (nodes, follower, vote)
+}
+
+#[tokio::test]
+async fn a_restarted_replica_votes_only_for_the_candidate_of_its_leader() {
+    let (_nodes, follower, leader) = follower_without_lease(LONG).await;
+    for transfer in [None, Some(Vote::new_committed(999, 98))] {
+        let vote = follower.vote(candidate(transfer)).await.unwrap();
         assert!(!vote.vote_granted && vote.vote.leader_id().voted_for != 99, "{vote}");
         assert!(vote.last_log_id.is_some());
     }
-    assert!(!endpoint(node, number).pre_vote(candidate(false)).await.unwrap().vote_granted);
-
-    // Without the guard the same request is granted, so no other rule rejects it.
-    restart(&nodes, &mut replicas, number, Duration::ZERO).await;
-    assert!(endpoint(node, number).vote(candidate(true)).await.unwrap().vote_granted);
+    assert!(!follower.pre_vote(candidate(None)).await.unwrap().vote_granted);
+    assert!(follower.vote(candidate(Some(leader))).await.unwrap().vote_granted);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
+async fn a_restarted_replica_votes_for_any_candidate_after_its_guard() {
+    let (_nodes, follower, _) = follower_without_lease(Duration::from_millis(1)).await;
+    assert!(follower.vote(candidate(None)).await.unwrap().vote_granted);
+}
+
+#[tokio::test]
 async fn a_transfer_from_its_leader_ends_the_guard() {
     let book = Arc::new(TestAddressBook::default());
     let (nodes, mut replicas, leader) = group_of_three(&book).await;
@@ -70,6 +84,10 @@ async fn a_transfer_from_its_leader_ends_the_guard() {
     eventually("leadership moves to the restarted replica", moved).await;
     let chosen = usize::try_from(number).unwrap() - 1;
     assert_eq!(leader_of(&replicas[chosen]).await, number);
+    for other in [(chosen + 1) % 3, (chosen + 2) % 3] {
+        replicas[other].raft.shutdown().await.unwrap();
+    }
+    tokio::time::sleep(Duration::from_millis(2 * config().election_timeout_max)).await;
     // This request would be rejected if the guard were still active.
-    assert!(endpoint(&nodes[chosen], number).vote(candidate(true)).await.unwrap().vote_granted);
+    assert!(endpoint(&nodes[chosen], number).vote(candidate(None)).await.unwrap().vote_granted);
 }
