@@ -35,9 +35,10 @@ use super::network::peers::Peers;
 use super::network::raft_endpoint::RaftEndpoint;
 use super::network::vote_guard::VoteGuard;
 use super::proposals::{Evaluation, MemoryReservation, Proposals, ProposeError, Proposer};
-use super::raft_state_machine::{AppliedState, FlushPoint, StateMachine};
+use super::raft_state_machine::{AppliedState, FlushPoint, StateMachine, meta_of};
 use super::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig, log_id_of};
 use crate::observability::metrics::Metrics;
+use crate::seams::simulation;
 
 mod heartbeats;
 mod hold;
@@ -586,13 +587,14 @@ impl Group {
 
     /// The group's position in a pinned state. It becomes a flush point once that state is flushed.
     pub fn flush_point(&self, pinned: &Arc<dyn PinnedState>) -> std::io::Result<FlushPoint> {
-        let meta: SnapshotMeta = super::raft_state_machine::meta_of(self.group, |key| pinned.get(key))?;
+        let meta: SnapshotMeta = meta_of(self.group, |key| pinned.get(key))?;
         Ok(FlushPoint { meta, pinned: Arc::clone(pinned) })
     }
 
     /// Records a flush point. Then purges the log up to there, except for entries that followers
     /// may need. `spare` is this group's share of the space that may still be written to the disk.
     pub async fn record_flush(&self, flushed: FlushPoint, spare: u64) {
+        simulation::check(|| self.assert_is_on_disk(&flushed));
         let entry = flushed.meta.last_log_id.map_or(0, |id| id.index());
         let snapshot_bytes = self.engine.approximate_bytes(&self.applied.ranges());
         let is_being_sent = self.peers.snapshot_transfers().has_recent(self.group.0);
@@ -610,6 +612,19 @@ impl Group {
         }
         if let Err(error) = result {
             tracing::debug!(partition = %self.group, %error, "the log was not purged: the group has stopped");
+        }
+    }
+
+    fn assert_is_on_disk(&self, flushed: &FlushPoint) {
+        // The state of a stopped replica may be deleted, and damaged state cannot be read.
+        if !self.applied.health().stopping.is_cancelled()
+            && let Ok(on_disk) = meta_of(self.group, |key| self.engine.get_flushed(key))
+        {
+            assert!(
+                on_disk.last_log_id >= flushed.meta.last_log_id,
+                "partition {} purges its log beyond its state on disk",
+                self.group
+            );
         }
     }
 

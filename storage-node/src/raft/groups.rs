@@ -273,8 +273,9 @@ impl Groups {
         let mut wait = !self.destroy_damaged(map, &replicas).await?;
         for group in self.all() {
             let stays = replicas.contains(&(group.group, group.replica));
-            let made_from = self.created_from.lock().get(&group.replica).copied().unwrap_or_default();
-            let newer = map.revision() > made_from && map.revision() > Revision(0);
+            // Only a replica that was destroyed meanwhile has no revision.
+            let newer =
+                self.created_from.lock().get(&group.replica).is_some_and(|from| map.revision() > *from);
             if stays || !newer {
                 continue;
             }
@@ -301,6 +302,7 @@ impl Groups {
             .buffer_unordered(MAX_CONCURRENT_STARTS);
         let made: Vec<_> = made.collect().await;
         made.into_iter().collect::<Result<Vec<()>, _>>()?;
+        simulation::check(|| self.assert_one_owner_per_bucket());
         self.initialize_new_groups(map).await;
         Ok(())
     }
@@ -368,6 +370,12 @@ impl Groups {
         bootstrap: Bootstrap,
         initial_state: InitialState,
     ) -> Result<(), GroupsError> {
+        simulation::check(|| {
+            assert!(
+                self.is_still_assigned(group, replica, revision),
+                "the map does not list replica {replica}"
+            );
+        });
         let Some(_turn) = CreationGuard::take(self, group) else {
             // The task that is creating the replica may have to wait.
             self.has_waiting_replicas.store(true, Ordering::Release);
@@ -460,10 +468,22 @@ impl Groups {
         if group != PartitionId::META {
             self.uninitialized.lock().insert(group, clock::now());
         }
-        self.running.write().insert(group, started);
+        let replaced = self.running.write().insert(group, started);
+        assert!(replaced.is_none(), "partition {group} has two replicas on this node");
+        simulation::check(|| self.assert_one_owner_per_bucket());
         self.stopped.lock().remove(&group);
         tracing::info!(partition = %group, %replica, "replica started");
         Ok(())
+    }
+
+    /// A frozen replica does not count: another one absorbs its buckets before it is destroyed.
+    fn assert_one_owner_per_bucket(&self) {
+        let running = self.all().into_iter().filter_map(|group| group.applied().descriptor());
+        let mut owners: Vec<_> = running.filter(|owned| owned.frozen_for.is_none()).collect();
+        owners.sort_unstable_by_key(|owned| (owned.table, owned.buckets.first));
+        for (lower, upper) in owners.iter().zip(owners.iter().skip(1)) {
+            assert!(!lower.overlaps(upper), "two replicas own the same bucket: {lower:?} and {upper:?}");
+        }
     }
 
     /// Stops a replica and deletes its data. The record is marked first, then the state is deleted,

@@ -247,6 +247,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
+        let committed = self.log.positions().committed;
+        assert!(
+            last_log_id >= committed,
+            "the log is truncated after {last_log_id:?}, but {committed:?} is committed"
+        );
         Ok(self.log.truncate_after(last_log_id)?)
     }
 

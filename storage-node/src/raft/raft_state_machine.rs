@@ -496,6 +496,8 @@ impl StateMachine {
         let SnapshotFiles::Received(received) = files else {
             return Err(io::Error::other("a snapshot that this node made cannot be installed on it"));
         };
+        let applied = self.state.progress().applied.map(log_id_of);
+        assert!(meta.last_log_id >= applied, "the snapshot {meta} is older than the state at {applied:?}");
         let _ownership = Arc::clone(&self.ownership).read_owned().await;
         let (engine, group, bootstrap) = (Arc::clone(&self.engine), self.group, self.bootstrap.clone());
         let (state, membership) = threads::blocking(move || -> StateResult<_> {

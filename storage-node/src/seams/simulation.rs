@@ -95,6 +95,13 @@ pub(crate) fn happens_once_in(calls: u64) -> bool {
     is_active() && runtime::random_between(1, calls) == 1
 }
 
+/// Runs assertions that are too costly for a real node, or that need all tasks on one thread.
+pub(crate) fn check(assertions: impl FnOnce()) {
+    if is_active() {
+        assertions();
+    }
+}
+
 /// Whether a rule is enabled. Only a simulation can disable one.
 pub(crate) fn is_enabled(rule: Rule) -> bool {
     DISABLED_RULE.get() != Some(rule)

@@ -86,7 +86,8 @@ impl GroupState {
         commands: Option<Bytes>,
         engine: &dyn StateEngine,
     ) -> Result<Vec<CommandResult>, ApplyError> {
-        match (self, commands) {
+        let before = *self.progress();
+        let results = match (&mut *self, commands) {
             (Self::Partition(partition), Some(data)) => partition.apply_commands(position, data, engine),
             (Self::Meta(meta), Some(data)) => meta.apply_commands(position, data),
             (Self::Partition(partition), None) => {
@@ -97,7 +98,12 @@ impl GroupState {
                 meta.progress.applied = Some(position);
                 Ok(Vec::new())
             }
-        }
+        }?;
+        let after = self.progress();
+        assert_eq!(after.applied, Some(position), "the state must record its last entry");
+        assert!(after.counter >= before.counter, "entry {position:?} lets versions be reused");
+        assert!(after.clock_ms >= before.clock_ms, "entry {position:?} sets the clock back");
+        Ok(results)
     }
 
     /// The approximate size of the changes that are not written yet.

@@ -190,7 +190,12 @@ impl Groups {
     }
 
     /// Whether no newer map has removed the replica from this node.
-    fn is_still_assigned(&self, group: PartitionId, replica: ReplicaId, made_from: Revision) -> bool {
+    pub(super) fn is_still_assigned(
+        &self,
+        group: PartitionId,
+        replica: ReplicaId,
+        made_from: Revision,
+    ) -> bool {
         let followed = self.applied_map.lock();
         followed.revision <= made_from || followed.replicas.contains(&(group, replica))
     }

@@ -70,6 +70,8 @@ impl ReplicaLog {
     /// Stores a vote. `done` is called when it is durable.
     pub fn save_vote(&self, vote: Vote, done: Done) -> Result<(), LogError> {
         self.change(|state| {
+            let stored = state.positions.vote;
+            assert!(stored <= Some(vote), "replica {} replaces its vote {stored:?} by {vote}", self.replica);
             state.positions.vote = Some(vote);
             Ok(Some((Record::Vote { replica: self.replica, vote }, Some(done))))
         })

@@ -261,6 +261,8 @@ fn target_voters(record: &MoveRecord) -> BTreeSet<ReplicaId> {
         voters.remove(&old);
     }
     voters.extend(record.new_replica);
+    let is_removal = matches!(record.order, Move::Remove { .. });
+    assert!(is_removal || voters.len() >= record.voters_before.len(), "a move loses a voter: {record:?}");
     voters
 }
 

@@ -270,6 +270,7 @@ impl MetaState {
     /// and records on every replica.
     pub fn apply(&mut self, command: MetaCommand) -> Result<Applied, UnknownCommand> {
         let command = command.command.ok_or(UnknownCommand)?;
+        let next_replica = self.cluster.is_some().then_some(self.counters.replica);
         let outcome = match command {
             Command::InitCluster(init) => self.init_cluster(&init),
             _ if self.cluster.is_none() => Err(Rejection::NotInitialised),
@@ -302,6 +303,7 @@ impl MetaState {
             Command::RecordEvents(record) => Ok(self.record_events(record)),
             Command::RecordScrub(scrub) => Ok(self.record_scrub(scrub)),
         };
+        assert!(Some(self.counters.replica) >= next_replica, "a command lets replica ids be reused");
         let changes = self.take_changes();
         let answer = match outcome {
             Ok(CommandOutcome { outcome, already }) => {

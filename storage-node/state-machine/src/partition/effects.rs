@@ -35,7 +35,8 @@ impl PartitionState {
         let revisions = self.progress.counter..=self.progress.counter.saturating_add(u32::MAX.into());
         let is_next = revisions.contains(&effects.counter)
             && effects.writes.iter().all(|write| write.revision <= effects.counter);
-        if !has_base || !is_next || duplicates.iter().any(Option::is_some) {
+        let owns_keys = effects.writes.iter().all(|write| self.descriptor.bucket_of(&write.key).is_some());
+        if !has_base || !is_next || !owns_keys || duplicates.iter().any(Option::is_some) {
             return Ok(CommandResult::EffectsRejected(duplicates));
         }
         let (mut collections, mut earliest_ms) = (Vec::new(), u64::MAX);

@@ -131,9 +131,7 @@ impl History {
     ) -> StateResult<Self> {
         let walk = state.iterate(&keys::history_marks_of(group), true)?;
         let last_mark = match walk.current() {
-            Some((key, value)) => {
-                (keys::history_mark_revision(key).unwrap_or_default(), Mark::decode(group, value)?)
-            }
+            Some((key, value)) => (mark_revision(group, key)?, Mark::decode(group, value)?),
             None => Default::default(),
         };
         let floors = floors_of(group, state)?;
@@ -374,7 +372,7 @@ pub fn trim_saved(
     let mut up_to = None;
     let mut walk = state.iterate(&keys::history_marks_of(group), false)?;
     while let Some((key, value)) = walk.current() {
-        let revision = keys::history_mark_revision(key).unwrap_or_default();
+        let revision = mark_revision(group, key)?;
         let later_bytes = progress.history_bytes.saturating_sub(Mark::decode(group, value)?.bytes);
         if revision > surplus || revision > saved && later_bytes < max_bytes {
             break;
@@ -383,4 +381,11 @@ pub fn trim_saved(
         walk.advance()?;
     }
     Ok(up_to)
+}
+
+fn mark_revision(group: PartitionId, key: &[u8]) -> StateResult<u64> {
+    keys::history_mark_revision(key).ok_or_else(|| StateError::Damaged {
+        what: format!("a history mark of partition {group}"),
+        why: "its key has no revision".to_owned(),
+    })
 }

@@ -206,7 +206,7 @@ impl Evaluation<'_> {
 
     /// The item of a key, unless it has expired.
     pub(super) fn item(&self, key: &[u8]) -> StateResult<Option<StoredItem>> {
-        let Some(bucket) = self.descriptor.bucket_of(key) else { return Ok(None) };
+        let bucket = self.owned_bucket(key);
         let found = self.overlay.get(key, bucket, self.descriptor.table, self.state)?;
         Ok(found.filter(|item| !item.is_due(self.progress.clock_ms)))
     }
@@ -227,8 +227,7 @@ impl Evaluation<'_> {
         pages: Vec<PageChange>,
         old_count: Option<u64>,
     ) -> StateResult<()> {
-        // Ownership was checked before the operation began.
-        let bucket = self.descriptor.bucket_of(&key).unwrap_or(Bucket(0));
+        let bucket = self.owned_bucket(&key);
         let may_drop_pages = self.progress.has_pages && old_count.is_none();
         let found = match self.indexes.has_active() || self.history.keeps_before() || may_drop_pages {
             true => self.overlay.get(&key, bucket, self.descriptor.table, self.state)?,
@@ -272,7 +271,7 @@ impl Evaluation<'_> {
         item: StoredItem,
         expires_at_ms: u64,
     ) -> StateResult<StoredItem> {
-        let bucket = self.descriptor.bucket_of(&key).unwrap_or(Bucket(0));
+        let bucket = self.owned_bucket(&key);
         let renewed = StoredItem { expires_at_ms, ..item.clone() };
         let replacement = Replacement { bucket, key: &key, before: Some(&item), after: Some(&renewed) };
         // Indexes reject only values, and the value stays.
@@ -286,6 +285,10 @@ impl Evaluation<'_> {
         self.rewritten_bytes += renewed.value.len();
         self.overlay.set(key, bucket, Some(renewed.clone()));
         Ok(renewed)
+    }
+
+    fn owned_bucket(&self, key: &[u8]) -> Bucket {
+        self.descriptor.bucket_of(key).expect("the ownership of all keys is checked before a command runs")
     }
 
     /// Updates the indexes for an item, unless one of them rejects it.
