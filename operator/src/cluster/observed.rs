@@ -14,6 +14,10 @@ const IMAGE_NEVER_PULLED: &str = "ErrImageNeverPull";
 /// How long a `StatefulSet` may take to create a pod, in seconds. A quota still counts the previous pod
 /// for a moment, and a new `ServiceAccount` is not known at once.
 pub const POD_CREATION_SECONDS: i64 = 10;
+/// A node that responds after this many seconds has started successfully.
+const MIN_WORKING_SECONDS: i64 = 60;
+/// A ready pod needs longer than this to fail its probes. An earlier change is due to its last crash.
+const MIN_UNREADY_SECONDS: i64 = 5;
 
 /// The input of planning, together with the desired state.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -140,7 +144,7 @@ pub struct Pod {
     pub fenced: bool,
     /// The creation time, in seconds since 1970.
     pub created: i64,
-    /// Whether the pod is ready: its node has joined and has caught up once.
+    /// Whether the pod is ready: its node has joined, has caught up, and is not cut off.
     pub ready: bool,
     /// When the pod became ready, in seconds since 1970; 0 if unknown.
     pub ready_since: i64,
@@ -285,15 +289,32 @@ impl Pod {
         !self.ready && now - self.created.max(self.unready_since) >= within
     }
 
+    /// Whether the pod is ready, or may only lack the other nodes for that. Without a majority, no pod is ready.
+    pub fn works(&self, now: i64) -> bool {
+        self.ready || (self.responds() && self.has_run_for(MIN_WORKING_SECONDS, now))
+    }
+
+    /// Whether the node responds, and the pod has ceased to be ready since its container started.
+    pub fn has_lost_readiness(&self) -> bool {
+        self.responds()
+            && self.problem.is_empty()
+            && self.has_run_for(MIN_UNREADY_SECONDS, self.unready_since)
+    }
+
+    /// Whether a node of this cluster responds in the pod.
+    pub fn responds(&self) -> bool {
+        matches!(self.identity, Identity::Node(_))
+    }
+
     /// Whether only the image is missing, so that other pull settings may help.
     pub fn waits_for_image(&self) -> bool {
         self.never_ran && is_pull_problem(&self.problem)
     }
 
-    /// Whether the container crashes again and again, and has not outlived its last crash: it is
-    /// not ready, and has not run longer than before the crash.
+    /// Whether the container crashes again and again, and has not outlived its last crash: it does
+    /// not work, and has not run longer than before the crash.
     pub fn is_crashing(&self, now: i64) -> bool {
-        !self.ready && self.crashed_after.is_some_and(|ran| !self.has_run_for(ran, now))
+        !self.works(now) && self.crashed_after.is_some_and(|ran| !self.has_run_for(ran, now))
     }
 
     /// Whether the pod can be deleted without asking the data plane, because Kubernetes shows that

@@ -19,13 +19,23 @@ pub fn disruption_budget(cluster: &ValidCluster, observed: &Observed) -> Option<
         spec: Some(PodDisruptionBudgetSpec {
             max_unavailable: Some(IntOrString::Int(max_unavailable(&cluster.name, observed))),
             selector: Some(labels::selector(labels::pods(&cluster.name))),
-            // A pod that is not ready serves no requests, and must not prevent the drain of its
-            // machine.
-            unhealthy_pod_eviction_policy: Some("AlwaysAllow".to_owned()),
+            unhealthy_pod_eviction_policy: Some(unhealthy_pod_eviction_policy(observed).to_owned()),
             ..PodDisruptionBudgetSpec::default()
         }),
         ..PodDisruptionBudget::default()
     })
+}
+
+/// A pod that does not work must not prevent the drain of its machine. But a node that is not ready for lack
+/// of a majority may have the last replicas, and the operator may have failed with that majority.
+fn unhealthy_pod_eviction_policy(observed: &Observed) -> &'static str {
+    let responding = || observed.pods.iter().filter(|pod| pod.responds());
+    let has_survivors = match observed.data.known() {
+        Some(view) => view.nodes.values().any(|node| !node.alive) && responding().any(|pod| !pod.ready),
+        None => responding().next().is_some(),
+    };
+    let has_broken_pod = observed.pods.iter().any(|pod| !pod.ready);
+    if has_broken_pod && !has_survivors { "AlwaysAllow" } else { "IfHealthyBudget" }
 }
 
 /// How many pods may be unavailable: one more, if every group keeps its quorum without it.
@@ -49,7 +59,7 @@ fn max_unavailable(cluster: &str, observed: &Observed) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::observed::{Claim, Pod, Set};
+    use crate::cluster::observed::{Claim, Identity, Pod, Set};
     use crate::dataplane::{ClusterView, DataPlane};
 
     /// Three pods, of which the last one runs no node.
@@ -73,6 +83,17 @@ mod tests {
     fn one_more_pod_may_be_evicted_if_no_group_loses_its_quorum() {
         assert_eq!(max_unavailable("kv", &observed(0)), 2, "a pod without a node does not count");
         assert_eq!(max_unavailable("kv", &observed(1)), 0);
+    }
+
+    #[test]
+    fn a_node_that_has_lost_its_majority_is_not_evicted_for_being_unready() {
+        let mut observed = Observed { data: DataPlane::Unknown, ..observed(1) };
+        assert_eq!(unhealthy_pod_eviction_policy(&observed), "AlwaysAllow", "no node works");
+        observed.pods[2].identity = Identity::Node(placement::NodeId(uuid::Uuid::from_u128(1)));
+        assert_eq!(unhealthy_pod_eviction_policy(&observed), "IfHealthyBudget");
+        let mut healthy = self::observed(0);
+        healthy.pods[2].ready = true;
+        assert_eq!(unhealthy_pod_eviction_policy(&healthy), "IfHealthyBudget");
     }
 
     #[test]

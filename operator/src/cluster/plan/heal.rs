@@ -169,7 +169,8 @@ fn classify(intent: &Intent, observed: &Observed, node: &NodeView) -> Unreachabl
     let brief = node.unreachable_seconds < MIN_UNREACHABLE_SECONDS;
     // After a crash, a node may open its data for hours. On a lost machine, a starting or terminating
     // pod stays in that state forever.
-    let temporary = pod.deleting || (young && !pod.ready) || pod.is_starting() || brief;
+    let temporary =
+        pod.deleting || (young && !pod.ready && !pod.has_lost_readiness()) || pod.is_starting() || brief;
     if (failed || temporary) && !observed.is_on_lost_machine(pod) {
         UnreachableCause::Expected
     } else {

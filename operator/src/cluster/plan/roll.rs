@@ -200,7 +200,7 @@ pub(super) fn stuck_gate(pod: &Pod) -> Gate {
 }
 
 /// Why a stuck pod does not get the changed template yet: another pod of its pool is being replaced,
-/// or has the template, but is neither ready nor has run longer than this one before its last crash.
+/// or has the template, but neither works nor has run longer than this one before its last crash.
 fn unproven_change(intent: &Intent, observed: &Observed, stuck: &Pod) -> Option<String> {
     let pool = &stuck.seat.pool;
     // A pod without a machine says nothing about its template.
@@ -216,7 +216,7 @@ fn unproven_change(intent: &Intent, observed: &Observed, stuck: &Pod) -> Option<
     let trial = stuck.crashed_after.unwrap_or(0).max(MIN_TRIAL_SECONDS);
     let tested = updated(intent, observed).filter(can_run).find(|pod| {
         pod.uid != stuck.uid
-            && !pod.ready
+            && !pod.works(observed.now)
             && !pod.has_run_for(trial, observed.now)
             && !can_retry_pull(intent, pod)
     })?;
@@ -324,15 +324,25 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     if !intent.update.paused && can_retry_pull(intent, pod) {
         return false;
     }
+    let is_down = |node: &NodeView| !node.alive && node.name != pod.name;
+    let lacks_nodes = view.is_none_or(|view| view.nodes.values().any(is_down));
     if pod.is_stuck(now) {
-        let is_down = |node: &NodeView| !node.alive && node.name != pod.name;
-        let is_urgent = container_fails && view.is_none_or(|view| view.nodes.values().any(is_down));
+        let is_urgent = container_fails && lacks_nodes;
         let within = if is_urgent { timeout.min(URGENT_ROLLBACK_SECONDS) } else { timeout };
         return now - pod.created >= within;
     }
     // Without a majority, other nodes are the cause. The timeout starts again when they are back.
-    let last_return = observed.pods.iter().map(|other| other.ready_since).max().unwrap_or(0);
-    view.is_some() && pod.is_overdue(now, timeout) && now - last_return >= timeout
+    let last_return =
+        match observed.pods.iter().filter(|other| other.ready).map(|other| other.ready_since).max() {
+            Some(ready_since) => ready_since,
+            None if lacks_nodes => return false,
+            None => observed.pods.iter().filter_map(|other| Some(other.running?.since)).max().unwrap_or(0),
+        };
+    // The change may be the cause, unless its node is unreachable, or pods without it have the same problem.
+    let has_outage = view.and_then(|view| view.node_named(&pod.name)).is_some_and(|node| !node.alive)
+        || outdated(intent, observed).any(Pod::has_lost_readiness);
+    let is_cut_off = has_outage && pod.has_lost_readiness();
+    view.is_some() && !is_cut_off && pod.is_overdue(now, timeout) && now - last_return >= timeout
 }
 
 /// Waits for the last restarted pod to become ready, until its timeout.
@@ -348,7 +358,7 @@ fn wait_for_last_pod(intent: &Intent, observed: &Observed, view: &ClusterView) -
 /// machine is lost.
 fn is_absent(intent: &Intent, observed: &Observed, view: &ClusterView, pod: &Pod) -> bool {
     view.node_named(&pod.name).is_none()
-        && !matches!(pod.identity, Identity::Node(_))
+        && !pod.responds()
         && (pod.is_overdue(observed.now, intent.update.timeout) || observed.is_on_lost_machine(pod))
 }
 

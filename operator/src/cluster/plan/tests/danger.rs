@@ -142,6 +142,39 @@ fn a_failing_change_is_rolled_back_early_if_another_node_is_down() {
     assert!(world.observed.pods.iter().all(|pod| pod.ready && pod.inputs == "one"));
 }
 
+#[test]
+fn the_last_node_does_not_count_as_crashing_for_its_earlier_crashes() {
+    let mut world = World::settled(3);
+    let now = world.observed.now;
+    world.intent.pools[0].inputs = "two".to_owned();
+    world.lose_quorum();
+    let pod = world.pod_mut("kv-a-0");
+    pod.crashed_after = Some(3_000);
+    pod.running = Some(Running { since: now - 1_000, has_started: true });
+    assert!(world.plan().is_empty(), "{}", world.plan());
+    world.pod_mut("kv-a-0").identity = Identity::Unknown;
+    assert!(world.plan().to_string().contains("pods crash with it"), "{}", world.plan());
+}
+
+#[test]
+fn a_change_is_not_rolled_back_because_its_pod_is_cut_off() {
+    let mut world = World::settled(3);
+    let now = world.observed.now;
+    world.intent.pools[0].inputs = "two".to_owned();
+    world.observed.sets.get_mut("a").unwrap().inputs = "two".to_owned();
+    let pod = world.pod_mut("kv-a-1");
+    pod.inputs = "two".to_owned();
+    pod.running = Some(Running { since: now, has_started: true });
+    pod.ready = false;
+    pod.unready_since = now + 30;
+    world.wait(10_000);
+    assert!(world.plan().to_string().contains("roll back"), "the others reach it: {}", world.plan());
+    world.node_mut("kv-a-1").alive = false;
+    assert!(!world.plan().to_string().contains("roll back"), "{}", world.plan());
+    world.pod_mut("kv-a-1").unready_since = now;
+    assert!(world.plan().to_string().contains("roll back"), "it was never ready: {}", world.plan());
+}
+
 /// The older program could not read the data.
 #[test]
 fn no_change_is_rolled_back_after_the_cluster_version_was_raised() {

@@ -201,6 +201,11 @@ impl World {
     /// The plan, and the observed state with the results of its dry runs.
     pub fn plan_with_dry_runs(&self) -> (Plan, Observed) {
         let mut observed = self.observed.clone();
+        // Without a majority, the remaining nodes fail their probes.
+        for pod in observed.pods.iter_mut().filter(|_| self.offline.is_some()) {
+            pod.ready = false;
+            pod.ready_since = 0;
+        }
         loop {
             let plan = plan(&self.intent, &observed);
             let known = observed.rejections.len();
@@ -722,7 +727,9 @@ impl World {
         self.record_status();
         self.observed.recorded.missing_pods = missing_pods;
         // Planning waits until a new pod has run for longer than a crashed one.
-        let is_new = |pod: &Pod| !pod.ready && !pod.has_run_for(CRASHED_AFTER, now) && pod.running.is_some();
+        let is_ready = |pod: &Pod| pod.ready && self.offline.is_none();
+        let is_new =
+            |pod: &Pod| !is_ready(pod) && !pod.has_run_for(CRASHED_AFTER, now) && pod.running.is_some();
         let waits = awaits_pod || self.observed.pods.iter().any(is_new);
         let mut after = self.observed.clone();
         after.now = before.now;
