@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
@@ -27,13 +28,15 @@ use crate::output::{Format, note};
 mod report;
 mod tunnel;
 
-use tunnel::Tunnel;
+use tunnel::{CONTAINER, PROGRAM, Tunnel};
 
 /// The program name under which kubectl runs this plugin.
 const PLUGIN_NAME: &str = "kubectl-trilith";
 const HTTP_PORT: u16 = 7402;
 /// The delay before a `kubectl port-forward` that ended is started again.
 const RESTART_DELAY: Duration = Duration::from_millis(500);
+/// A line for each pod, with its name and the status of its condition `Ready`.
+const POD_READINESS: &str = r#"jsonpath={range .items[*]}{.metadata.name}{" "}{.status.conditions[?(@.type=="Ready")].status}{"\n"}{end}"#;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -145,8 +148,7 @@ fn to_arguments(words: &[&str]) -> Vec<OsString> {
 async fn console(place: &ClusterSelector) -> anyhow::Result<Exit> {
     let mut interrupt = Interrupt::listen()?;
     let cluster = place.cluster().await?;
-    let service = format!("service/{cluster}");
-    let mut forwarding = start_port_forward(place.kubectl(), &service, 0).await?;
+    let mut forwarding = start_port_forward(place.kubectl(), &place.target(&cluster).await?, 0).await?;
     let port = forwarding.port;
     note(format_args!("console of {cluster}: http://127.0.0.1:{port}/console (Ctrl-C stops)"));
     let place = place.clone();
@@ -156,10 +158,11 @@ async fn console(place: &ClusterSelector) -> anyhow::Result<Exit> {
             let _ = forwarding.child.wait().await;
             forwarding = loop {
                 tokio::time::sleep(RESTART_DELAY).await;
+                let Ok(target) = place.target(&cluster).await else { continue };
                 // The browser reports the lost connection, so errors of kubectl are hidden.
                 let mut kubectl = place.kubectl();
                 kubectl.stderr(Stdio::null());
-                if let Ok(restarted) = start_port_forward(kubectl, &service, port).await {
+                if let Ok(restarted) = start_port_forward(kubectl, &target, port).await {
                     break restarted;
                 }
             };
@@ -192,6 +195,35 @@ impl ClusterSelector {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
+    /// The Service of a cluster, for which kubectl selects a ready pod. Without a majority there is none, and it
+    /// might select an empty pod, or one on a lost machine. The result is then the first member that responds.
+    async fn target(&self, cluster: &str) -> anyhow::Result<String> {
+        let selector = format!(
+            "app.kubernetes.io/name=trilith,app.kubernetes.io/instance={cluster},app.kubernetes.io/component=storage"
+        );
+        let listed =
+            self.kubectl_output(&["get", "pods", "--selector", &selector, "--output", POD_READINESS]).await?;
+        let pods = || listed.lines().filter_map(|line| line.split_once(' '));
+        if pods().all(|(_, ready)| ready != "True") {
+            let mut members: FuturesUnordered<_> = pods().map(|(pod, _)| self.pod_if_member(pod)).collect();
+            while let Some(member) = members.next().await {
+                if let Some(pod) = member {
+                    return Ok(pod);
+                }
+            }
+        }
+        Ok(format!("service/{cluster}"))
+    }
+
+    async fn pod_if_member(&self, pod: &str) -> Option<String> {
+        let pod = format!("pod/{pod}");
+        let ping = ["exec", "--container", CONTAINER, &pod, "--", PROGRAM, "ping", "--output", "json"];
+        let responses: serde_json::Value =
+            serde_json::from_str(&self.kubectl_output(&ping).await.ok()?).ok()?;
+        // A node that belongs to no cluster has no id.
+        responses.pointer("/0/node")?.as_str()?.parse::<uuid::Uuid>().is_ok().then_some(pod)
+    }
+
     /// The name of the selected `KVCluster`.
     async fn cluster(&self) -> anyhow::Result<String> {
         if let Some(name) = &self.cluster {
@@ -218,15 +250,11 @@ struct KubectlProcess {
     output: Lines<BufReader<ChildStdout>>,
 }
 
-/// Forwards a local port to the HTTP port of a service, and waits until it accepts connections. With
+/// Forwards a local port to the HTTP port of a Service or pod, and waits until it accepts connections. With
 /// port 0, kubectl selects one.
-async fn start_port_forward(
-    mut kubectl: Command,
-    service: &str,
-    port: u16,
-) -> anyhow::Result<KubectlProcess> {
+async fn start_port_forward(mut kubectl: Command, target: &str, port: u16) -> anyhow::Result<KubectlProcess> {
     let mut child = kubectl
-        .args(["port-forward", "--address", "127.0.0.1", service, &format!("{port}:{HTTP_PORT}")])
+        .args(["port-forward", "--address", "127.0.0.1", target, &format!("{port}:{HTTP_PORT}")])
         .stdout(Stdio::piped())
         .spawn()
         .context("cannot run kubectl")?;
@@ -237,7 +265,7 @@ async fn start_port_forward(
             return Ok(KubectlProcess { child, port, output });
         }
     }
-    bail!("kubectl cannot forward a port to {service}: check that at least one node is ready")
+    bail!("kubectl cannot forward a port to {target}: check that at least one node runs")
 }
 
 /// Parses the local port from `Forwarding from 127.0.0.1:41735 -> 7400`.

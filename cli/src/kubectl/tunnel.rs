@@ -23,13 +23,13 @@ use crate::exit::Exit;
 /// The command at the other end.
 pub const COMMAND: &str = "kubectl-tunnel";
 /// The container of a pod with the node.
-const CONTAINER: &str = "node";
+pub const CONTAINER: &str = "node";
 /// The command line in the image of a node.
-const PROGRAM: &str = "/usr/local/bin/trilith";
+pub const PROGRAM: &str = "/usr/local/bin/trilith";
 /// The other end sends this byte once it is connected.
 const CONNECTED: u8 = b'\n';
 
-/// A socket on this machine that leads to the admin socket of a ready node, until this is dropped. Each
+/// A socket on this machine that leads to the admin socket of a node, until this is dropped. Each
 /// connection starts kubectl, so a client can connect again after its pod has ended.
 pub struct Tunnel {
     folder: PathBuf,
@@ -46,8 +46,8 @@ struct Remote {
 impl Tunnel {
     /// Connects to a cluster.
     pub async fn to(place: &ClusterSelector, cluster: &str) -> anyhow::Result<Self> {
-        let service = format!("service/{cluster}");
-        let mut first = Some(Remote::connect(place, &service).await?);
+        let cluster = cluster.to_owned();
+        let mut first = Some(Remote::connect(place, &cluster).await?);
         // Only this user can open the folder, and thus the socket.
         let folder = std::env::temp_dir().join(format!("trilith-{:08x}", rand::random::<u32>()));
         let created = DirBuilder::new().mode(0o700).create(&folder);
@@ -60,7 +60,7 @@ impl Tunnel {
                 let Ok(byte) = local.read_u8().await else { continue };
                 let remote = match first.take() {
                     Some(remote) => Ok(remote),
-                    None => Remote::connect(&place, &service).await,
+                    None => Remote::connect(&place, &cluster).await,
                 };
                 // Without it, the client reports that its connection was closed.
                 let Ok(remote) = remote else { continue };
@@ -84,10 +84,11 @@ impl Drop for Tunnel {
 }
 
 impl Remote {
-    async fn connect(place: &ClusterSelector, service: &str) -> anyhow::Result<Self> {
+    async fn connect(place: &ClusterSelector, cluster: &str) -> anyhow::Result<Self> {
+        let target = place.target(cluster).await?;
         let mut kubectl = place
             .kubectl()
-            .args(["exec", "--stdin", "--container", CONTAINER, service, "--", PROGRAM, COMMAND])
+            .args(["exec", "--stdin", "--container", CONTAINER, &target, "--", PROGRAM, COMMAND])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
@@ -97,7 +98,7 @@ impl Remote {
         };
         if !output.read_u8().await.is_ok_and(|byte| byte == CONNECTED) {
             bail!(
-                "kubectl cannot connect to {service}: check that at least one node is ready, and not older \
+                "kubectl cannot connect to {target}: check that at least one node runs, and is not older \
                  than this plugin"
             );
         }
