@@ -24,7 +24,7 @@ counts      valgrind
 clients     go java node python clients
 operator    cluster kubernetes
 simulation
-faults      root ip
+faults      root ip nft
 load
 backups     root go node versitygw azurite
 s3          root go versitygw

@@ -340,6 +340,11 @@ impl Cluster {
         self.network.drop_packets(paths, percent)
     }
 
+    /// Adds a rule of a firewall: see [`Network::block`].
+    pub fn block(&self, paths: &[(usize, usize)], filter: &str) -> anyhow::Result<Loss> {
+        self.network.block(paths, filter)
+    }
+
     /// Limits the bandwidth towards a node, or removes the limit: see [`Network::narrow`].
     pub fn limit_bandwidth(&self, node: usize, limited: bool) -> anyhow::Result<()> {
         self.network.limit_bandwidth(node, limited)

@@ -99,12 +99,21 @@ impl Network {
     /// Drops this percentage of packets on the given paths. A path is a sender (a node or
     /// [`CLIENTS`]) and a receiver.
     pub fn drop_packets(&self, paths: &[(usize, usize)], percent: u32) -> anyhow::Result<Loss> {
+        self.drop_matching(paths, "", percent)
+    }
+
+    /// Drops the packets on these paths that match a condition of nftables, as a firewall does.
+    pub fn block(&self, paths: &[(usize, usize)], filter: &str) -> anyhow::Result<Loss> {
+        self.drop_matching(paths, filter, 100)
+    }
+
+    fn drop_matching(&self, paths: &[(usize, usize)], filter: &str, percent: u32) -> anyhow::Result<Loss> {
         let bridge = self.bridge()?;
         let mut sources: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (from, to) in paths {
             sources.entry(bridge.namespace(*to)).or_default().push(bridge.address(from + 1));
         }
-        Loss::begin(&sources, percent)
+        Loss::begin(&sources, filter, percent)
     }
 
     /// Limits the bandwidth towards a node, or removes the limit. Packets are queued for up to half

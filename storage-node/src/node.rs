@@ -49,6 +49,7 @@ pub mod member;
 mod memory_metrics;
 mod metrics_recorder;
 pub mod peer_service;
+mod readiness;
 mod rejoin;
 mod reporter;
 mod script_caches;
@@ -61,6 +62,7 @@ pub use calls::ClientList;
 use databases::{OnDisk, Storage};
 pub use member::{Member, MemberError};
 pub use peer_service::PeerService;
+pub use readiness::NotReady;
 
 /// The replica id of the first meta replica of a new cluster.
 const FIRST_META_REPLICA: ReplicaId = ReplicaId(1);
@@ -527,6 +529,13 @@ impl Node {
         }
     }
 
+    /// Ends the streams that clients have open now. They may open new ones.
+    pub fn interrupt_client_streams(&self) {
+        if let Ok(member) = self.member() {
+            member.interrupt_client_streams();
+        }
+    }
+
     /// Completes the active operations and ends the connections of other nodes, after those of
     /// clients have ended.
     pub async fn end_operations(&self) {
@@ -591,8 +600,6 @@ impl Member {
     /// Whether another node has stopped responding to this one.
     fn is_silent(&self, node: NodeId) -> bool {
         let peers = self.router.peers();
-        // Nodes are pinged once they were contacted, also if they share no group with this one.
-        peers.peer(node);
         peers.liveness().time_since_response(node).is_some_and(|silence| silence > MAX_SILENCE)
     }
 

@@ -11,17 +11,12 @@ use storage_node::seams::network::{AcceptResult, Acceptor, ConnectResult, Socket
 use storage_node::seams::simulation::Network;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::codegen::http::Uri;
-use tonic::transport::{Channel, Endpoint, Error};
+use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 use turmoil::net::{TcpListener, TcpStream};
 
 /// The network for connections between nodes.
-pub const NETWORK: Network = Network { connect, open };
-
-/// Connects immediately.
-fn connect(endpoint: Endpoint) -> BoxFuture<'static, Result<Channel, Error>> {
-    Box::pin(async move { endpoint.connect_with_connector(service_fn(dial)).await })
-}
+pub const NETWORK: Network = Network { open };
 
 fn open(address: String) -> BoxFuture<'static, ConnectResult> {
     Box::pin(async move { Ok(Box::new(TcpStream::connect(address).await?) as _) })

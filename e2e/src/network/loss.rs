@@ -21,8 +21,12 @@ pub struct Loss {
 
 impl Loss {
     /// Starts to drop this percentage of packets from the given source addresses, by namespace of
-    /// the receiver.
-    pub(super) fn begin(sources: &BTreeMap<String, Vec<Ipv4Addr>>, percent: u32) -> anyhow::Result<Self> {
+    /// the receiver. `filter` is a further condition of nftables, or empty.
+    pub(super) fn begin(
+        sources: &BTreeMap<String, Vec<Ipv4Addr>>,
+        filter: &str,
+        percent: u32,
+    ) -> anyhow::Result<Self> {
         let table = format!("loss_{}", NEXT_TABLE.fetch_add(1, Ordering::Relaxed));
         let condition =
             if percent < 100 { format!("numgen random mod 100 < {percent}") } else { String::new() };
@@ -34,7 +38,7 @@ impl Loss {
                     counter lost {{ }}
                     chain arrived {{
                         type filter hook input priority 0; policy accept;
-                        ip saddr {{ {} }} {condition} counter name lost drop
+                        ip saddr {{ {} }} {filter} {condition} counter name lost drop
                     }}
                 }}",
                 loss.table,

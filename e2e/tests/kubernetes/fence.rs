@@ -1,5 +1,6 @@
 //! Scenario 20. A node is fenced: its process stops, its pod and its volume stay, and it is not
 //! replaced. A second node cannot be fenced. When the fence is removed, the same node is back.
+//! With two fenced nodes, the third one leaves the Service, and the plugin still reaches it.
 
 use anyhow::{Context as _, ensure};
 use crds::KVCluster;
@@ -49,6 +50,24 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let verdict = checker.finish_without_failures().await?;
     stage.record("writes", verdict.report.acknowledged);
     stage.record("longest gap", format!("{} ms", verdict.report.longest_gap_ms));
+    lose_the_majority(stage).await
+}
+
+async fn lose_the_majority(stage: &mut Stage) -> anyhow::Result<()> {
+    const SURVIVOR: &str = "orders-main-2";
+    stage.kubectl_trilith(&["put", "survivor", "7"]).await?.success()?;
+    let before = stage.pod(SURVIVOR).await?.uid();
+    fence(stage, &json!("orders-main-0,orders-main-1,force")).await?;
+    let check = |pod: &Pod| {
+        ensure!(!pods::is_ready(pod), "it is ready");
+        Ok(())
+    };
+    stage.await_check("the last node leaves the Service", SURVIVOR, check).await?;
+    let value = stage.kubectl_trilith(&["get", "--stale", "survivor"]).await?.success()?;
+    ensure!(value.trim() == "7", "the stale read returned {value:?}");
+    fence(stage, &Value::Null).await?;
+    stage.await_settled("orders").await?;
+    ensure!(stage.pod(SURVIVOR).await?.uid() == before, "the last node was restarted");
     Ok(())
 }
 

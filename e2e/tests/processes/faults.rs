@@ -8,6 +8,7 @@
 //!   repair         damaged files and failing disks in a cluster
 //!   fence          a node that must not use its data
 //!   full_disk      full disks
+//!   network        broken links, and nodes that are cut off
 //!   shared_client  two processes with the same client id
 //! ```
 
@@ -16,6 +17,7 @@ mod command_lines;
 mod damage;
 mod fence;
 mod full_disk;
+mod network;
 mod refusal;
 mod repair;
 mod requests;

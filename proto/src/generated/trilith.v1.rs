@@ -3869,6 +3869,8 @@ pub mod problem {
         RateQuotaExceeded = 33,
         /// Tables have outgrown one partition, but are not split, because they allow transactions over any keys.
         TableTooLarge = 34,
+        /// Nodes cannot connect directly to other nodes that run.
+        BrokenLink = 35,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -3907,6 +3909,7 @@ pub mod problem {
                 Self::StorageQuotaExceeded => "STORAGE_QUOTA_EXCEEDED",
                 Self::RateQuotaExceeded => "RATE_QUOTA_EXCEEDED",
                 Self::TableTooLarge => "TABLE_TOO_LARGE",
+                Self::BrokenLink => "BROKEN_LINK",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3942,6 +3945,7 @@ pub mod problem {
                 "STORAGE_QUOTA_EXCEEDED" => Some(Self::StorageQuotaExceeded),
                 "RATE_QUOTA_EXCEEDED" => Some(Self::RateQuotaExceeded),
                 "TABLE_TOO_LARGE" => Some(Self::TableTooLarge),
+                "BROKEN_LINK" => Some(Self::BrokenLink),
                 _ => None,
             }
         }
@@ -9958,6 +9962,9 @@ pub struct Pong {
     /// The leaders on this node send few heartbeats. Their followers rely on these responses instead.
     #[prost(bool, tag = "3")]
     pub coalesces_heartbeats: bool,
+    /// This node gets no responses from the caller, or cannot connect to it, also through a relay.
+    #[prost(bool, tag = "4")]
+    pub cannot_reach_caller: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HibernateRequest {
@@ -10677,6 +10684,9 @@ pub struct ReportRequest {
     /// The tables with a rate quota that clients have used on this node.
     #[prost(message, repeated, tag = "16")]
     pub quota_demand: ::prost::alloc::vec::Vec<QuotaDemand>,
+    /// The nodes to which this one cannot connect directly.
+    #[prost(bytes = "bytes", repeated, tag = "17")]
+    pub broken_links: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct QuotaDemand {

@@ -35,7 +35,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 /// The delay after a failed accept, for example when no file descriptors are left.
 pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -208,6 +208,8 @@ pub struct Connections {
     /// connection limit is reached.
     unauthenticated: Mutex<BTreeMap<u64, Arc<ClientConnection>>>,
     holders: Mutex<Holders>,
+    /// Cancelled and replaced to disconnect all current clients.
+    disconnection: Mutex<CancellationToken>,
     accepted: AtomicU64,
     rejected: AtomicU64,
     rejected_reservations: AtomicU64,
@@ -247,6 +249,7 @@ impl Connections {
             open_by_protocol: Default::default(),
             unauthenticated: Mutex::default(),
             holders: Mutex::default(),
+            disconnection: Mutex::default(),
             accepted: AtomicU64::new(0),
             rejected: AtomicU64::new(0),
             rejected_reservations: AtomicU64::new(0),
@@ -339,6 +342,18 @@ impl Connections {
                 client.replace();
             }
         }
+    }
+
+    /// Closes all connections that are open now. Those of gRPC and HTTP first complete their requests, which
+    /// may be stale reads or admin calls. The others are closed at once, without a reply.
+    pub fn disconnect_all(&self) {
+        std::mem::take(&mut *self.disconnection.lock()).cancel();
+    }
+
+    /// Completes at the next call of [`Self::disconnect_all`].
+    pub fn disconnection(&self) -> WaitForCancellationFutureOwned {
+        // A token of its own, because all connections would share the lock of the common one.
+        self.disconnection.lock().child_token().cancelled_owned()
     }
 
     /// The maximum number of open connections.
@@ -495,10 +510,12 @@ pub async fn serve<C, F, R>(
         match connections.admit(Arc::clone(&client)) {
             Some(permit) => {
                 let handling = handle(stream, permit);
+                let disconnection = connections.disconnection();
                 running.spawn(async move {
                     tokio::select! {
                         biased;
                         () = poll_fn(|context| client.poll_replaced(context)) => {}
+                        () = disconnection, if protocol != Protocol::Http => {}
                         () = handling => {}
                     }
                 });

@@ -2,8 +2,7 @@
 //!
 //! ```text
 //!     GET /livez      200 while the process serves requests
-//!     GET /readyz     200 from when the node has joined and caught up until it shuts down;
-//!                     otherwise 503 with the reason
+//!     GET /readyz     200 while the node can serve clients; otherwise 503 with the reason
 //!     GET /metrics    all metrics, for Prometheus
 //!         /actuator/… the same under the names of Spring Boot
 //!         /api/v1/…   the REST API for data, tables and the cluster: see `rest`
@@ -46,19 +45,13 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The readiness of a node.
 pub trait Health: Send + Sync + 'static {
-    /// Succeeds if the node has joined a cluster, has caught up once since its start, and does not
-    /// shut down. Whether a quorum exists does not matter. The error says in plain words what the
-    /// node waits for.
+    /// Succeeds if the node can serve clients. The error says in plain words why it cannot.
     fn ready(&self) -> Result<(), String>;
 }
 
 impl Health for Node {
     fn ready(&self) -> Result<(), String> {
-        if self.leaving.is_cancelled() {
-            return Err("this node is shutting down".to_owned());
-        }
-        let member = self.member().map_err(|failure| failure.message)?;
-        member.ready()
+        Node::ready(self).map_err(|why| why.to_string())
     }
 }
 

@@ -15,6 +15,7 @@ pub mod grpc;
 pub mod http;
 pub mod large_requests;
 pub mod operations;
+mod readiness;
 pub mod redis_commands;
 pub mod resp;
 pub mod servers;

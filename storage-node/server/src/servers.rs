@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use proto::v1::admin_server::AdminServer;
-use proto::v1::kv_server::KvServer;
 use storage_node::node::{Node, PeerService};
 use storage_node::observability::Protocol;
 use storage_node::seams::network::Acceptor;
@@ -19,7 +18,7 @@ use tonic_health::server::HealthReporter;
 use crate::connections::{Connections, Listener};
 use crate::resp::{self, RespServer};
 use crate::text::connection::Limits;
-use crate::{Operations, grpc, http, text};
+use crate::{Operations, grpc, http, readiness, text};
 
 /// The shutdown timeout for connections that clients or other nodes keep open.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -56,15 +55,17 @@ impl Servers {
     ) -> Result<Self, tonic_reflection::server::Error> {
         let stop = CancellationToken::new();
         let config = &node.config;
-        let connections = |labels| {
+        let mut all_connections = Vec::new();
+        let mut connections = |labels| {
             let connections = Connections::new(config.max_connections, config.max_connection_bytes);
             connections.register(node.metrics.registry(), labels);
+            all_connections.push(Arc::clone(&connections));
             connections
         };
         let tcp = |listener| Listener::Tcp(listener, Arc::clone(&node.tls));
 
         let (reporter, health) = tonic_health::server::health_reporter();
-        reporter.set_serving::<KvServer<()>>().await;
+        readiness::report(&reporter, node.ready().is_ok()).await;
         reporter.set_serving::<AdminServer<()>>().await;
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(proto::FILE_DESCRIPTOR_SET)
@@ -125,12 +126,12 @@ impl Servers {
             connections(&[("protocols", "http")]),
             http::Shutdown { leaving: node.leaving.clone(), stop: stop.clone() },
         )));
+        clients.push(tokio::spawn(readiness::follow(Arc::clone(node), reporter.clone(), all_connections)));
         Ok(Self { node: Arc::clone(node), reporter, clients, stop, peers, stop_peers })
     }
 
     /// Hands over the work of the node, and closes all connections.
     pub async fn shut_down(self) {
-        self.reporter.set_not_serving::<KvServer<()>>().await;
         self.reporter.set_not_serving::<AdminServer<()>>().await;
         self.node.leave().await;
         self.stop.cancel();

@@ -27,7 +27,6 @@ use crate::raft::Groups;
 use crate::raft::network::rpc;
 use crate::seams::{clock, runtime};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a step of a move, split or merge.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the report of a partition's leader, as a fixed time and as a number of leases;
@@ -141,7 +140,7 @@ impl MetaClient {
             if let Some(channel) = self.channels.lock().get(address) {
                 return Ok(channel.clone());
             }
-            let channel = rpc::connect(address, CONNECT_TIMEOUT).await?;
+            let channel = self.groups.peers().links().connect(address).await?;
             self.channels.lock().insert(address.to_owned(), channel.clone());
             Ok(channel)
         })

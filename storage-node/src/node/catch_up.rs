@@ -1,11 +1,11 @@
-//! A node is ready once its replicas have caught up after its start.
+//! A node is not ready until its replicas have caught up after its start.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use placement::{NodeState, PartitionId, Revision};
+use placement::PartitionId;
 use tokio::time::Instant;
 
 use super::Member;
@@ -18,20 +18,6 @@ const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(30);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Member {
-    /// Whether the node belongs to the cluster and all replicas have caught up once since the
-    /// start; otherwise, the reason.
-    pub fn ready(&self) -> Result<(), String> {
-        let map = self.router.map();
-        if map.map().nodes.get(&self.node).is_some_and(|node| node.state == NodeState::Removed) {
-            return Err("the cluster has removed this node".to_owned());
-        }
-        if self.caught_up.load(Ordering::Acquire) {
-            Ok(())
-        } else {
-            Err("this node's replicas are catching up".to_owned())
-        }
-    }
-
     pub(super) async fn catch_up(self: Arc<Self>) {
         let wait_until = clock::now() + LEADERLESS_TIMEOUT;
         let mut done: HashSet<PartitionId> = HashSet::new();
@@ -54,12 +40,7 @@ impl Member {
             });
             done.extend(futures::future::join_all(all).await);
         }
-        // Without the map, the node finds no partition, and does not know whether it was removed.
-        let mut map = self.router.watch_map();
-        let received = map.wait_for(|map| map.revision() > Revision(0));
-        let _ = tokio::time::timeout_at(wait_until, received).await;
         self.caught_up.store(true, Ordering::Release);
-        tracing::info!("this node is ready: its replicas have caught up");
     }
 
     /// Returns when a group has had no confirmed leader for too long. It has nothing to catch up

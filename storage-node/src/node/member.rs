@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, NodeState};
 use prost::Message;
 use proto::ResultKind;
@@ -52,6 +53,7 @@ use crate::raft::network::forward::ForwardHandler;
 use crate::raft::network::inbound::Inbound;
 use crate::raft::network::liveness;
 use crate::raft::network::peers::{self, AddressBook, PeerSettings, Peers};
+use crate::raft::network::reachability;
 use crate::raft::network::scratch::Scratch;
 use crate::raft::network::throttle::SnapshotThrottle;
 use crate::raft::{Group, Timing};
@@ -128,6 +130,8 @@ pub struct Member {
     pub(super) caught_up: AtomicBool,
     /// Cancelled when streams must end.
     closing: CancellationToken,
+    /// A child of `closing`, which is replaced when it is cancelled alone.
+    client_streams_end: Mutex<CancellationToken>,
     pub(super) tasks: Tasks,
 }
 
@@ -135,6 +139,18 @@ pub struct Member {
 struct Addresses {
     map: watch::Receiver<Arc<MapCache>>,
     known: HashMap<NodeId, String>,
+}
+
+impl Addresses {
+    /// The members of the cluster, except for this one.
+    fn others(&self, own: NodeId) -> Vec<NodeId> {
+        let map = self.map.borrow();
+        if map.map().nodes.is_empty() {
+            return self.known.keys().copied().collect();
+        }
+        let members = map.map().nodes.values().filter(|node| node.state != NodeState::Removed);
+        members.map(|node| node.id).filter(|node| *node != own).collect()
+    }
 }
 
 impl AddressBook for Addresses {
@@ -208,7 +224,7 @@ impl Member {
         let (map_sender, map) = watch::channel(Arc::new(MapCache::default()));
         let known =
             identity.known_nodes.iter().map(|known| (NodeId(known.node), known.peer.clone())).collect();
-        let addresses = Arc::new(Addresses { map: map.clone(), known });
+        let address_book = Arc::new(Addresses { map: map.clone(), known });
         let scratch = Scratch::open(node.folder.scratch(), Arc::clone(&node.disk))?;
         let scratch = Arc::new(scratch.encrypted(node.cipher.clone()));
         let counters = Arc::new(Counters::default());
@@ -218,7 +234,7 @@ impl Member {
         let bounds = PeerSettings { lease_duration: config.election_timeout_max, ..PeerSettings::default() };
         let peers = Peers::new(
             own_identity,
-            addresses,
+            Arc::clone(&address_book) as _,
             bounds,
             Arc::clone(&scratch),
             Arc::clone(&throttle),
@@ -327,6 +343,7 @@ impl Member {
         let planner = Planner::new(Arc::clone(&meta), node.settings.live.clone());
         let admin =
             ClusterAdmin::new(&meta, &node_calls, clocks.clone(), &backups, Arc::clone(&scrubber), &planner);
+        let closing = CancellationToken::new();
         let member = Arc::new(Self {
             broadcast: Broadcast::new(id, Arc::clone(&node.channels), Arc::clone(&router)),
             planner,
@@ -349,7 +366,8 @@ impl Member {
             peers,
             throttle,
             caught_up: AtomicBool::new(false),
-            closing: CancellationToken::new(),
+            client_streams_end: Mutex::new(closing.child_token()),
+            closing,
             tasks: Tasks::default(),
         });
         member.register_metrics(node);
@@ -358,12 +376,23 @@ impl Member {
         member.tasks.spawn("scrub", scrubber.run());
         member.start_file_tasks(node, files);
         member.start_maintenance(node);
+        let others = move || address_book.others(id);
+        member.tasks.spawn("reachability", reachability::monitor(Arc::clone(&member.peers), others));
         Ok(member)
     }
 
     /// Cancelled when streams must end, so that the listeners can close.
-    pub fn closing(&self) -> CancellationToken {
+    pub(super) fn closing(&self) -> CancellationToken {
         self.closing.clone()
+    }
+
+    /// Cancelled when a stream that a client opens now must end: the node shuts down, or is cut off.
+    pub fn client_stream_end(&self) -> CancellationToken {
+        self.client_streams_end.lock().clone()
+    }
+
+    pub(super) fn interrupt_client_streams(&self) {
+        std::mem::replace(&mut *self.client_streams_end.lock(), self.closing.child_token()).cancel();
     }
 
     fn start_control(self: &Arc<Self>, node: &Arc<Node>, map_refresh: Arc<MapRefresh>) {
@@ -411,6 +440,7 @@ impl Member {
         );
         tasks.spawn_finite("clock check", clock_check::confirm_clock(meta_client(), node.clocks.clone()));
         tasks.spawn_finite("catch-up", this().catch_up());
+        tasks.spawn("blocked peer port", this().hand_over_while_blocked());
         tasks.spawn("announcement", this().announce(Arc::clone(node)));
         tasks.spawn("removed nodes", this().reject_removed_nodes(Arc::clone(node)));
         tasks.spawn("events", this().record_events(node.config.name.clone()));

@@ -20,9 +20,8 @@ use crate::control::meta_leader::is_not_leader;
 use crate::control::node_calls::{Dispatch as _, unknown_call};
 use crate::control::{join, map_watcher, scheduler};
 use crate::node::{Member, Node};
-use crate::raft::network::acceptor::{PeekedConnection, accept};
+use crate::raft::network::acceptor::{InboundConnection, PeekedConnection, accept};
 use crate::raft::network::snapshot_fetch::SnapshotStream;
-use crate::raft::network::transport::FramedTransport;
 use crate::raft::signal::Signal;
 use crate::seams::network::{Acceptor, incoming};
 use crate::security::tls::ServerStream;
@@ -54,16 +53,17 @@ impl PeerService {
     ) -> BoxStream<'static, io::Result<PeekedConnection<ServerStream>>> {
         let tls = Arc::clone(&self.node.tls);
         let streams = incoming(port).map_ok(move |stream| tls.accept_peer(stream));
-        accept(streams, move |transport| {
-            tokio::spawn(self.clone().serve_connection(transport));
+        accept(streams, move |connection| {
+            tokio::spawn(self.clone().serve_connection(connection));
         })
         .boxed()
     }
 
-    async fn serve_connection(self, transport: FramedTransport) {
-        match self.member() {
-            Ok(member) => member.inbound.serve(transport).await,
-            Err(status) => transport.reject(status.message()).await,
+    async fn serve_connection(self, connection: InboundConnection) {
+        match (self.member(), connection) {
+            (Ok(member), connection) => member.inbound.serve(connection).await,
+            (Err(status), InboundConnection::Framed(transport)) => transport.reject(status.message()).await,
+            (Err(_), InboundConnection::Relay(_)) => {}
         }
     }
 

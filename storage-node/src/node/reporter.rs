@@ -172,6 +172,7 @@ impl Reporter {
         let (insecure_connections, insecure_clients) = self.access.insecure_clients();
         let mode = self.access.policy().mode.to_string();
         let security = SecurityReport { mode, insecure_connections, insecure_clients, ..self.tls.report() };
+        let broken_links = self.groups.peers().reachability().broken_links();
         ReportRequest {
             cluster: self.cluster.to_bytes().to_vec().into(),
             node: self.node.to_bytes().to_vec().into(),
@@ -187,6 +188,7 @@ impl Reporter {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             restores: self.restorer.reports(),
             operations,
+            broken_links: broken_links.into_iter().map(proto::convert::node_bytes).collect(),
             sample: Some(sample),
             quota_demand: self.router.quotas.demand(&self.router.map(), clock::now()),
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use placement::{NodeState, Revision};
+use placement::Revision;
 use proto::convert;
 use proto::v1::status_response::Health;
 use proto::v1::{Failure, Problem, StatusRequest, StatusResponse, StatusSource};
@@ -37,12 +37,6 @@ impl Member {
             StatusSource::MetadataLeader => self.status_of_leader(context, request).await?,
             StatusSource::AskedNode => self.local_status(),
             StatusSource::AnyNode => {
-                // Connect to nodes that this one has not talked to yet, to see which are reachable.
-                let map = self.router.map();
-                let members = map.map().nodes.values().filter(|node| node.state != NodeState::Removed);
-                for node in members.filter(|node| node.id != self.node) {
-                    self.router.peers().peer(node.id);
-                }
                 let status = response_of_leader(context, self.status_of_leader(context, request)).await;
                 status.unwrap_or_else(|| self.local_status())
             }

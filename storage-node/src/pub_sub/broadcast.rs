@@ -87,8 +87,6 @@ impl Broadcast {
     }
 
     fn start_link(&self, node: NodeId) -> Arc<Link> {
-        // Nodes are pinged once they were contacted, also if they share no group with this one.
-        self.router.peers().peer(node);
         let router = Arc::clone(&self.router);
         let link = Arc::new(Link { node, router, send_queue: Mutex::default(), has_messages: Notify::new() });
         self.tasks.spawn_finite("published messages", Arc::clone(&link).run());

@@ -17,7 +17,7 @@
 //! timer delays a frame to fill it.
 //!
 //! Start reading at [`connection`] for the sending side and at [`inbound`] for the receiving side.
-//! [`vote_guard`] restricts replicas after a restart.
+//! [`vote_guard`] restricts replicas after a restart. [`links`] finds a way around a broken link.
 
 pub mod acceptor;
 pub mod connection;
@@ -26,12 +26,15 @@ pub mod endpoint;
 pub mod forward;
 pub mod inbound;
 pub mod leader_lease;
+pub mod links;
 pub mod liveness;
 mod peer_stream;
 pub mod peers;
 mod pipeline;
 pub mod raft_endpoint;
 pub mod raft_network;
+pub mod reachability;
+mod relay;
 pub mod removed_nodes;
 pub mod rpc;
 pub mod scratch;

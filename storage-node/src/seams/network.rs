@@ -7,14 +7,11 @@ use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
-use tonic::transport::{Channel, Endpoint, Error, Uri};
-use tower::service_fn;
 
 use super::simulation;
 
@@ -70,6 +67,9 @@ pub type AcceptResult = io::Result<Box<dyn Socket>>;
 /// The result of opening a connection.
 pub type ConnectResult = io::Result<Box<dyn ByteStream>>;
 
+/// A connection that is being opened.
+pub type Opening = BoxFuture<'static, ConnectResult>;
+
 /// Whether connections to other nodes use TLS.
 #[derive(Clone, Default)]
 pub struct PeerTls {
@@ -101,19 +101,6 @@ pub fn peer_name() -> ServerName<'static> {
 /// All connections to a port.
 pub fn incoming(acceptor: Box<dyn Acceptor>) -> BoxStream<'static, AcceptResult> {
     Box::pin(stream::unfold(acceptor, |acceptor| async { Some((acceptor.accept().await, acceptor)) }))
-}
-
-/// Opens a gRPC connection: by TCP, or through the simulated network if this node is simulated.
-pub async fn connect(endpoint: Endpoint) -> Result<Channel, Error> {
-    if let Some(network) = simulation::network() {
-        return (network.connect)(endpoint).await;
-    }
-    // The channel also calls this when it reconnects.
-    let connector = service_fn(|uri: Uri| async move {
-        let address = uri.authority().ok_or(io::ErrorKind::InvalidInput)?;
-        open_with(address.as_str(), current_tls()).await.map(TokioIo::new)
-    });
-    endpoint.connect_with_connector(connector).await
 }
 
 /// Opens a connection to `host:port`, by TCP or through the simulated network.

@@ -7,7 +7,6 @@
 use std::cell::{Cell, OnceCell, RefCell};
 
 use futures::future::BoxFuture;
-use tonic::transport::{Channel, Endpoint, Error};
 
 use super::network::ConnectResult;
 use super::runtime;
@@ -15,8 +14,6 @@ use super::runtime;
 /// How simulated nodes connect to each other.
 #[derive(Clone, Copy)]
 pub struct Network {
-    /// Opens a gRPC connection.
-    pub connect: fn(Endpoint) -> BoxFuture<'static, Result<Channel, Error>>,
     /// Opens a plain connection to `host:port`.
     pub open: fn(String) -> BoxFuture<'static, ConnectResult>,
 }

@@ -46,7 +46,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_an_early_end_of_a_task_stops_the_node() {
-        simulation::begin(1, simulation::Network { connect: |_| unreachable!(), open: |_| unreachable!() });
+        simulation::begin(1, simulation::Network { open: |_| unreachable!() });
         let tasks = Tasks::default();
         tasks.spawn("scheduler", std::future::pending());
         tasks.spawn_finite("catch-up", async {});

@@ -28,6 +28,7 @@ pub mod drain;
 pub mod events;
 pub mod health;
 mod indexes;
+pub mod isolation;
 pub mod jobs;
 pub mod leader_log;
 mod load;

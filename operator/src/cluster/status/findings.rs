@@ -234,6 +234,7 @@ fn reason_of(problem: &Problem) -> Reason {
         | Kind::ReplicasDiffer
         | Kind::FailedOperations
         | Kind::ClockSkew
+        | Kind::BrokenLink
         | Kind::MissingMetaVoters
         | Kind::TableTooLarge
         | Kind::SettingsPendingRestart

@@ -81,7 +81,7 @@ impl AdminService {
         if !request.watch {
             return Ok(Response::new(first.boxed()));
         }
-        let stop = member.closing();
+        let stop = member.client_stream_end();
         let (access, caller) = (Arc::clone(&self.node.access), context.caller);
         let poller = Arc::clone(&self.poller);
         let changes = stream::unfold(Some(Arc::new(current)), move |previous| {

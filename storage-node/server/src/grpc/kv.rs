@@ -133,7 +133,7 @@ impl KvCall {
         // One caller and one trace for the whole stream, because its messages have no headers.
         let trace = self.trace();
         let Self { operations, memory, .. } = self;
-        let closing = operations.member().map_err(status)?.closing();
+        let closing = operations.member().map_err(status)?.client_stream_end();
         let renewal = operations.node().access.until_renewal(operations.caller());
         let connection = memory.connection().clone();
         let start = move |kind: OperationKind| {

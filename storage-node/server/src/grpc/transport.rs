@@ -85,7 +85,9 @@ async fn serve_connection(
         .handshake(stream);
     let mut connection = stop.run_until_cancelled(handshake).await?.ok()?;
     let (pings, connection) = (connection.ping_pong()?, Mutex::new(connection));
-    let (mut stopped, mut is_stopping) = (pin!(stop.cancelled()), false);
+    let disconnection = shared.memory.connections().disconnection();
+    let mut stopped = pin!(stop.run_until_cancelled(disconnection));
+    let mut is_stopping = false;
     let mut short_calls = ShortCalls::default();
     let calls = poll_fn(|context| {
         let mut connection = connection.lock();

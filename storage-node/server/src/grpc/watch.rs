@@ -35,7 +35,7 @@ pub async fn begin(
     };
     let watch =
         Watch::begin(&member.router, &operations.context(DEFAULT_TIMEOUT), begin).await.map_err(status)?;
-    let state = WatchStream { watch, memory, requests, closing: member.closing() };
+    let state = WatchStream { watch, memory, requests, closing: member.client_stream_end() };
     Ok(stream::unfold(Some(state), |state| async move {
         let mut state = state?;
         match state.next().await {

@@ -83,6 +83,7 @@ pub async fn serve(
     Shutdown { leaving, stop }: Shutdown,
 ) {
     let client = Arc::clone(&permit.client);
+    let disconnection = permit.connections().disconnection();
     let memory = ConnectionMemory::new(permit);
     // A token of its own, because all connections would share the lock of the common one.
     let leaving = leaving.child_token();
@@ -108,7 +109,7 @@ pub async fn serve(
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = stop.cancelled() => {
+        _ = stop.run_until_cancelled(disconnection) => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }

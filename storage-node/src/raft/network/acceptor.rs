@@ -1,4 +1,4 @@
-//! Accepts connections to the peer port and separates framed connections from HTTP/2.
+//! Accepts connections to the peer port and separates framed and relayed connections from HTTP/2.
 
 use std::collections::VecDeque;
 use std::future::ready;
@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
+use super::relay;
 use super::transport::{FramedTransport, GREETING, other_protocol_error};
 use crate::seams::network::ByteStream;
 
@@ -23,11 +24,18 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// silent.
 const MAX_SILENT_CONNECTIONS: usize = 1024;
 
-/// Passes framed connections to `take`, and returns all others for the HTTP/2 server. Framed
+/// A connection to the peer port that does not use HTTP/2.
+pub enum InboundConnection {
+    Framed(FramedTransport),
+    /// The caller wants to reach another node.
+    Relay(Box<dyn ByteStream>),
+}
+
+/// Passes framed and relayed connections to `take`, and returns all others for the HTTP/2 server. Framed
 /// connections with another version of the peer protocol are rejected.
 pub fn accept<C: Connected + ByteStream>(
     incoming: impl Stream<Item = io::Result<C>> + Send,
-    take: impl Fn(FramedTransport) + Clone + Send,
+    take: impl Fn(InboundConnection) + Clone + Send,
 ) -> impl Stream<Item = io::Result<PeekedConnection<C>>> + Send {
     let mut newest = VecDeque::with_capacity(MAX_SILENT_CONNECTIONS);
     let told_apart = incoming.map(move |connection| {
@@ -56,12 +64,16 @@ pub fn accept<C: Connected + ByteStream>(
             };
             let greeted = tokio::time::timeout(GREETING_TIMEOUT, greeted);
             evicted.run_until_cancelled(greeted).await?.ok()?.ok()?;
+            if first == relay::GREETING {
+                take(InboundConnection::Relay(Box::new(connection)));
+                return None;
+            }
             if !is_framed(first) {
                 return Some(Ok(PeekedConnection { first: Bytes::copy_from_slice(&first), connection }));
             }
             let transport = FramedTransport::new(Box::new(connection));
             if first == GREETING {
-                take(transport);
+                take(InboundConnection::Framed(transport));
             } else {
                 transport.reject(&other_protocol_error()).await;
             }

@@ -4,7 +4,7 @@
 //! are rejected at once meanwhile, and their senders retry with their own backoff.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::counters::Counters;
+use super::links::Links;
 use super::peer_stream::{CallError, PeerStream};
 use super::peers::{AddressBook, Identity};
 use super::send_queue::{Frames, QueueLimits, SendQueue};
@@ -88,6 +89,9 @@ pub struct Dialer {
     pub to: NodeId,
     /// The addresses of all nodes.
     pub addresses: Arc<dyn AddressBook>,
+    pub links: Arc<Links>,
+    /// Set whenever responses of the peer arrive.
+    pub has_responded: Arc<AtomicBool>,
     /// The connection timeout.
     pub timeout: Duration,
     /// The metrics of the peer network.
@@ -249,7 +253,8 @@ async fn exchange(dialer: &Dialer, stream: &PeerStream, frames: Frames) -> Strea
         return rejected(format!("the address of node {} is unknown", dialer.to));
     };
     let opening = async {
-        let transport = tokio::time::timeout(dialer.timeout, FramedTransport::open(&address)).await;
+        let transport = async { FramedTransport::greet(dialer.links.open(address.clone()).await?).await };
+        let transport = tokio::time::timeout(dialer.timeout, transport).await;
         match transport.map_err(|_| format!("no connection within {:?}", dialer.timeout))? {
             Ok(transport) => greet(transport, frames).await,
             Err(error) => Err(error.to_string()),
@@ -267,6 +272,7 @@ async fn exchange(dialer: &Dialer, stream: &PeerStream, frames: Frames) -> Strea
         match transport.next().await {
             Some(Ok(frame)) => {
                 dialer.counters.frame_received(frame.messages.len());
+                dialer.has_responded.store(true, Ordering::Relaxed);
                 stream.receive(frame);
             }
             Some(Err(why)) => return StreamEnd { accepted: true, why: format!("{address}: {why}") },

@@ -25,13 +25,17 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::acceptor::InboundConnection;
 use super::connection::Route;
 use super::counters::Counters;
 use super::endpoint::{Endpoint, Replicas};
 use super::forward::ForwardHandler;
+use super::links::Links;
 use super::liveness::Liveness;
 use super::peers::{Identity, Peers};
 use super::pipeline::MAX_APPENDS_IN_FLIGHT;
+use super::reachability::Reachability;
+use super::relay::Relay;
 use super::removed_nodes::RemovedNodes;
 use super::send_queue::{Frames, QueueLimits, SendQueue};
 use super::snapshot_admission::SnapshotAdmission;
@@ -58,6 +62,8 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Inbound {
     shared: Arc<Shared>,
     snapshots: SnapshotReceiver,
+    relay: Relay,
+    links: Arc<Links>,
 }
 
 struct Shared {
@@ -65,6 +71,7 @@ struct Shared {
     replicas: Arc<dyn Replicas>,
     forwarded: Arc<dyn ForwardHandler>,
     liveness: Arc<Liveness>,
+    reachability: Arc<Reachability>,
     removed_nodes: Arc<RemovedNodes>,
     counters: Arc<Counters>,
     snapshot_admission: Arc<SnapshotAdmission>,
@@ -105,6 +112,7 @@ impl Inbound {
             replicas,
             forwarded,
             liveness: Arc::clone(peers.liveness()),
+            reachability: Arc::clone(&peers.shared.reachability),
             removed_nodes: Arc::clone(&peers.shared.removed_nodes),
             counters,
             snapshot_admission: admission,
@@ -112,11 +120,31 @@ impl Inbound {
             lease_ms: u32::try_from(settings.lease_duration.as_millis()).unwrap_or(u32::MAX),
             closing: CancellationToken::new(),
         };
-        Self { shared: Arc::new(shared), snapshots }
+        Self {
+            shared: Arc::new(shared),
+            snapshots,
+            relay: Relay::new(identity.cluster),
+            links: Arc::clone(peers.links()),
+        }
     }
 
-    /// Serves a framed transport until it ends.
-    pub async fn serve(&self, mut transport: FramedTransport) {
+    /// Serves a connection until it ends.
+    pub async fn serve(&self, connection: InboundConnection) {
+        match connection {
+            InboundConnection::Framed(transport) => self.serve_frames(transport).await,
+            InboundConnection::Relay(caller) => {
+                let open = |address: String| {
+                    self.shared.reachability.is_peer(&address).then(|| self.links.open_directly(address))
+                };
+                let relaying = self.relay.serve(caller, open);
+                if let Some(Err(error)) = self.shared.closing.run_until_cancelled(relaying).await {
+                    tracing::debug!(%error, "a relayed connection has failed");
+                }
+            }
+        }
+    }
+
+    async fn serve_frames(&self, mut transport: FramedTransport) {
         let first = tokio::time::timeout(HELLO_TIMEOUT, transport.next()).await;
         let Ok(Some(Ok(first))) = first else { return };
         match self.shared.check(first.hello) {
@@ -279,7 +307,8 @@ impl Exchange {
                 });
             }
             Some(Body::Ping(_)) => {
-                let pong = self.shared.liveness.pong(self.shared.disk.is_nearly_full());
+                let cannot_reach_caller = self.shared.reachability.is_failing(self.peer);
+                let pong = self.shared.liveness.pong(self.shared.disk.is_nearly_full(), cannot_reach_caller);
                 self.respond(route.response(id, Body::Pong(pong)));
             }
             // A removed node may still forward operations, and finish those of its clients.

@@ -42,6 +42,7 @@ pub struct Liveness {
     recoveries: watch::Sender<()>,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 #[derive(Debug, Clone, Copy, Default)]
 struct NodeLiveness {
     /// When the last ping with a response was sent, and the process that responded.
@@ -51,6 +52,8 @@ struct NodeLiveness {
     ping_in_flight: bool,
     /// Whether the disk is nearly full, by the response to the latest ping. False without one.
     disk_nearly_full: bool,
+    /// Whether it cannot reach this node, by the same response.
+    cannot_reach_this_node: bool,
     /// Since when its process is known to coalesce heartbeats.
     coalescing_since: Option<Instant>,
     /// The durations of the last pings, the newest first.
@@ -71,9 +74,9 @@ impl Default for Liveness {
 
 impl Liveness {
     /// The response of this process to a ping.
-    pub fn pong(&self, disk_nearly_full: bool) -> Pong {
+    pub fn pong(&self, disk_nearly_full: bool, cannot_reach_caller: bool) -> Pong {
         let coalesces_heartbeats = self.coalesces_heartbeats.load(Ordering::Relaxed);
-        Pong { process: self.process, disk_nearly_full, coalesces_heartbeats }
+        Pong { process: self.process, disk_nearly_full, coalesces_heartbeats, cannot_reach_caller }
     }
 
     /// Tells the other nodes whether this one coalesces its heartbeats.
@@ -139,6 +142,11 @@ impl Liveness {
         seen.ping_failed && seen.last_response.is_none_or(|(at, _)| at.elapsed() > silent_for)
     }
 
+    /// Whether a node says that it cannot reach this one.
+    pub(super) fn cannot_reach_this_node(&self, node: NodeId) -> bool {
+        self.nodes.lock().get(&node).is_some_and(|seen| seen.cannot_reach_this_node)
+    }
+
     /// Notifies whenever a node responds again after a failed ping.
     pub fn recoveries(&self) -> watch::Receiver<()> {
         self.recoveries.subscribe()
@@ -166,6 +174,7 @@ impl Liveness {
         seen.ping_in_flight = false;
         let had_failed = std::mem::replace(&mut seen.ping_failed, answer.is_none());
         seen.disk_nearly_full = answer.is_some_and(|pong| pong.disk_nearly_full);
+        seen.cannot_reach_this_node = answer.is_some_and(|pong| pong.cannot_reach_caller);
         if let Some(pong) = answer {
             let is_same = seen.last_response.is_some_and(|(_, process)| process == pong.process);
             let since = seen.coalescing_since.filter(|_| is_same).unwrap_or_else(clock::now);

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,8 +14,10 @@ use tonic::transport::Channel;
 use super::connection::{ConnectionKind, Dialer, PeerConnection, Route};
 use super::counters::Counters;
 use super::leader_lease::{AppliedUpTo, LeaderLease};
+use super::links::Links;
 use super::liveness::Liveness;
 use super::raft_network::NetworkFactory;
+use super::reachability::Reachability;
 use super::removed_nodes::RemovedNodes;
 use super::rpc;
 use super::scratch::Scratch;
@@ -89,6 +92,8 @@ pub(super) struct Shared {
     pub scratch: Arc<Scratch>,
     pub throttle: Arc<SnapshotThrottle>,
     pub counters: Arc<Counters>,
+    pub links: Arc<Links>,
+    pub reachability: Arc<Reachability>,
     pub liveness: Arc<Liveness>,
     pub removed_nodes: Arc<RemovedNodes>,
     pub outgoing_snapshots: Semaphore,
@@ -101,6 +106,8 @@ impl Shared {
             identity: self.identity,
             to,
             addresses: Arc::clone(&self.addresses),
+            links: Arc::clone(&self.links),
+            has_responded: Arc::default(),
             timeout: self.settings.connect_timeout,
             counters: Arc::clone(&self.counters),
         }
@@ -127,6 +134,8 @@ impl Peers {
             scratch,
             throttle,
             counters,
+            links: Links::new(identity.cluster, settings.connect_timeout),
+            reachability: Arc::default(),
             liveness,
             removed_nodes: Arc::default(),
             outgoing_snapshots,
@@ -173,7 +182,7 @@ impl Peers {
     /// Opens a separate gRPC connection to a node. None if the node is unreachable.
     pub async fn dial(&self, node: NodeId) -> Option<PeerClient<Channel>> {
         let address = self.shared.addresses.peer_address(node)?;
-        let channel = rpc::connect(&address, self.shared.settings.connect_timeout).await.ok()?;
+        let channel = self.shared.links.connect(&address).await.ok()?;
         Some(rpc::client(channel))
     }
 
@@ -181,6 +190,16 @@ impl Peers {
     pub fn is_responsive(&self, node: NodeId) -> bool {
         const WITHIN: Duration = Duration::from_secs(5);
         self.shared.liveness.alive(node, WITHIN).is_some()
+    }
+
+    /// Opens connections to the other nodes.
+    pub fn links(&self) -> &Arc<Links> {
+        &self.shared.links
+    }
+
+    /// Which nodes this one is in contact with.
+    pub fn reachability(&self) -> &Reachability {
+        &self.shared.reachability
     }
 
     /// The liveness of the other nodes.
@@ -225,17 +244,20 @@ pub struct Peer {
     log: Arc<PeerConnection>,
     control: Arc<PeerConnection>,
     operations: Arc<PeerConnection>,
+    has_responded: Arc<AtomicBool>,
     pub(super) shared: Arc<Shared>,
 }
 
 impl Peer {
     fn new(node: NodeId, shared: &Arc<Shared>) -> Self {
-        let connection = |kind| PeerConnection::new(kind, shared.dialer(node));
+        let dialer = shared.dialer(node);
+        let connection = |kind| PeerConnection::new(kind, dialer.clone());
         Self {
             node,
             log: connection(ConnectionKind::Log),
             control: connection(ConnectionKind::Control),
             operations: connection(ConnectionKind::Operations),
+            has_responded: dialer.has_responded,
             shared: Arc::clone(shared),
         }
     }
@@ -257,6 +279,11 @@ impl Peer {
     /// Whether the latest ping of the node has failed, and it has not responded for longer than this.
     pub(super) fn is_unresponsive(&self, silent_for: Duration) -> bool {
         self.shared.liveness.is_unresponsive(self.node, silent_for)
+    }
+
+    /// Whether the node has responded to any request since the last call.
+    pub(super) fn take_has_responded(&self) -> bool {
+        self.has_responded.swap(false, Ordering::Relaxed)
     }
 
     /// Ends the backoff of all connections, because the node responds again.

@@ -1,13 +1,16 @@
 //! gRPC connections between nodes, and the settings of both ends.
 
+use std::io;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use hyper_util::rt::TokioIo;
 use proto::v1::peer_client::PeerClient;
 use proto::v1::peer_server::{Peer, PeerServer};
-use tonic::transport::{Channel, Endpoint, Server};
+use tonic::transport::{Channel, Endpoint, Server, Uri};
+use tower::service_fn;
 
-use crate::seams::network;
+use crate::seams::network::{self, Opening};
 
 /// The maximum size of a message, in both directions. tonic's default of 4 MiB is too small for the
 /// largest entries.
@@ -20,8 +23,20 @@ pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const STREAM_WINDOW: u32 = 8 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
-/// Connects to the peer address (`host:port`) of a node.
+/// Opens a connection to `host:port`.
+type Opener = Box<dyn Fn(String) -> Opening + Send>;
+
+/// Connects directly to the peer address (`host:port`) of a node. Members use [`super::links`] instead.
 pub fn connect(address: &str, timeout: Duration) -> BoxFuture<'_, Result<Channel, tonic::transport::Error>> {
+    connect_with(address, timeout, Box::new(|address| Box::pin(async move { network::open(&address).await })))
+}
+
+/// Connects with `open`, which the channel also calls when it reconnects.
+pub(super) fn connect_with(
+    address: &str,
+    timeout: Duration,
+    open: Opener,
+) -> BoxFuture<'_, Result<Channel, tonic::transport::Error>> {
     Box::pin(async move {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?
             .connect_timeout(timeout)
@@ -31,7 +46,11 @@ pub fn connect(address: &str, timeout: Duration) -> BoxFuture<'_, Result<Channel
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
-        network::connect(endpoint).await
+        let connector = service_fn(move |uri: Uri| {
+            let opening = uri.authority().map(|address| open(address.to_string()));
+            async move { opening.ok_or(io::ErrorKind::InvalidInput)?.await.map(TokioIo::new) }
+        });
+        endpoint.connect_with_connector(connector).await
     })
 }
 

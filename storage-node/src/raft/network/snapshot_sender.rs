@@ -93,9 +93,8 @@ impl SnapshotSender {
         let (first, rest) = self.first_file(snapshot, bytes).await?;
         let address = shared.addresses.peer_address(self.peer.node());
         let address = address.ok_or_else(|| self.rejected("its address is unknown"))?;
-        let channel = rpc::connect(&address, shared.settings.connect_timeout)
-            .await
-            .map_err(|error| self.rejected(error.to_string()))?;
+        let channel =
+            shared.links.connect(&address).await.map_err(|error| self.rejected(error.to_string()))?;
         let head = SnapshotHead {
             cluster: shared.identity.cluster.to_bytes().to_vec().into(),
             group: self.route.group,

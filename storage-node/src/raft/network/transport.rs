@@ -24,7 +24,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 use super::rpc::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MAX_MESSAGE_BYTES};
 use super::send_queue::Frames;
 use crate::seams::clock;
-use crate::seams::network::{self, ByteStream};
+use crate::seams::network::ByteStream;
 
 /// The version of the peer protocol. Nodes reject peers with another one, so it must stay the same
 /// during a rolling upgrade.
@@ -84,9 +84,8 @@ pub struct FramedTransport {
 }
 
 impl FramedTransport {
-    /// Connects to a node at `host:port`.
-    pub async fn open(address: &str) -> Result<Self, TransportError> {
-        let mut wire = network::open(address).await?;
+    /// Exchanges the greetings on a new connection to a node.
+    pub async fn greet(mut wire: Box<dyn ByteStream>) -> Result<Self, TransportError> {
         wire.write_all(&GREETING).await?;
         wire.flush().await?;
         let mut reply = [0; GREETING.len()];

@@ -397,7 +397,9 @@ fn ended_index_builds(state: &MetaState, observed: &ObservedReports<'_>, now_ms:
 fn kind_of(problem: problem::Kind) -> Option<Kind> {
     use problem::Kind as Cause;
     match problem {
-        Cause::NodeUnreachable | Cause::FrequentRestarts | Cause::ClockSkew => Some(Kind::Node),
+        Cause::NodeUnreachable | Cause::BrokenLink | Cause::FrequentRestarts | Cause::ClockSkew => {
+            Some(Kind::Node)
+        }
         Cause::NoMetadataLeader | Cause::NoLeader => Some(Kind::Election),
         Cause::DiskNearlyFull
         | Cause::DiskStalled

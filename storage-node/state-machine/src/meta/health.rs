@@ -69,6 +69,7 @@ pub(super) fn impairs_health(problem: &Problem) -> bool {
         || matches!(
             problem.kind(),
             Kind::NodeUnreachable
+                | Kind::BrokenLink
                 | Kind::UnderReplicated
                 | Kind::MissingMetaVoters
                 | Kind::PartitionsStarting

@@ -51,7 +51,7 @@ struct Rule {
 
 /// All kinds of problems. Among those with the same severity, the first is the most important.
 /// `docs/operating/observability.md` has the same table.
-const RULES: [Rule; 29] = [
+const RULES: [Rule; 30] = [
     Rule {
         kind: Kind::NoMetadataLeader,
         severities: &[(5 * SECOND, Severity::Critical)],
@@ -128,6 +128,13 @@ const RULES: [Rule; 29] = [
         one: "NAME is unreachable",
         several: "nodes are unreachable",
         advice: "Check the process, the machine and the network. Drain and remove a lost node.",
+    },
+    Rule {
+        kind: Kind::BrokenLink,
+        severities: &[(5 * SECOND, Severity::Info), (MINUTE, Severity::Warning)],
+        one: "the network link from NAME is broken",
+        several: "network links are broken",
+        advice: "Check the network, the firewall and DNS. Other nodes relay what they can.",
     },
     Rule {
         kind: Kind::FrequentRestarts,
@@ -262,6 +269,8 @@ const RULES: [Rule; 29] = [
 pub(super) enum Subject {
     MetaGroup,
     Node(NodeId),
+    /// The connections from the first node to the second one.
+    Link(NodeId, NodeId),
     Table(TableId),
     /// All tables without metrics of their own.
     OtherTables,
@@ -351,6 +360,9 @@ impl Subject {
             Self::Partition(PartitionId::META) => Some("0 (the meta group)".to_owned()),
             Self::Node(id) => {
                 Some(map.nodes.get(&id).map_or_else(|| id.to_string(), |node| node.name.clone()))
+            }
+            Self::Link(from, to) => {
+                Some(format!("{} to {}", Self::Node(from).name(map)?, Self::Node(to).name(map)?))
             }
             Self::Table(id) => {
                 Some(map.tables.get(&id).map_or_else(|| id.0.to_string(), |table| table.name.to_string()))
@@ -579,6 +591,14 @@ fn find(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<Symptom> {
         }
         if last.report.settings.as_ref().is_some_and(|settings| !settings.pending_restart.is_empty()) {
             add(Kind::SettingsPendingRestart, 0);
+        }
+        let targets = last.report.broken_links.iter().filter_map(|target| NodeId::from_bytes(target));
+        for target in targets.filter(|target| alive.contains(target)) {
+            symptoms.push(Symptom {
+                kind: Kind::BrokenLink,
+                subject: Subject::Link(node.id, target),
+                age_ms: 0,
+            });
         }
     }
     let serving = members(map).filter(|node| node.state == NodeState::Serving).count();

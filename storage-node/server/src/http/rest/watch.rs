@@ -147,7 +147,8 @@ async fn watch(api: Api, request: Request) -> ApiResult {
     let watch = Watch::begin(&member.router, &api.context(), begin).await?;
     let memory = parts.extensions.get().map(MemoryAccount::take);
     let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-cache")];
-    Ok((headers, Body::from_stream(events(watch, memory, member.closing(), !keys_only))).into_response())
+    Ok((headers, Body::from_stream(events(watch, memory, member.client_stream_end(), !keys_only)))
+        .into_response())
 }
 
 fn parse_filter(query: &Query) -> Result<Option<Which>, Problem> {

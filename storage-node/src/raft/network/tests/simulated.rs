@@ -4,13 +4,10 @@ use std::cell::RefCell;
 use std::io;
 
 use futures::future::BoxFuture;
-use hyper_util::rt::TokioIo;
 use tokio::io::{DuplexStream, duplex};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Endpoint, Error, Uri};
-use tower::service_fn;
 
 use crate::seams::network::ConnectResult;
 use crate::seams::simulation::{self, Network};
@@ -28,7 +25,7 @@ pub fn begin() {
     if !is_active() && Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         tokio::time::pause();
         LISTENERS.set(Some(Vec::new()));
-        simulation::begin(1, Network { connect, open });
+        simulation::begin(1, Network { open });
     }
 }
 
@@ -45,11 +42,6 @@ pub fn listen() -> (String, ReceiverStream<io::Result<DuplexStream>>) {
         listeners.push(listener);
         (format!("simulated:{}", listeners.len() - 1), connections.into())
     })
-}
-
-fn connect(endpoint: Endpoint) -> BoxFuture<'static, Result<Channel, Error>> {
-    let connector = service_fn(async |uri: Uri| dial(uri.authority().unwrap().as_str()).map(TokioIo::new));
-    Box::pin(async move { endpoint.connect_with_connector(connector).await })
 }
 
 fn open(address: String) -> BoxFuture<'static, ConnectResult> {

@@ -80,6 +80,18 @@ fn every_kind_of_symptom_is_found() {
 }
 
 #[test]
+fn a_link_is_broken_only_between_nodes_that_report() {
+    let mut reports = Reports::starting_at(0);
+    let broken_links = [node(2), node(3)].map(proto::convert::node_bytes).to_vec();
+    reports.record(node(1), ReportRequest { broken_links, ..ReportRequest::default() }, 20_000);
+    reports.record(node(2), ReportRequest::default(), 20_000);
+    let found = find(&cluster(3), &observed(&reports, 20_000)).into_iter();
+    let links = found.filter(|symptom| symptom.kind == Kind::BrokenLink);
+    let problems = list(links.map(|symptom| Symptom { age_ms: 5_000, ..symptom }).collect());
+    assert_eq!(problems[0].message, "the network link from node-1 to node-2 is broken");
+}
+
+#[test]
 fn a_partition_that_never_had_a_leader_is_new() {
     let mut state = cluster(3);
     must(&mut state, table("orders", &[&[1, 2, 3]]));

@@ -1,0 +1,305 @@
+//! The path of the connections to each other node: direct, or through a [`relay`].
+//!
+//! ```text
+//!   a ping or a connection fails ─▶ probe ─┬─ the node accepts a connection ─▶ direct
+//!                                     ▲    ├─ only through another node ─────▶ relayed ─┐
+//!                                     │    └─ not at all ────────────────────▶ down ────┤
+//!                                     └───────────────── each second ───────────────────┘
+//! ```
+//!
+//! Members open all their connections to each other here, so no kind of request knows about relays. A change
+//! of the path breaks the connections on the old one.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use placement::ClusterId;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tonic::transport::Channel;
+
+use super::transport::FramedTransport;
+use super::{relay, rpc};
+use crate::seams::network::{self, ByteStream, ConnectResult, Opening};
+use crate::seams::runtime;
+
+/// The pause after each probe of a link.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// A probe tries this many random relays, beside the current one.
+const RELAYS_PER_PROBE: usize = 2;
+/// A relay that works is left after this many direct connections in a row, so that a bad link does not break
+/// the connections each second.
+const PROBES_TO_RETURN: u32 = 3;
+
+/// The links from this node to the others, by peer address.
+pub struct Links {
+    cluster: ClusterId,
+    connect_timeout: Duration,
+    by_address: Mutex<BTreeMap<String, Arc<Mutex<Link>>>>,
+}
+
+/// The result of the last probe of a link.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum LinkState {
+    #[default]
+    Direct,
+    Relayed,
+    /// No new connection can be opened. Existing ones may still work.
+    Down,
+}
+
+#[derive(Default)]
+struct Link {
+    state: LinkState,
+    /// The address of the node through which new connections are opened.
+    relay: Option<String>,
+    /// Cancelled when the path changes.
+    path_change: CancellationToken,
+    /// The number of probes in a row with a direct connection.
+    direct_probes: u32,
+    /// Whether a connection could not be opened since the last probe.
+    has_failed: bool,
+    is_probing: bool,
+}
+
+/// Records a failure unless it is completed. A caller drops the attempt at its timeout.
+struct ConnectAttempt<'a> {
+    link: &'a Mutex<Link>,
+    is_complete: bool,
+}
+
+/// A connection that fails when its link takes another path.
+struct LinkStream {
+    stream: Box<dyn ByteStream>,
+    path_change: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// A link is not forgotten while it has connections.
+    _link: Arc<Mutex<Link>>,
+}
+
+impl Links {
+    pub fn new(cluster: ClusterId, connect_timeout: Duration) -> Arc<Self> {
+        Arc::new(Self { cluster, connect_timeout, by_address: Mutex::default() })
+    }
+
+    /// Opens a connection to a peer address. The caller limits the time.
+    pub fn open(&self, address: String) -> Opening {
+        self.open_with(address, true)
+    }
+
+    /// Opens the second hop of a relayed connection.
+    pub(super) fn open_directly(&self, address: String) -> Opening {
+        self.open_with(address, false)
+    }
+
+    fn open_with(&self, address: String, may_use_relay: bool) -> Opening {
+        let link = self.link(&address);
+        let cluster = self.cluster;
+        Box::pin(async move {
+            let (relay, path_change) = link.lock().path();
+            let mut attempt = ConnectAttempt { link: &link, is_complete: false };
+            let opening = open_on(cluster, relay.as_deref().filter(|_| may_use_relay), &address);
+            let stream = path_change.run_until_cancelled(opening).await.ok_or_else(path_changed)??;
+            attempt.complete();
+            let path_change = Box::pin(path_change.cancelled_owned());
+            Ok(Box::new(LinkStream { stream, path_change, _link: Arc::clone(&link) }) as _)
+        })
+    }
+
+    /// Opens a gRPC connection to a peer address.
+    pub async fn connect(self: &Arc<Self>, address: &str) -> Result<Channel, tonic::transport::Error> {
+        let links = Arc::clone(self);
+        rpc::connect_with(address, self.connect_timeout, Box::new(move |address| links.open(address))).await
+    }
+
+    pub(super) fn state(&self, address: &str) -> LinkState {
+        self.link(address).lock().state
+    }
+
+    /// Forgets the unused links to other addresses than those of peers.
+    pub(super) fn retain(&self, is_peer: impl Fn(&str) -> bool) {
+        self.by_address.lock().retain(|address, link| Arc::strong_count(link) > 1 || is_peer(address));
+    }
+
+    /// The probe of a link, if one is due. `relays` are the addresses of the nodes that respond directly.
+    pub(super) fn due_probe(
+        self: &Arc<Self>,
+        address: &str,
+        is_suspect: bool,
+        relays: &[&str],
+    ) -> Option<BoxFuture<'static, ()>> {
+        let link = self.link(address);
+        if !link.lock().begin_probe(is_suspect) {
+            return None;
+        }
+        let relays = relays_to_try(address, link.lock().relay.clone(), relays);
+        let links = Arc::clone(self);
+        let address = address.to_owned();
+        Some(Box::pin(async move {
+            let results = join_all(relays.iter().map(|relay| links.accepts(Some(relay), &address))).await;
+            let relay = relays.into_iter().zip(results).find_map(|(relay, works)| works.then_some(relay));
+            // This comes last. Otherwise a node that starts during the probe would seem to need a relay.
+            let is_direct = links.accepts(None, &address).await;
+            link.lock().record_probe(&address, is_direct, relay);
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            link.lock().is_probing = false;
+        }))
+    }
+
+    /// Whether the process at an address accepts a connection on a path.
+    async fn accepts(&self, relay: Option<&str>, address: &str) -> bool {
+        let greeting = async { FramedTransport::greet(open_on(self.cluster, relay, address).await?).await };
+        matches!(tokio::time::timeout(self.connect_timeout, greeting).await, Ok(Ok(_)))
+    }
+
+    fn link(&self, address: &str) -> Arc<Mutex<Link>> {
+        Arc::clone(self.by_address.lock().entry(address.to_owned()).or_default())
+    }
+}
+
+impl Link {
+    fn path(&self) -> (Option<String>, CancellationToken) {
+        (self.relay.clone(), self.path_change.child_token())
+    }
+
+    fn begin_probe(&mut self, is_suspect: bool) -> bool {
+        let is_due = !self.is_probing && (is_suspect || self.has_failed || self.state != LinkState::Direct);
+        if is_due {
+            self.is_probing = true;
+            self.has_failed = false;
+        }
+        is_due
+    }
+
+    /// Chooses the path. `relay` is the first one that worked.
+    fn record_probe(&mut self, address: &str, is_direct: bool, relay: Option<String>) {
+        self.direct_probes = if is_direct { self.direct_probes.saturating_add(1) } else { 0 };
+        if !is_direct && relay.is_none() {
+            self.state = LinkState::Down;
+            return;
+        }
+        let keeps_path = relay == self.relay && self.direct_probes < PROBES_TO_RETURN;
+        let relay = relay.filter(|_| !is_direct || keeps_path);
+        self.state = if relay.is_some() { LinkState::Relayed } else { LinkState::Direct };
+        if relay != self.relay {
+            if let Some(relay) = &relay {
+                tracing::warn!(
+                    address,
+                    relay,
+                    "the link to a node is broken: another node relays the connections"
+                );
+            } else {
+                tracing::info!(address, "the link to a node works again");
+            }
+            self.relay = relay;
+            std::mem::take(&mut self.path_change).cancel();
+        }
+    }
+}
+
+impl ConnectAttempt<'_> {
+    fn complete(&mut self) {
+        self.is_complete = true;
+    }
+}
+
+impl Drop for ConnectAttempt<'_> {
+    fn drop(&mut self) {
+        self.link.lock().has_failed |= !self.is_complete;
+    }
+}
+
+impl AsyncRead for LinkStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        // Peers always wait for data, so writes need no check.
+        match Pin::new(&mut self.stream).poll_read(context, into) {
+            Poll::Pending => self.path_change.as_mut().poll(context).map(|()| Err(path_changed())),
+            read @ Poll::Ready(_) => read,
+        }
+    }
+}
+
+impl AsyncWrite for LinkStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
+
+/// The current relay, and then some of the others.
+fn relays_to_try(target: &str, current: Option<String>, all: &[&str]) -> Vec<String> {
+    let mut others = all.to_vec();
+    others.retain(|other| *other != target && Some(*other) != current.as_deref());
+    others.sort_by_cached_key(|_| runtime::random_u64());
+    current.into_iter().chain(others.into_iter().take(RELAYS_PER_PROBE).map(str::to_owned)).collect()
+}
+
+async fn open_on(cluster: ClusterId, relay: Option<&str>, address: &str) -> ConnectResult {
+    match relay {
+        Some(relay) => relay::open(cluster, relay, address).await,
+        None => network::open(address).await,
+    }
+}
+
+fn path_changed() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the connections to the node take another path now")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LinkState::{Direct, Down, Relayed};
+    use super::*;
+
+    #[test]
+    fn connections_are_broken_only_for_a_path_that_works() {
+        let mut link = Link::default();
+        for (case, is_direct, relay, state, breaks) in [
+            ("a slow ping", true, Some("b"), Direct, false),
+            ("the node is down", false, None, Down, false),
+            ("the link is broken", false, Some("b"), Relayed, true),
+            ("it works once", true, Some("b"), Relayed, false),
+            ("the relay is lost", false, Some("c"), Relayed, true),
+            ("the link works again", true, Some("c"), Relayed, false),
+            ("for the second time", true, Some("c"), Relayed, false),
+            ("for the third time", true, Some("c"), Direct, true),
+            ("it breaks again", false, Some("b"), Relayed, true),
+            ("only the direct path works", true, None, Direct, true),
+        ] {
+            let (_, path_change) = link.path();
+            link.record_probe("a", is_direct, relay.map(str::to_owned));
+            assert_eq!((link.state, path_change.is_cancelled()), (state, breaks), "{case}");
+        }
+    }
+}
