@@ -396,7 +396,8 @@ mod tests {
 
     fn fresh(revision: u64, key: &'static str) -> Vec<FeedChanges> {
         let kind = ChangeKind::Removed { key: key.into(), expired: false, before: None };
-        let set = ChangeSet { clock_ms: 1, changes: vec![StoredChange { revision, kind }] };
+        let set =
+            ChangeSet { clock_ms: 1, entry_end: revision, changes: vec![StoredChange { revision, kind }] };
         vec![FeedChanges { bucket: Bucket(0), set: Arc::new(set) }]
     }
 

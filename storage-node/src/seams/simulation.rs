@@ -33,6 +33,8 @@ pub enum Rule {
     RestoresIncludeChanges,
     /// A restore fails if several tables had its name.
     AmbiguousRestoresFail,
+    /// An increment that reaches its time limit still saves the rest of its last entry.
+    IncrementsEndBetweenEntries,
     /// A new backup does not refer to a damaged file.
     DamagedFilesAreSavedAgain,
     /// The copy for a damaged replica has all entries that were purged from its log.

@@ -1,7 +1,7 @@
 //! The changes of one entry to one bucket, as they are stored for watchers.
 //!
 //! ```text
-//! format u8 (1) │ clock u64 │ change, change, …
+//! format u8 (1) │ clock u64 │ last revision of the entry u64 │ change, change, …
 //!
 //! change   kind u8 │ revision u64 │ key length u32 │ key │ after │ before │ pages
 //! after    length u32 │ the new item                    only if the key was written
@@ -69,6 +69,8 @@ pub enum ChangeKind {
 pub struct ChangeSet {
     /// The partition's clock when the entry was applied.
     pub clock_ms: u64,
+    /// The revision of the entry's last change, which can be in another bucket.
+    pub entry_end: u64,
     /// In the order in which they were made.
     pub changes: Vec<StoredChange>,
 }
@@ -178,9 +180,10 @@ impl StoredChange {
 impl ChangeSet {
     pub fn encode(&self) -> Bytes {
         let size: usize = self.changes.iter().map(StoredChange::size).sum();
-        let mut out = BytesMut::with_capacity(9 + size);
+        let mut out = BytesMut::with_capacity(17 + size);
         out.put_u8(FORMAT);
         out.put_u64(self.clock_ms);
+        out.put_u64(self.entry_end);
         self.changes.iter().for_each(|change| change.encode(&mut out));
         out.freeze()
     }
@@ -193,11 +196,12 @@ impl ChangeSet {
             Err(_) => return Err(BadChanges::Damaged),
         }
         let clock_ms = bytes.try_get_u64().map_err(|_| BadChanges::Damaged)?;
+        let entry_end = bytes.try_get_u64().map_err(|_| BadChanges::Damaged)?;
         let mut changes = Vec::new();
         while bytes.has_remaining() {
             changes.push(StoredChange::decode(&mut bytes)?);
         }
-        Ok(Self { clock_ms, changes })
+        Ok(Self { clock_ms, entry_end, changes })
     }
 }
 
@@ -273,6 +277,11 @@ impl ChangeRef {
         self.set.clock_ms
     }
 
+    /// The revision of the last change of the same entry.
+    pub fn entry_end(&self) -> u64 {
+        self.set.entry_end
+    }
+
     /// The approximate size.
     pub fn size(&self) -> usize {
         self.change().map_or(0, StoredChange::size)
@@ -296,6 +305,7 @@ mod tests {
         let pages = vec![(1, Some(Bytes::from_static(b"page"))), (2, None), (7, Some(Bytes::new()))];
         ChangeSet {
             clock_ms: 5,
+            entry_end: 6,
             changes: vec![
                 change(1, put(item(1), None, Vec::new())),
                 change(2, put(item(2), Some(item(1)), pages)),
@@ -315,7 +325,7 @@ mod tests {
     fn the_bytes_are_pinned() {
         let mut set = every_kind();
         set.changes.truncate(1);
-        let mut wanted = vec![1, 0, 0, 0, 0, 0, 0, 0, 5];
+        let mut wanted = vec![1, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 6];
         wanted.extend([1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1, b'k', 0, 0, 0, 18]);
         wanted.extend_from_slice(&item(1).encode());
         assert_eq!(&set.encode()[..], wanted);
@@ -331,7 +341,7 @@ mod tests {
                 set.encode().len()
             })
             .collect();
-        for length in (0..whole.len()).filter(|length| *length != 9 && !ends.contains(length)) {
+        for length in (0..whole.len()).filter(|length| *length != 17 && !ends.contains(length)) {
             assert_eq!(ChangeSet::decode(whole.slice(..length)), Err(BadChanges::Damaged), "{length}");
         }
         let newer = [&[2_u8][..], &whole[1..]].concat();

@@ -42,7 +42,10 @@ pub struct UnsavedChanges {
     clock_ms: u64,
     /// How far the changes are read.
     runs: Vec<(BucketRange, SavedHistory)>,
-    is_within_entry: bool,
+    /// The last revision of the entries of which changes were read.
+    entry_end: u64,
+    /// Whether only the rest of these entries is read.
+    is_ending: bool,
 }
 
 /// Changes that are restored together. Only the last one of each item and of each page counts.
@@ -105,17 +108,18 @@ impl UnsavedChanges {
             }
             runs.push((run, known));
         }
-        Ok(Self { group, table, counter: progress.counter, clock_ms, runs, is_within_entry: false })
+        Ok(Self { group, table, counter: progress.counter, clock_ms, runs, entry_end: 0, is_ending: false })
     }
 
-    /// The next changes by revision, up to about `max_bytes`. None: there are no more.
+    /// The next changes by revision, up to about `max_bytes`. A page can end within an entry. None: the
+    /// increment is complete.
     pub fn next_page(
         &mut self,
         view: &dyn StateView,
         max_bytes: usize,
     ) -> StateResult<Option<Vec<BackupChange>>> {
         let all = Interest::Prefix(Bytes::new());
-        while self.runs.iter().any(|(_, run)| run.revision < self.counter) {
+        while self.runs.iter().any(|(_, run)| run.revision < self.last_revision()) {
             let positions = self.runs.iter().map(|(buckets, run)| {
                 let (buckets, after) = (*buckets, run.revision);
                 RangePosition { buckets, after }
@@ -130,25 +134,32 @@ impl UnsavedChanges {
                 }
                 Err(HistoryError::State(error)) => return Err(error),
             };
-            self.is_within_entry = false;
+            let mut changes = Vec::new();
+            for change in &page.changes {
+                if change.revision() > self.last_revision() {
+                    break;
+                }
+                // After a merge, the entries of both partitions overlap in their revisions.
+                self.entry_end = self.entry_end.max(change.entry_end());
+                changes.extend(saved_change(change));
+            }
+            let up_to = page.up_to.min(self.last_revision());
             for (buckets, run) in &mut self.runs {
-                run.revision = run.revision.max(page.up_to);
+                run.revision = run.revision.max(up_to);
                 if run.revision < self.counter {
-                    let (next_ms, is_within_entry) =
-                        next_change(view, self.group, self.table, *buckets, run.revision)?;
-                    self.is_within_entry |= is_within_entry;
+                    let next_ms = next_change_ms(view, self.group, self.table, *buckets, run.revision)?;
                     run.clock_ms = run.clock_ms.max(next_ms.unwrap_or(self.clock_ms));
                 }
             }
-            return Ok(Some(page.changes.iter().filter_map(saved_change).collect()));
+            return Ok(Some(changes));
         }
         Ok(None)
     }
 
-    /// Whether only some of the changes of an entry to a bucket were read. An increment must not end then:
-    /// a collection is incomplete without the last change of its key.
-    pub fn is_within_entry(&self) -> bool {
-        self.is_within_entry
+    /// Ends the increment early. The remaining pages have only the rest of the current entry: without it, a
+    /// restore would have a part of a transaction or of a collection.
+    pub fn end_after_entry(&mut self) {
+        self.is_ending = true;
     }
 
     /// How far the changes are saved, if all pages were.
@@ -159,6 +170,11 @@ impl UnsavedChanges {
             SavedHistory { clock_ms: run.clock_ms.max(clock_ms), ..run }
         });
         saved.collect()
+    }
+
+    /// The revision at which the increment ends.
+    fn last_revision(&self) -> u64 {
+        if self.is_ending { self.entry_end } else { self.counter }
     }
 }
 
@@ -290,23 +306,21 @@ fn last_change_ms(
 }
 
 /// The time of the first change after a revision, by the clock of the partition. After a merge, it need not
-/// be the one with the lowest revision. None: there is none. Also returns whether the revision divides a
-/// record of the history.
-fn next_change(
+/// be the one with the lowest revision. None: there is none.
+fn next_change_ms(
     view: &dyn StateView,
     group: PartitionId,
     table: TableId,
     buckets: BucketRange,
     revision: u64,
-) -> StateResult<(Option<u64>, bool)> {
-    let (mut next_ms, mut is_divided) = (None::<u64>, false);
+) -> StateResult<Option<u64>> {
+    let mut next_ms = None::<u64>;
     for bucket in buckets.iter() {
         let found = view.iterate(&keys::changes_after(table, bucket, revision), false)?;
         let Some(set) = current_changes(&*found, group)? else { continue };
         next_ms = next_ms.into_iter().chain([set.clock_ms]).min();
-        is_divided |= set.changes.first().is_some_and(|first| first.revision <= revision);
     }
-    Ok((next_ms, is_divided))
+    Ok(next_ms)
 }
 
 /// A record of the history. None: the iterator has ended.

@@ -24,12 +24,17 @@ use tokio::time::Instant;
 use super::node_backup::SaveError;
 use super::partition::PinnedPartition;
 use super::{Saver, unreadable};
+use crate::seams::simulation::{self, Rule};
 use crate::seams::{clock, threads};
 
 /// The size of the changes that are read at a time.
 const PAGE_BYTES: usize = 2 << 20;
 /// An increment ends after about this time. The next one continues.
 const MAX_SAVE_TIME: Duration = Duration::from_secs(5);
+/// Simulated nodes have too little data to reach that time. So one in this many of their increments has pages of
+/// one change, and is late after some of them.
+const SIMULATED_INCREMENTS_PER_CUT: u64 = 3;
+const SIMULATED_PAGES_PER_CUT: u64 = 16;
 
 impl Saver {
     /// Saves the changes of the partitions that this node leads, and returns how far they are saved now.
@@ -133,8 +138,9 @@ async fn save_table(
     let mut encoder = DataFileEncoder::new(catalog.store(), file);
     let mut upload = catalog.store().upload(&path);
     let mut now_saved = Vec::new();
+    let is_late = || deadline.is_some_and(|deadline| clock::now() >= deadline);
     for partition in partitions {
-        if deadline.is_some_and(|deadline| clock::now() >= deadline) {
+        if is_late() {
             next.get_or_insert(start_of(partition));
             break;
         }
@@ -143,13 +149,20 @@ async fn save_table(
             let PinnedPartition { group, table, buckets, clock_ms, state, .. } = pinned;
             UnsavedChanges::new(&*state, group, table, buckets, clock_ms, &saved)
         });
-        let (mut unsaved, mut has_more) = (unsaved.await?, true);
-        while has_more
-            && (unsaved.is_within_entry() || deadline.is_none_or(|deadline| clock::now() < deadline))
-        {
+        let mut unsaved = unsaved.await?;
+        let is_cut = deadline.is_some() && simulation::happens_once_in(SIMULATED_INCREMENTS_PER_CUT);
+        let page_bytes = if is_cut { 1 } else { PAGE_BYTES };
+        let mut has_more = true;
+        while has_more {
+            if is_late() || is_cut && simulation::happens_once_in(SIMULATED_PAGES_PER_CUT) {
+                if !simulation::is_enabled(Rule::IncrementsEndBetweenEntries) {
+                    break;
+                }
+                unsaved.end_after_entry();
+            }
             let (state, bucket) = (Arc::clone(&partition.state), partition.buckets.first.0);
             let step = threads::blocking(move || {
-                let page = unsaved.next_page(&*state, PAGE_BYTES);
+                let page = unsaved.next_page(&*state, page_bytes);
                 let has_more = page.map(|page| {
                     page.iter().flatten().for_each(|change| encoder.add(bucket, &as_item(change)));
                     page.is_some()

@@ -49,7 +49,11 @@ fn restore(engine: &MemoryState, changes: &[ChangeKind], start: &'static str) {
     };
     let mut restored = RestoredChanges::default();
     for kind in changes {
-        let set = ChangeSet { clock_ms: 1, changes: vec![StoredChange { revision: 1, kind: kind.clone() }] };
+        let set = ChangeSet {
+            clock_ms: 1,
+            entry_end: 1,
+            changes: vec![StoredChange { revision: 1, kind: kind.clone() }],
+        };
         let saved = saved_change(&ChangeRef::new(BUCKET, Arc::new(set), 0).unwrap()).unwrap();
         restored.add(BackupChange::decode(&saved.encode_to_vec()[..]).unwrap(), &owned, &restore);
     }
@@ -97,29 +101,6 @@ fn a_collection_outside_of_the_range_leaves_no_pages() {
     let engine = MemoryState::new();
     restore(&engine, &[put(1, 0, vec![page(1, "one")])], "m");
     assert_eq!((stored_deadline(&engine), stored_pages(&engine)), (None, Pages::new()));
-}
-
-#[test]
-fn an_increment_knows_that_it_has_only_a_part_of_an_entry() {
-    let (engine, group) = (MemoryState::new(), PartitionId(4));
-    let mut changes = Changes::default();
-    for revisions in [1..=2, 3..=3] {
-        let key = keys::changes(TABLE, BUCKET, *revisions.end());
-        let entry = revisions.map(|revision| StoredChange { revision, kind: put(0, 0, Vec::new()) });
-        changes.put(key, ChangeSet { clock_ms: 1, changes: entry.collect() }.encode());
-    }
-    let progress = Progress { counter: 3, ..Progress::default() };
-    changes.put(keys::group_record(group, GroupRecord::Progress), progress.encode());
-    engine.write(changes).unwrap();
-
-    let runs = vec![(BucketRange { first: BUCKET, last: BUCKET }, SavedHistory::default())];
-    let mut unsaved =
-        UnsavedChanges { group, table: TABLE, counter: 3, clock_ms: 1, runs, is_within_entry: false };
-    let mut found = Vec::new();
-    while unsaved.next_page(&*engine, 1).unwrap().is_some() {
-        found.push(unsaved.is_within_entry());
-    }
-    assert_eq!(found, [true, false, false]);
 }
 
 fn any_change() -> impl Strategy<Value = ChangeKind> {

@@ -6,8 +6,8 @@ use placement::{BucketCount, Epoch};
 use proptest::prelude::*;
 use proto::OperationKind;
 use proto::v1::{
-    Absorb, ClearRequest, Command, CommandBatch, Configure, DeleteRequest, Expire, Freeze, GetRequest,
-    HistorySettings, Item, PutRequest, Split, TrimHistory, command,
+    Absorb, BatchRequest, ClearRequest, Command, CommandBatch, Configure, DeleteRequest, Expire, Freeze,
+    GetRequest, HistorySettings, Item, PutRequest, Split, TrimHistory, command,
 };
 
 use super::*;
@@ -34,6 +34,8 @@ enum Step {
         key: u8,
         has_ttl: bool,
     },
+    /// Writes those of the keys that are in the partition of the first one.
+    Transaction(Vec<u8>),
     Delete(u8),
     /// A read that extends the TTL.
     Touch(u8),
@@ -45,11 +47,18 @@ enum Step {
     Save {
         is_lost: bool,
     },
+    /// Saves an increment that reaches its time limit after some pages.
+    SavePart {
+        pages: usize,
+        page_bytes: usize,
+    },
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => (0..KEYS, any::<bool>()).prop_map(|(key, has_ttl)| Step::Put { key, has_ttl }),
+        6 => prop::collection::vec(0..KEYS, 2..8).prop_map(Step::Transaction),
+        4 => (0..6_usize, 1..500_usize).prop_map(|(pages, page_bytes)| Step::SavePart { pages, page_bytes }),
         2 => (0..KEYS).prop_map(Step::Delete),
         3 => (0..KEYS).prop_map(Step::Touch),
         1 => (0..4_u16).prop_map(Step::Clear),
@@ -156,6 +165,18 @@ impl Table {
                 let put = PutRequest { key: name(key), value, ttl_ms, ..PutRequest::default() };
                 self.apply(owner_of(self, key), operation(put));
             }
+            Step::Transaction(keys) => {
+                let owner = owner_of(self, keys[0]);
+                let value = Bytes::from(self.clock_ms.to_string());
+                let put = |key: &u8| {
+                    PutRequest { key: name(*key), value: value.clone(), ..PutRequest::default() }.into()
+                };
+                let operations = keys.iter().filter(|key| owner_of(self, **key) == owner).map(put).collect();
+                self.apply(
+                    owner,
+                    operation(BatchRequest { operations, atomic: true, ..BatchRequest::default() }),
+                );
+            }
             Step::Delete(key) => {
                 let delete = DeleteRequest { key: name(*key), ..DeleteRequest::default() };
                 self.apply(owner_of(self, *key), operation(delete));
@@ -209,18 +230,27 @@ impl Table {
                 self.partitions.remove(&upper);
             }
             Step::Save { is_lost } => self.save(*is_lost),
+            Step::SavePart { pages, page_bytes } => self.save_pages(*pages, *page_bytes, false),
             Step::Split => {}
         }
     }
 
     fn save(&mut self, is_lost: bool) {
+        self.save_pages(usize::MAX, 1, is_lost);
+    }
+
+    fn save_pages(&mut self, pages: usize, page_bytes: usize, is_lost: bool) {
         let (mut saved, mut changes) = (Vec::new(), Vec::new());
         for (group, partition) in &self.partitions {
             let buckets = partition.descriptor.buckets;
             let unsaved =
                 UnsavedChanges::new(&*self.engine, *group, TABLE, buckets, self.clock_ms, &self.saved);
             let mut unsaved = unsaved.unwrap();
-            while let Some(page) = unsaved.next_page(&*self.engine, 1).unwrap() {
+            for number in 0.. {
+                if number == pages {
+                    unsaved.end_after_entry();
+                }
+                let Some(page) = unsaved.next_page(&*self.engine, page_bytes).unwrap() else { break };
                 changes.extend(page);
             }
             saved.extend(unsaved.into_saved());
@@ -302,6 +332,40 @@ proptest! {
             prop_assert_eq!(restore(&items, backup_ms, &table.changes, until_ms), expected, "at {}", until_ms);
         }
     }
+
+    #[test]
+    fn an_increment_has_all_changes_of_an_entry_or_none(steps in prop::collection::vec(any_step(), 1..60)) {
+        let mut table = Table::new();
+        let mut ends = BTreeSet::new();
+        let mut split_ms = 0;
+        for step in &steps {
+            if matches!(step, Step::Split) && table.partitions.len() == 1 {
+                split_ms = table.clock_ms;
+            }
+            table.run(step);
+            ends.insert((table.changes.len(), split_ms));
+        }
+        table.save(false);
+        for (end, split_ms) in ends {
+            // Each entry has its own time. After a split, each partition saves its half of earlier entries.
+            let entry_of = |change: &BackupChange| {
+                (change.clock_ms, change.clock_ms <= split_ms && change.bucket >= 2)
+            };
+            let (saved, later) = table.changes.split_at(end);
+            let saved: BTreeSet<_> = saved.iter().map(entry_of).collect();
+            prop_assert_eq!(later.iter().find(|change| saved.contains(&entry_of(change))), None);
+        }
+    }
+}
+
+#[test]
+fn a_late_increment_ends_with_its_current_entry() {
+    let mut table = Table::new();
+    (0..3).for_each(|_| table.run(&Step::Transaction((0..KEYS).collect())));
+    for entries in 1..=3 {
+        table.run(&Step::SavePart { pages: 1, page_bytes: 500 });
+        assert_eq!(table.changes.len(), entries * usize::from(KEYS));
+    }
 }
 
 fn put(table: &mut Table, key: u8) {
@@ -346,10 +410,7 @@ fn large_records_in_all_buckets_are_read_in_order() {
         keys.clone()
             .map(|key| PutRequest { key, value: vec![0; bytes].into(), ..PutRequest::default() }.into())
     });
-    table.apply(
-        LOWER,
-        operation(proto::v1::BatchRequest { operations: puts.collect(), ..Default::default() }),
-    );
+    table.apply(LOWER, operation(BatchRequest { operations: puts.collect(), ..Default::default() }));
     let all = [RangePosition { buckets: descriptor(TABLE, 0, 3).buckets, after: 0 }];
     let page =
         read(&*table.engine, LOWER, TABLE, &all, &[&Interest::Prefix(Bytes::new())], usize::MAX).unwrap();

@@ -186,9 +186,7 @@ impl History {
 
     /// Turns the changes of the entry into records.
     pub fn end_entry(&mut self, descriptor: &Descriptor, progress: &mut Progress, changes: &mut Changes) {
-        if self.entry.is_empty() {
-            return;
-        }
+        let Some(entry_end) = self.entry.last().map(|(_, change)| change.revision) else { return };
         let clock_ms = progress.clock_ms;
         let mut sets: BTreeMap<Bucket, Vec<StoredChange>> = BTreeMap::new();
         for (bucket, change) in self.entry.drain(..) {
@@ -196,7 +194,7 @@ impl History {
         }
         for (bucket, entry) in sets {
             let last = entry.last().map_or(progress.counter, |change| change.revision);
-            let mut set = ChangeSet { clock_ms, changes: entry };
+            let mut set = ChangeSet { clock_ms, entry_end, changes: entry };
             let (key, record) = (keys::changes(descriptor.table, bucket, last), set.encode());
             progress.history_bytes += (key.len() + record.len()) as u64;
             changes.put(key, record);
