@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use placement::{Leaders, NodeId, PartitionMap};
-use proto::v1::{BackupFile, BackupManifest, BackupTable, BucketRun, TableEntry};
+use proto::v1::{BackupFile, BackupManifest, BackupTable, BucketRun, TableEntry, Transactions};
 
 /// The complete files of a backup. No bucket is in two of them.
 #[derive(Debug)]
@@ -14,13 +14,19 @@ pub struct Collection {
 }
 
 impl Collection {
-    /// Starts with these files for the tables of a draft.
+    /// Starts with the files that the store has for the tables of a draft. A part of a table that allows any
+    /// keys is left out, because the rest could get another moment. Its node reports it again with the rest.
     pub fn new(draft: &BackupManifest, files: Vec<BackupFile>) -> Self {
         let entries = draft.tables.iter().filter_map(|table| table.entry.clone());
         let tables = entries.map(|entry| (entry.table, entry)).collect();
         let mut collection = Self { tables, files: BTreeMap::new() };
         for file in files {
-            collection.add(file);
+            let divides_transactions = collection.tables.get(&file.table).is_some_and(|entry| {
+                entry.transactions() == Transactions::AnyKeys && bucket_run(&file) != all_buckets(entry)
+            });
+            if !divides_transactions {
+                collection.add(file);
+            }
         }
         collection
     }
@@ -40,15 +46,7 @@ impl Collection {
     /// The buckets that are in no file.
     pub fn missing(&self) -> Vec<BucketRun> {
         let all: Vec<_> = self.tables.values().map(all_buckets).collect();
-        let saved: Vec<_> = self
-            .files
-            .values()
-            .map(|file| BucketRun {
-                table: file.table,
-                first_bucket: file.first_bucket,
-                last_bucket: file.last_bucket,
-            })
-            .collect();
+        let saved: Vec<_> = self.files.values().map(bucket_run).collect();
         without(&all, &saved)
     }
 
@@ -134,6 +132,10 @@ pub fn by_leader(
     led
 }
 
+fn bucket_run(file: &BackupFile) -> BucketRun {
+    BucketRun { table: file.table, first_bucket: file.first_bucket, last_bucket: file.last_bucket }
+}
+
 #[cfg(test)]
 mod tests {
     use placement::{Bucket, BucketRange, Epoch, Partition, PartitionId, TableId};
@@ -213,6 +215,16 @@ mod tests {
         assert!(collection.remove_table(1).is_some() && collection.remove_table(1).is_none());
         let manifest = collection.manifest(&draft()).unwrap();
         assert!(manifest.has_one_moment && manifest.tables.len() == 1);
+    }
+
+    #[test]
+    fn a_backup_does_not_continue_with_a_part_of_a_table_that_allows_any_keys() {
+        let mut draft = draft();
+        for table in &mut draft.tables {
+            table.entry.as_mut().unwrap().set_transactions(Transactions::AnyKeys);
+        }
+        let collection = Collection::new(&draft, vec![file(1, 0, 3, 1), file(2, 0, 3, 1)]);
+        assert_eq!(collection.missing(), [run(1, 0, 7)]);
     }
 
     #[test]

@@ -72,7 +72,7 @@ impl NodeBackup {
         let mut upload = catalog.store().upload(&path);
         let (mut has_more, mut written) = (true, 0);
         while has_more {
-            if !self.progress.lock().record_written(table, buckets, written) {
+            if !self.progress.lock().record_written(table, buckets, &partition.moment, written) {
                 return Ok(None);
             }
             let step = threads::background(move || {

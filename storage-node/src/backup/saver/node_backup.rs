@@ -91,7 +91,7 @@ impl NodeBackup {
         let mut progress = self.progress.lock();
         let mut added = Vec::new();
         for partition in partitions {
-            let runs = progress.add(partition.table, partition.buckets, missing);
+            let runs = progress.add(partition.table, partition.buckets, &partition.moment, missing);
             added.extend(runs.into_iter().map(|buckets| PinnedPartition { buckets, ..partition.clone() }));
         }
         added
@@ -168,7 +168,7 @@ impl NodeBackup {
         });
         let planned = planned.await;
         let mut progress = self.progress.lock();
-        if !progress.plan(partition.table, partition.buckets, &planned) {
+        if !progress.plan(partition.table, partition.buckets, &partition.moment, &planned) {
             return Vec::new();
         }
         let must_verify = self.stores.config().backup_keep.is_some()
