@@ -178,6 +178,8 @@ fn issue(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    // Strict clients require it, such as Python since 3.13.
+    params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     Ok((pem(&params.signed_by(&key, &issuer)?), key.serialize_pem()))
 }
@@ -212,6 +214,29 @@ mod tests {
         let renewed = authority.renew(hosts(), NOW + 60 * DAY).unwrap().into_data();
         assert_eq!(expiry(&renewed[CERTIFICATE].0), Some(NOW + 150 * DAY));
         PeerTls::new(&renewed[AUTHORITIES].0, &renewed[CERTIFICATE].0, &renewed[KEY].0).unwrap();
+    }
+
+    #[test]
+    #[ignore = "make test-programs"]
+    fn certificates_pass_the_strict_verification_of_openssl() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut authority = Authority::create(hosts(), NOW).unwrap();
+        // The renewals replace the CA.
+        for days_left in [300, 240, 180] {
+            let now = NOW + AUTHORITY_SECONDS - days_left * DAY;
+            let data = authority.renew(hosts(), now).unwrap().into_data();
+            for name in [AUTHORITIES, CERTIFICATE] {
+                std::fs::write(folder.path().join(name), &data[name].0).unwrap();
+            }
+            let verified = std::process::Command::new("openssl")
+                .args(["verify", "-x509_strict", "-purpose", "sslserver", "-attime", &now.to_string()])
+                .args(["-CAfile", AUTHORITIES, CERTIFICATE])
+                .current_dir(&folder)
+                .output()
+                .unwrap();
+            assert!(verified.status.success(), "{}", String::from_utf8_lossy(&verified.stderr));
+            authority = Authority::read(&data).unwrap();
+        }
     }
 
     #[test]
