@@ -13,6 +13,9 @@
 //! the response to a write of the other. So a write is rejected if its fingerprint shows that its
 //! sequence number belongs to another write.
 //!
+//! The record of a session is written again with each of its writes. So a large response has a record of
+//! its own, which is written once.
+//!
 //! All sessions are in memory. If those of a node need too much, the leaders of its partitions drop
 //! the oldest ones with a command, so that all replicas drop the same.
 
@@ -60,6 +63,8 @@ pub struct Sessions {
     by_client: HashMap<ClientId, ClientSession>,
     by_use: BTreeSet<(u64, ClientId)>,
     changed: HashSet<ClientId>,
+    /// The records of large responses whose sessions were dropped or merged since the last write batch.
+    obsolete_records: Vec<(ClientId, WriteId)>,
     memory: usize,
     /// When the most recent session was last used that was dropped early.
     pub watermark_ms: u64,
@@ -75,6 +80,8 @@ struct ClientSession {
     responses: BTreeMap<WriteId, (u32, Box<[u8]>)>,
     /// The fingerprints of applied writes whose responses were dropped.
     applied: BTreeMap<WriteId, u32>,
+    /// The large responses that have a record.
+    records: BTreeSet<WriteId>,
     /// The approximate memory, when it was last written.
     memory: usize,
 }
@@ -176,7 +183,7 @@ impl Sessions {
         } else {
             unknown("its response was too large to store").encode_to_vec()
         };
-        let is_large = kept.len() > MAX_RESPONSE_BYTES;
+        let is_large = is_large(&kept);
         session.responses.insert((retry.sequence, retry.batch_index), (retry.fingerprint, kept.into()));
         session.enforce_limits(is_large);
         self.changed.insert(client);
@@ -189,6 +196,8 @@ impl Sessions {
         for (client, theirs) in other.by_client {
             let session = self.by_client.entry(client).or_default();
             self.by_use.remove(&(session.last_used_ms, client));
+            let records = std::mem::take(&mut session.records);
+            self.obsolete_records.extend(records.into_iter().map(|write| (client, write)));
             session.absorb(theirs);
             self.by_use.insert((session.last_used_ms, client));
             self.changed.insert(client);
@@ -213,6 +222,7 @@ impl Sessions {
             self.by_use.remove(&(used_ms, client));
             let dropped = self.by_client.remove(&client).unwrap_or_default();
             self.memory = self.memory.saturating_sub(dropped.memory);
+            self.obsolete_records.extend(dropped.records.into_iter().map(|write| (client, write)));
             self.changed.insert(client);
         }
     }
@@ -224,22 +234,40 @@ impl Sessions {
 
     /// Adds the changed sessions to a write batch.
     pub fn drain_into(&mut self, group: PartitionId, changes: &mut Changes) {
+        for (client, write) in self.obsolete_records.drain(..) {
+            changes.delete(keys::session_response(group, &client, write));
+        }
         for client in self.changed.drain() {
             let key = keys::session(group, &client);
             let Some(session) = self.by_client.get_mut(&client) else {
                 changes.delete(key);
                 continue;
             };
+            let large_bytes = session.write_large_responses(group, &client, changes);
             let encoded = session.encode();
             self.memory = self.memory.saturating_sub(session.memory);
-            session.memory = session.measure(encoded.len());
+            session.memory = session.measure(encoded.len() + large_bytes);
             self.memory += session.memory;
             changes.put(key, encoded);
         }
     }
 
-    /// Loads a stored session.
-    pub fn load(&mut self, client: ClientId, bytes: &[u8]) -> Result<(), prost::DecodeError> {
+    /// Loads the next record, in the order of the keys. An error says why it is damaged.
+    pub fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
+        let client = keys::session_client(key).ok_or("its key is too short")?;
+        let Some(write) = keys::session_write(key) else {
+            return self.load_session(client, value).map_err(|error| error.to_string());
+        };
+        let session = self.by_client.get_mut(&client).ok_or("a response has no session")?;
+        let fingerprint = session.applied.remove(&write).ok_or("a response has no write")?;
+        session.responses.insert(write, (fingerprint, value.into()));
+        session.records.insert(write);
+        session.memory += value.len();
+        self.memory += value.len();
+        Ok(())
+    }
+
+    fn load_session(&mut self, client: ClientId, bytes: &[u8]) -> Result<(), prost::DecodeError> {
         let stored = Session::decode(bytes)?;
         let (mut answers, mut applied) = (BTreeMap::new(), BTreeMap::new());
         for StoredResponse { sequence, batch_index: part, result, fingerprint } in stored.responses {
@@ -254,6 +282,7 @@ impl Sessions {
             last_used_ms: stored.last_used_ms,
             responses: answers,
             applied,
+            records: BTreeSet::new(),
             memory: 0,
         };
         session.memory = session.measure(bytes.len());
@@ -310,9 +339,33 @@ impl ClientSession {
             self.responses.remove(&write);
             self.applied.insert(write, AMBIGUOUS_FINGERPRINT);
         }
+        // Only one of the partitions may have dropped a response.
+        self.applied.retain(|write, _| !self.responses.contains_key(write));
         self.responses = self.responses.split_off(&(self.lowest_unacknowledged, 0));
         self.applied = self.applied.split_off(&(self.lowest_unacknowledged, 0));
         self.enforce_limits(true);
+    }
+
+    /// Writes the records of new large responses, and deletes those of dropped ones. Returns the size of all
+    /// large responses.
+    fn write_large_responses(
+        &mut self,
+        group: PartitionId,
+        client: &ClientId,
+        changes: &mut Changes,
+    ) -> usize {
+        let key = |write| keys::session_response(group, client, write);
+        for dropped in self.records.extract_if(.., |write| !self.responses.contains_key(write)) {
+            changes.delete(key(dropped));
+        }
+        let mut bytes = 0;
+        for (write, (_, response)) in self.responses.iter().filter(|(_, (_, response))| is_large(response)) {
+            bytes += response.len();
+            if self.records.insert(*write) {
+                changes.put(key(*write), Bytes::copy_from_slice(response));
+            }
+        }
+        bytes
     }
 
     fn encode(&self) -> Bytes {
@@ -325,7 +378,7 @@ impl ClientSession {
         let applied = self.applied.iter().map(|(write, fingerprint)| known(*write, *fingerprint, None));
         let answered = self.responses.iter();
         let answered = answered.map(|(write, (fingerprint, answer))| {
-            known(*write, *fingerprint, Some(Bytes::copy_from_slice(answer)))
+            known(*write, *fingerprint, (!is_large(answer)).then(|| Bytes::copy_from_slice(answer)))
         });
         let answers = applied.chain(answered).collect();
         let session = Session {
@@ -354,200 +407,9 @@ pub fn reused() -> OperationResult {
     Failure::new(Code::FailedPrecondition, message, detail).into()
 }
 
-#[cfg(test)]
-mod tests {
-    use proto::v1::PutResponse;
-
-    use super::*;
-
-    fn write(sequence: u64, attempt: u32) -> Retry {
-        Retry {
-            client: Bytes::from_static(&[7; 16]),
-            sequence,
-            lowest_unacknowledged: 0,
-            attempt,
-            age_ms: u64::from(attempt) * 100,
-            batch_index: 0,
-            ..Retry::default()
-        }
-    }
-
-    /// One of several writes with the same number.
-    fn one_of_several(fingerprint: u32, attempt: u32) -> Retry {
-        Retry { fingerprint, ..write(1, attempt) }
-    }
-
-    fn response(version: u64) -> OperationResult {
-        PutResponse { applied: true, version }.into()
-    }
-
-    #[test]
-    fn a_retried_write_gets_its_first_response() {
-        let mut sessions = Sessions::default();
-        assert_eq!(sessions.judge(&write(1, 0), 1000), Verdict::Apply);
-        sessions.remember(&write(1, 0), &response(5), 1000);
-        assert_eq!(sessions.judge(&write(1, 1), 2000), Verdict::AlreadyApplied(response(5)));
-        // Even the first attempt, arriving after the second.
-        assert_eq!(sessions.judge(&write(1, 0), 2000), Verdict::AlreadyApplied(response(5)));
-        assert_eq!(sessions.judge(&write(2, 1), 2000), Verdict::Apply);
-    }
-
-    #[test]
-    fn another_write_under_the_same_number_is_rejected() {
-        let mut sessions = Sessions::default();
-        sessions.remember(&one_of_several(7, 0), &response(5), 1000);
-        let mut sessions = reloaded(&mut sessions);
-        for attempt in [0, 1] {
-            assert_eq!(
-                sessions.judge(&one_of_several(7, attempt), 1000),
-                Verdict::AlreadyApplied(response(5))
-            );
-            assert_eq!(sessions.judge(&one_of_several(8, attempt), 1000), Verdict::Reused);
-        }
-        // Also when only its fingerprint is left.
-        for sequence in 2..=MAX_RESPONSES as u64 + 1 {
-            sessions.remember(&write(sequence, 0), &response(sequence), 1000);
-        }
-        let sessions = reloaded(&mut sessions);
-        assert!(matches!(sessions.judge(&one_of_several(7, 1), 1000), Verdict::Unknown(_)));
-        assert_eq!(sessions.judge(&one_of_several(8, 1), 1000), Verdict::Reused);
-    }
-
-    #[test]
-    fn different_writes_with_the_same_number_are_unknown_after_a_merge() {
-        let of = |fingerprint, version| {
-            let mut sessions = Sessions::default();
-            sessions.remember(&one_of_several(fingerprint, 0), &response(version), 1000);
-            sessions
-        };
-        let mut merged = of(7, 5);
-        merged.absorb(of(8, 6));
-        let merged = reloaded(&mut merged);
-        for fingerprint in [7, 8] {
-            assert!(matches!(merged.judge(&one_of_several(fingerprint, 1), 1000), Verdict::Unknown(_)));
-        }
-        // After a split and a merge, both partitions have the same response.
-        let mut merged = of(7, 5);
-        merged.absorb(of(7, 5));
-        assert_eq!(merged.judge(&one_of_several(7, 1), 1000), Verdict::AlreadyApplied(response(5)));
-        assert_eq!(merged.judge(&one_of_several(8, 1), 1000), Verdict::Reused);
-    }
-
-    #[test]
-    fn the_parts_of_a_batch_are_distinguished() {
-        let mut sessions = Sessions::default();
-        let part = |part| Retry { batch_index: part, ..write(1, 0) };
-        sessions.remember(&part(0), &response(5), 1000);
-        assert_eq!(sessions.judge(&part(1), 1000), Verdict::Apply);
-        sessions.remember(&part(1), &response(6), 1000);
-        assert_eq!(sessions.judge(&part(0), 1000), Verdict::AlreadyApplied(response(5)));
-        assert_eq!(sessions.judge(&part(1), 1000), Verdict::AlreadyApplied(response(6)));
-        assert_eq!(sessions.judge(&write(2, 0), 1000), Verdict::Apply);
-    }
-
-    #[test]
-    fn an_acknowledged_write_is_never_applied_again() {
-        let mut sessions = Sessions::default();
-        sessions.remember(&write(1, 0), &response(5), 1000);
-        sessions.remember(&Retry { lowest_unacknowledged: 2, ..write(2, 0) }, &response(6), 1000);
-        assert_eq!(sessions.judge(&write(1, 0), 1000), Verdict::Reused);
-        assert!(matches!(sessions.judge(&write(1, 1), 1000), Verdict::Unknown(_)));
-    }
-
-    #[test]
-    fn a_write_with_a_dropped_response_is_unknown_and_not_applied_again() {
-        let mut sessions = Sessions::default();
-        // The first attempt arrives late, and again after its retry.
-        for sequence in (2..=MAX_RESPONSES as u64 + 2).filter(|sequence| *sequence != 5) {
-            sessions.remember(&write(sequence, 0), &response(sequence), 1000);
-        }
-        assert_eq!(sessions.judge(&write(1, 0), 1000), Verdict::Apply);
-        sessions.remember(&write(1, 1), &response(1), 1000);
-        let mut sessions = reloaded(&mut sessions);
-        for attempt in [0, 1] {
-            assert!(matches!(sessions.judge(&write(1, attempt), 1000), Verdict::Unknown(_)));
-            assert_eq!(sessions.judge(&write(2, attempt), 1000), Verdict::AlreadyApplied(response(2)));
-            assert_eq!(sessions.judge(&write(5, attempt), 1000), Verdict::Apply, "it was never applied");
-        }
-        for sequence in 10_000..10_000 + (MAX_RESPONSES + MAX_APPLIED_WRITES) as u64 {
-            sessions.remember(&write(sequence, 0), &response(sequence), 1000);
-        }
-        for sequence in [1, 2, 5] {
-            assert!(matches!(sessions.judge(&write(sequence, 0), 1000), Verdict::Unknown(_)));
-        }
-    }
-
-    #[test]
-    fn a_write_from_before_a_dropped_session_is_unknown_in_a_new_one() {
-        let mut sessions = Sessions::from_watermark(2000);
-        sessions.remember(&one_of_several(7, 0), &response(1), 2500);
-        // First sent at 1500, when the dropped session may have included it.
-        let old = Retry { sequence: 2, age_ms: 1500, ..one_of_several(8, 1) };
-        assert!(matches!(sessions.judge(&old, 3000), Verdict::Unknown(_)));
-        assert_eq!(sessions.judge(&Retry { age_ms: 500, ..old.clone() }, 3000), Verdict::Apply);
-        assert_eq!(sessions.judge(&Retry { attempt: 0, ..old }, 3000), Verdict::Apply);
-    }
-
-    /// The sessions as they are after a restart. Only one of them may have changed.
-    fn reloaded(sessions: &mut Sessions) -> Sessions {
-        let mut changes = Changes::default();
-        sessions.drain_into(PartitionId(1), &mut changes);
-        let [crate::engine::Change::Put(key, value)] = &changes.changes[..] else { panic!() };
-        let mut again = Sessions::default();
-        again.load(keys::session_client(key).unwrap(), value).unwrap();
-        again
-    }
-
-    #[test]
-    fn a_session_expires_after_its_ttl_and_is_deleted() {
-        let mut sessions = Sessions::default();
-        sessions.remember(&write(1, 0), &response(5), 1000);
-        sessions.expire(1000 + SESSION_TTL_MS - 1);
-        assert_eq!(sessions.judge(&write(1, 1), 1000), Verdict::AlreadyApplied(response(5)));
-        sessions.expire(1000 + SESSION_TTL_MS);
-        assert_eq!(sessions.judge(&write(1, 1), 1000 + SESSION_TTL_MS), Verdict::Apply);
-        let mut changes = Changes::default();
-        sessions.drain_into(PartitionId(1), &mut changes);
-        assert!(matches!(changes.changes[..], [crate::engine::Change::Delete(_)]));
-    }
-
-    #[test]
-    fn the_oldest_sessions_are_dropped_to_free_memory() {
-        let mut sessions = Sessions::default();
-        let of = |client: u8| Retry { client: Bytes::copy_from_slice(&[client; 16]), ..write(1, 1) };
-        for client in 0..10 {
-            sessions.remember(&of(client), &response(5), 1000 + u64::from(client));
-        }
-        let mut changes = Changes::default();
-        sessions.drain_into(PartitionId(1), &mut changes);
-        let full = sessions.usage();
-        assert_eq!(full.count, 10);
-        assert!(full.bytes > 10 * SESSION_MEMORY, "{full:?}");
-        let mut reloaded = Sessions::default();
-        for change in &changes.changes {
-            let crate::engine::Change::Put(key, value) = change else { panic!() };
-            reloaded.load(keys::session_client(key).unwrap(), value).unwrap();
-        }
-        assert_eq!(reloaded.usage(), full);
-
-        sessions.keep(4, 1010);
-        assert_eq!(sessions.usage(), SessionUsage { count: 4, bytes: full.bytes / 10 * 4 });
-        let dropped = Retry { age_ms: 5, ..of(5) };
-        assert!(matches!(sessions.judge(&dropped, 1010), Verdict::Unknown(_)), "it is not applied again");
-        assert_eq!(sessions.judge(&of(6), 1010), Verdict::AlreadyApplied(response(5)));
-    }
-
-    #[test]
-    fn too_old_a_write_is_unknown() {
-        let old = Retry { age_ms: MAX_RETRY_AGE_MS + 1, ..write(1, 3) };
-        assert!(matches!(Sessions::default().judge(&old, 0), Verdict::Unknown(_)));
-    }
-
-    #[test]
-    fn sessions_survive_a_restart() {
-        let mut sessions = Sessions::default();
-        sessions.remember(&write(1, 0), &response(5), 1000);
-        let again = reloaded(&mut sessions);
-        assert_eq!(again.judge(&write(1, 1), 1000), Verdict::AlreadyApplied(response(5)));
-    }
+fn is_large(response: &[u8]) -> bool {
+    response.len() > MAX_RESPONSE_BYTES
 }
+
+#[cfg(test)]
+mod tests;

@@ -103,9 +103,7 @@ impl PartitionState {
         let mut sessions = Sessions::from_watermark(progress.session_watermark_ms);
         let mut walk = state.iterate(&keys::sessions_of(group), false)?;
         while let Some((key, value)) = walk.current() {
-            let client =
-                keys::session_client(key).ok_or_else(|| damaged("a session", "its key".to_owned()))?;
-            sessions.load(client, value).map_err(|why| damaged("a session", why.to_string()))?;
+            sessions.load(key, value).map_err(|why| damaged("a session", why))?;
             walk.advance()?;
         }
         let mut loaded = Self {
