@@ -92,6 +92,15 @@ pub struct Command {
     pub inline: bool,
 }
 
+impl Command {
+    /// Whether it has an offset between the limit of Trilith and the default one of Redis. That aborts a
+    /// transaction or script.
+    fn exceeds_limit(&self) -> bool {
+        let offsets = ["8388608", "16777216", "536870911", "536870912", "67108864", "#67108864"];
+        self.words.iter().any(|word| offsets.iter().any(|offset| offset.as_bytes() == word))
+    }
+}
+
 /// Commands that are sent together on one connection. The next pipeline is sent after all replies.
 #[derive(Debug)]
 pub struct Pipeline {

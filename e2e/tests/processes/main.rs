@@ -29,6 +29,7 @@ mod outage;
 mod quotas;
 mod rebalance;
 mod recovery;
+mod redis_atomicity;
 mod redis_bad_input;
 mod redis_clients;
 mod redis_differential;

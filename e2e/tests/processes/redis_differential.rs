@@ -55,6 +55,14 @@ const INTENDED_DIFFERENCES: &[IntendedDifference] = &[
         ours: "ERR",
     },
     IntendedDifference {
+        why: "a string over the limit aborts its transaction or script",
+        commands: || {
+            vec![words(&["EVAL", "redis.pcall('SETRANGE', KEYS[1], 8388608, 'v') return 1", "1", "long"])]
+        },
+        redis: "1",
+        ours: "ERR string exceeds maximum allowed size",
+    },
+    IntendedDifference {
         why: "COPY stays within one table",
         commands: || vec![words(&["SET", "{tag}a", "v"]), words(&["COPY", "{tag}a", "{tag}b", "DB", "1"])],
         redis: "1",

@@ -108,8 +108,13 @@ impl Field {
 /// Parses an offset in units of this many bits.
 fn bit_offset(context: &Context<'_>, word: &[u8], unit: i64) -> Result<usize> {
     let offset = parse_integer(word).and_then(|offset| usize::try_from(offset.checked_mul(unit)?).ok());
-    let offset = offset.filter(|offset| offset / 8 < context.environment.max_value_bytes);
-    offset.ok_or_else(|| Error::new("bit offset is not an integer or out of range"))
+    let message = "bit offset is not an integer or out of range";
+    let offset = offset.ok_or_else(|| Error::new(message))?;
+    let length = offset / 8 + 1;
+    if length > context.environment.max_value_bytes {
+        return Err(Error::too_long(length, message));
+    }
+    Ok(offset)
 }
 
 /// Bits behind the end are zero.

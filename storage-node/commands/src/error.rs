@@ -4,6 +4,9 @@ use bytes::Bytes;
 
 use crate::Reply;
 
+/// The maximum length of a string in Redis.
+const MAX_REDIS_STRING_BYTES: usize = 512 << 20;
+
 pub type Result<T> = std::result::Result<T, Error>;
 
 /// Why a command has no normal reply.
@@ -35,6 +38,11 @@ impl Error {
     /// A limit is exceeded.
     pub fn over_limit(message: impl AsRef<str>) -> Self {
         Self::Aborted(Reply::err(message))
+    }
+
+    /// A string of this length is too long. Applications expect an error only where Redis has one.
+    pub(crate) fn too_long(length: usize, message: &str) -> Self {
+        if length > MAX_REDIS_STRING_BYTES { Self::new(message) } else { Self::over_limit(message) }
     }
 
     pub fn syntax() -> Self {

@@ -89,7 +89,7 @@ pub(crate) fn value_of(item: Option<&Item>) -> &[u8] {
 /// Checks the length of a string before it is built.
 pub(crate) fn check_length(context: &Context<'_>, length: usize) -> Result<()> {
     if length > context.environment.max_value_bytes {
-        return Err(Error::new("string exceeds maximum allowed size (proto-max-bulk-len)"));
+        return Err(Error::too_long(length, "string exceeds maximum allowed size (proto-max-bulk-len)"));
     }
     Ok(())
 }

@@ -146,7 +146,10 @@ impl Generator {
             let is_unknown =
                 UNKNOWN_NAMES.iter().any(|unknown| unknown.as_bytes().eq_ignore_ascii_case(&name));
             let rare = is_unknown || TRANSACTION_ENDS.iter().any(is);
-            if !NEVER_QUEUED.iter().any(is) && (!rare || self.random.random_bool(0.1)) {
+            if !NEVER_QUEUED.iter().any(is)
+                && !command.exceeds_limit()
+                && (!rare || self.random.random_bool(0.1))
+            {
                 return command;
             }
         }

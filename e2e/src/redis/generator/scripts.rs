@@ -69,7 +69,7 @@ impl Generator {
             let command = self.single_command(false);
             let has =
                 |name: &str| command.words.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
-            if !NEVER_CALLED.split_whitespace().any(has) {
+            if !NEVER_CALLED.split_whitespace().any(has) && !command.exceeds_limit() {
                 return command;
             }
         }
