@@ -60,9 +60,17 @@ pub struct Context<'a> {
     pub published: Vec<(Bytes, Bytes)>,
     /// Whether the current command only reads.
     pub(crate) only_reads: bool,
+    /// The keys of a script's last SCAN. Otherwise each page would read all of them again.
+    pub(crate) scanned_keys: Option<ScannedKeys>,
     random_state: u64,
     held_bytes: usize,
     published_bytes: usize,
+}
+
+/// The keys that match a pattern, with their hashes and in that order.
+pub(crate) struct ScannedKeys {
+    pub pattern: Bytes,
+    pub by_hash: Vec<(u64, Bytes)>,
 }
 
 impl<'a> Context<'a> {
@@ -73,6 +81,7 @@ impl<'a> Context<'a> {
             may_block: false,
             published: Vec::new(),
             only_reads: false,
+            scanned_keys: None,
             random_state: seed,
             held_bytes: 0,
             published_bytes: 0,

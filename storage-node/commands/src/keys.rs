@@ -8,7 +8,7 @@ use crate::expiry::Unit;
 use crate::members::MAX_SMALL_MEMBERS;
 use crate::spec::Access::{Read, Remove, Write};
 use crate::spec::{Keys, Merge};
-use crate::{Command, Context, Error, Item, Kind, Reply, Result, glob};
+use crate::{Command, Context, Error, Item, Kind, Reply, Result};
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::new("copy", -3, Write, Keys::TWO, copy),
@@ -32,10 +32,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command::new("unlink", -2, Remove, Keys::ALL, del).blind().split(Merge::Sum),
     // The node answers these itself, unless a script calls them.
     Command::new("echo", 2, Read, Keys::None, |_, words| Ok(Reply::Bulk(word(words, 1).clone()))),
-    Command::new("keys", 2, Read, Keys::None, keys),
     Command::new("ping", -1, Read, Keys::None, ping),
     Command::new("publish", 3, Remove, Keys::None, publish).blind(),
-    Command::new("scan", -2, Read, Keys::None, scan),
     Command::new("spublish", 3, Remove, Keys::None, publish).blind(),
     Command::new("time", 1, Read, Keys::None, time),
 ];
@@ -210,43 +208,6 @@ fn object(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
         Kind::List => "quicklist",
         Kind::Stream => "stream",
     }))
-}
-
-fn keys(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    matching_keys(context, word(words, 1), None)
-}
-
-/// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]. One page has all keys, because the count is only a hint.
-fn scan(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let cursor = std::str::from_utf8(word(words, 1)).ok().and_then(|cursor| cursor.parse::<u64>().ok());
-    cursor.ok_or_else(|| Error::new("invalid cursor"))?;
-    let (mut pattern, mut kind) = (b"*".as_slice(), None);
-    for option in rest(words, 2).chunks(2) {
-        match option {
-            [name, value] if is(name, "MATCH") => pattern = value,
-            [name, value] if is(name, "TYPE") => kind = Some(value),
-            [name, value] if is(name, "COUNT") && integer(value)? > 0 => {}
-            _ => return Err(Error::syntax()),
-        }
-    }
-    Ok(Reply::Array(vec![Reply::bulk("0"), matching_keys(context, pattern, kind)?]))
-}
-
-fn matching_keys(context: &mut Context<'_>, pattern: &[u8], kind: Option<&Bytes>) -> Result<Reply> {
-    let mut found = Vec::new();
-    let prefix = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
-    for key in context.store.keys(prefix)? {
-        context.store.charge(glob::max_steps(pattern, &key))?;
-        let mut is_match = context.environment.may_read(&key) && glob::matches(pattern, &key);
-        if is_match && let Some(kind) = kind {
-            is_match = context.store.get(&key)?.is_some_and(|item| is(kind, item.kind.name()));
-        }
-        if is_match {
-            context.hold(key.len())?;
-            found.push(Reply::Bulk(key));
-        }
-    }
-    Ok(Reply::Array(found))
 }
 
 fn ping(_: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {

@@ -22,6 +22,7 @@ mod error;
 mod expiry;
 pub mod glob;
 mod hashes;
+mod key_search;
 mod keys;
 mod lcs;
 mod lists;
@@ -47,8 +48,9 @@ pub use spec::{Command, Spec};
 pub use store::{Item, Kind, Store};
 
 /// The commands of all types.
-const COMMANDS: [&[Command]; 12] = [
+const COMMANDS: [&[Command]; 13] = [
     keys::COMMANDS,
+    key_search::COMMANDS,
     strings::COMMANDS,
     lcs::COMMANDS,
     bits::COMMANDS,

@@ -21,7 +21,7 @@ use crate::{Context, Error, Kind, Reply, Result, glob};
 const HASH_BYTES: usize = 6;
 /// Redis keeps so few members in an array. Applications rely on its order, and on one page of a scan.
 pub(crate) const MAX_SMALL_MEMBERS: u64 = 128;
-const DEFAULT_SCAN_COUNT: u64 = 10;
+pub(crate) const DEFAULT_SCAN_COUNT: u64 = 10;
 /// A page of a scan ends at this size, whatever its count.
 const MAX_SCAN_PAGE_BYTES: usize = 4 << 20;
 

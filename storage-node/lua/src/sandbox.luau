@@ -9,9 +9,13 @@ local MAX_MATCH_WORK = 2 ^ 26
 local MAX_SEARCH_WORK = 2 ^ 32
 -- Nor can it interrupt one replacement, whose captures may all be empty.
 local MAX_TEMPLATE_BYTES = 2 ^ 20
+-- The arguments and results of `unpack` together, as in Redis. Libraries find this limit by trying.
+local MAX_UNPACK_VALUES = 8000
 
 local pcall, xpcall, tostring, type = pcall, xpcall, tostring, type
 local resume, sort, frame = coroutine.resume, table.sort, debug.info
+local unpack = unpack
+local rawlen = rawlen
 
 -- The state of the current run.
 local execute, protocol, error_line
@@ -126,6 +130,15 @@ end
 
 function _G.tostring(value)
     return if type(value) == "number" then string.format("%.14g", value) else tostring(value)
+end
+
+function _G.unpack(...)
+    local list, first, last = ...
+    if type(list) == "table" then
+        local results = (last or rawlen(list)) - (first or 1) + 1
+        if results + select("#", ...) > MAX_UNPACK_VALUES then error("too many results to unpack", 2) end
+    end
+    return unpack(...)
 end
 
 function _G.collectgarbage(option)

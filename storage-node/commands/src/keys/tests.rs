@@ -1,8 +1,8 @@
 use bytes::Bytes;
 
 use crate::memory::MemoryStore;
-use crate::transcript::{calls_of, check, check_in};
-use crate::{Context, Environment, Error};
+use crate::transcript::{calls_of, check, check_in, text_of};
+use crate::{Context, Environment, Error, Reply};
 
 #[test]
 fn expire_has_conditions() {
@@ -72,4 +72,19 @@ fn published_messages_are_bounded() {
     let results = [(); 3].map(|()| context.run(crate::find(b"publish").unwrap(), &words));
     assert!(matches!(results, [Ok(_), Ok(_), Err(Error::Aborted(_))]));
     assert_eq!(context.published.len(), 2);
+}
+
+#[test]
+fn a_scan_continues_in_another_script_after_its_keys_were_removed() {
+    let mut store = MemoryStore::default();
+    (0..25).for_each(|key| drop(store.run_line(&format!("SET {key} value"))));
+    let mut cursor = "0".to_owned();
+    for length in [10, 10, 5] {
+        let Reply::Array(reply) = store.run_line(&format!("SCAN {cursor}")) else { panic!() };
+        let [next, Reply::Array(keys)] = &reply[..] else { panic!("{reply:?}") };
+        assert_eq!(keys.len(), length);
+        store.run_line(&format!("DEL {}", text_of(&keys[0])));
+        cursor = text_of(next);
+    }
+    assert_eq!(cursor, "0");
 }

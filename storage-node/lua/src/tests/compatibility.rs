@@ -22,3 +22,32 @@ fn scripts_have_the_replies_of_redis() {
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
+
+#[test]
+fn unpack_has_the_limit_of_redis() {
+    let mut server = Server::new();
+    for (length, result, expected) in [
+        (7999, "#{unpack(t)}", ":7999"),
+        (8000, "#{unpack(t)}", "-ERR user_script:1: too many results to unpack"),
+        (9000, "#{unpack(t, 2, 7998)}", ":7997"),
+        (9000, "tostring((pcall(unpack, t, 2, 7999)))", "$5 false"),
+    ] {
+        let script = format!("local t = {{}} for i = 1, {length} do t[i] = i end return {result}");
+        assert_eq!(server.eval(&script), expected, "{script}");
+    }
+}
+
+#[test]
+fn a_script_can_unpack_each_page_of_a_scan() {
+    let script = "
+        for i = 1, 20000 do redis.call('SET', 'key:' .. i, i) end
+        local cursor, deleted, largest = 0, 0, 0
+        repeat
+            local page = redis.call('SCAN', cursor, 'MATCH', 'key:*', 'COUNT', 7)
+            cursor = tonumber(page[1])
+            deleted = deleted + redis.call('DEL', unpack(page[2]))
+            largest = math.max(largest, #page[2])
+        until cursor == 0
+        return {deleted, largest}";
+    assert_eq!(Server::new().eval(script), "*2 :20000 :7");
+}

@@ -138,8 +138,9 @@ fn calls_that_cannot_be_interrupted_are_limited() {
     };
     for call in ["math.max(unpack(t))", "string.char(unpack(t))", "string.format(('%d'):rep(#t), unpack(t))"]
     {
-        assert_eq!(server.eval(&with(8000, "1", call)), ":1");
-        assert_begins(&mut server, &with(20_000, "1", call), TOO_LONG);
+        assert_eq!(server.eval(&with(7999, "1", call)), ":1");
+        let with_bytes = call.replace("unpack(t)", "('1'):rep(#t):byte(1, -1)");
+        assert_begins(&mut server, &with(20_000, "1", &with_bytes), TOO_LONG);
         assert_begins(
             &mut server,
             &with(100, "('0'):rep(1e6)", &format!("pcall(function() {call} end)")),
