@@ -13,9 +13,14 @@ pub const DIGEST_BYTES: usize = 40;
 /// The name of a script in error messages.
 pub const SCRIPT_NAME: &str = "user_script";
 /// The compiler cannot be interrupted, so this limits its time and memory.
-const MAX_SOURCE_BYTES: usize = 256 << 10;
+pub const MAX_SOURCE_BYTES: usize = 256 << 10;
 /// The hash tables of the compiler and the loader take quadratic time for names and constants with equal hashes.
 const MAX_CONSTANTS: usize = 6000;
+/// The stack of the parser, which limits its own recursion.
+const PARSER_STACK_BYTES: usize = 4 << 20;
+/// The compiler recurses through the syntax tree. The parser limits each chain such as `a.b.c`, but a chain can
+/// begin with another one. So only the length of the source limits the depth.
+const STACK_BYTES_PER_SOURCE_BYTE: usize = 1024;
 
 /// A compiled script.
 pub struct Program {
@@ -44,7 +49,10 @@ impl Program {
         // Before the first statement, the comment `--!optimize 2` would enable the optimiser. Without it, the
         // compiler evaluates and expands nothing, and calls of built-in functions count as steps.
         let text = [b"do end ", body].concat();
-        let bytecode = Compiler::new().set_optimization_level(0).compile(text).map_err(|error| {
+        // Only the used part of this stack takes memory.
+        let stack_bytes = PARSER_STACK_BYTES + STACK_BYTES_PER_SOURCE_BYTE * text.len();
+        let compiled = stacker::grow(stack_bytes, || Compiler::new().set_optimization_level(0).compile(text));
+        let bytecode = compiled.map_err(|error| {
             let message = match error {
                 mlua::Error::SyntaxError { message, .. } => message,
                 other => other.to_string(),

@@ -13,6 +13,7 @@ use crate::Engine;
 
 mod calls;
 mod compatibility;
+mod deep_sources;
 mod sandbox;
 
 struct Server {
