@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -214,13 +215,29 @@ impl Router {
             self.parts.access.policy().describe_caller(&context.caller, &request.table, &mut environment)?;
         }
         if environment.may_grow {
-            for source in request.commands.iter().filter_map(|line| commands::scripts::source_of(&line.words))
-            {
-                self.parts.scripts.remember(source).await;
+            for line in &request.commands {
+                // The request is rejected below if the caller lacks the right.
+                if let Some(source) = commands::scripts::source_of(&line.words)
+                    && self
+                        .parts
+                        .access
+                        .policy()
+                        .check_command(&context.caller, &request.table, &line.words)
+                        .is_ok()
+                {
+                    self.parts.scripts.remember(source).await;
+                }
             }
         }
         request.environment = Some(environment);
         self.run(context, request).await
+    }
+
+    /// Checks whether the caller may have a script compiled. That needs the right and the rate of EVAL.
+    pub fn admit_script(&self, context: &Context, table: &str) -> Result<(), Failure> {
+        let eval = ["eval", "", "0"].map(Bytes::from);
+        self.parts.access.check_command(context.protocol, &context.caller, table, &eval)?;
+        self.parts.access.limit_rate(&context.caller, 1)
     }
 
     fn begin_measured(

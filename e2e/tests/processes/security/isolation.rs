@@ -1,10 +1,15 @@
 //! Users learn nothing about keys that they may not read, and cannot disturb the requests of others.
 
+use std::time::{Duration, Instant};
+
 use anyhow::ensure;
 use e2e::cluster::security::User;
 use e2e::curl::{HttpResponse, curl};
+use e2e::redis::Reply;
 use e2e::{Cluster, until};
 use proto::v1::{AlterTableRequest, IndexSettings};
+
+use super::matrix::redis::open;
 
 const PRIVATE: &str = "hr-bob";
 const VALUE: &str = r#"{"mail":"a"}"#;
@@ -46,6 +51,31 @@ async fn errors_and_events_show_keys_only_to_their_readers() -> anyhow::Result<(
             ensure!(text.contains(PRIVATE) == may_read, "{} gets from {path}: {text}", user.name);
         }
     }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn loading_a_script_needs_the_right_and_the_rate_of_eval() -> anyhow::Result<()> {
+    const SCRIPT: &str = "return 1";
+    const DIGEST: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+    let (cluster, _certificates) = super::single_node_with_tls().await?;
+    let monitor = cluster.create_user("monitor", &["--role", "metrics"]).await?;
+    let mut connection = open(cluster.redis_address(0)?, Some(&monitor)).await?;
+    for command in [["SCRIPT", "LOAD", SCRIPT], ["EVAL", SCRIPT, "0"]] {
+        let reply = connection.command(&command).await?;
+        ensure!(matches!(&reply, Reply::Error(error) if error.starts_with("NOPERM")), "{command:?}: {reply}");
+    }
+    let exists = connection.command(&["SCRIPT", "EXISTS", DIGEST]).await?.array_items()?;
+    ensure!(exists == [Reply::Integer(0)], "the script was compiled");
+
+    let shop = cluster.create_user("shop", &["--grant", "default:shop=read", "--max-rate", "2"]).await?;
+    let mut connection = open(cluster.redis_address(0)?, Some(&shop)).await?;
+    let began = Instant::now();
+    for _ in 0..6 {
+        let reply = connection.command(&["SCRIPT", "LOAD", SCRIPT]).await?;
+        ensure!(reply.bytes()? == DIGEST.as_bytes(), "{reply}");
+    }
+    ensure!(began.elapsed() > Duration::from_secs(1), "the commands did not wait for the rate limit");
     cluster.finish()
 }
 

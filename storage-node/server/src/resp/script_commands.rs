@@ -9,6 +9,7 @@ use proto::Right;
 use proto::v1::Failure;
 use storage_node::security::access::Action;
 
+use super::command_batch::OPERATION_TIMEOUT;
 use super::{RespServer, errors};
 
 /// The number of digests in SCRIPT EXISTS. Each unknown one is a request to all nodes.
@@ -23,6 +24,7 @@ pub async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result
     let member = operations.member().map_err(to_reply)?;
     let (scripts, subcommand, arguments) = (member.router.scripts(), word(words, 1), rest(words, 2));
     if is(subcommand, "LOAD") {
+        member.router.admit_script(&operations.context(OPERATION_TIMEOUT), table).map_err(to_reply)?;
         scripts.load(word(words, 2).clone()).await.map(Reply::Bulk).map_err(Error::into_reply)
     } else if is(subcommand, "EXISTS") {
         if arguments.len() > MAX_DIGESTS {
