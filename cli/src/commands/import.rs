@@ -13,12 +13,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use clap::Args;
-use proto::v1::DescribeTableRequest;
+use placement::TableName;
+use proto::v1::{CreateTableRequest, DescribeTableRequest, DescribeTableResponse};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
-use trilith_client::Condition;
+use trilith_client::{Admin, Condition, Error};
 
 use self::checkpoint::Checkpoint;
 use self::dispatcher::{Dispatcher, ImportOptions};
@@ -62,7 +63,8 @@ CSV has a header with the columns key, value and optionally ttl, content, key_en
 For other columns, use --key.
 
 From Redis, all keys are imported with their TTLs, except values of modules and hashes whose fields have
-TTLs. Their number is printed at the end.
+TTLs. Their number is printed at the end. Without --table, database 0 goes into the table `default`, and
+database N into the table N.
 
 The import stops at the first error, and prints its location and the number of imported items. While it
 runs, it saves a checkpoint in FILE.import: all items before it are acknowledged. --resume continues there.
@@ -139,10 +141,9 @@ impl SourceFile {
 impl Import {
     /// Imports the file.
     pub async fn run(self, global: &Global, out: &mut Output) -> anyhow::Result<Exit> {
-        let mut source = self.open(&global.table)?;
+        let mut source = self.open(global)?;
         let client = global.connect_with_map_watch().await?;
-        let request = DescribeTableRequest { name: global.table.clone(), ..DescribeTableRequest::default() };
-        let described = client.admin().describe_table(request).await?;
+        let described = describe_or_create(&client.admin(), &source.table).await?;
         let workers = worker_count(described.partitions.len());
         let max_rate =
             described.table.and_then(|table| table.settings).map_or(0, |settings| settings.max_rate);
@@ -161,7 +162,7 @@ impl Import {
         for chunks in queues {
             // The batches of one worker use all the responses that a partition stores for a client,
             // so each worker is a client of its own.
-            let table = client.with_own_sequence().table(&global.table);
+            let table = client.with_own_sequence().table(&source.table);
             let table = table.with_deadline(global.timeout.unwrap_or(CHUNK_TIMEOUT));
             let worker = Worker {
                 table,
@@ -200,6 +201,20 @@ impl Import {
             }
         })
     }
+}
+
+/// Describes a table. A missing Redis database is created, with the same options as by SELECT.
+async fn describe_or_create(admin: &Admin, table: &str) -> anyhow::Result<DescribeTableResponse> {
+    let describe = DescribeTableRequest { name: table.to_owned(), ..DescribeTableRequest::default() };
+    match admin.describe_table(describe.clone()).await {
+        Err(Error::UnknownTable(_)) if TableName::is_created_on_demand(table) => {}
+        described => return Ok(described?),
+    }
+    let create = CreateTableRequest { name: table.to_owned(), wait: true, ..CreateTableRequest::default() };
+    let created = admin.create_table(create).await;
+    // The creation fails if another client was faster.
+    let described = admin.describe_table(describe).await.or_else(|error| created.and(Err(error)));
+    described.with_context(|| format!("cannot create table {table}"))
 }
 
 /// The number of workers for a table.

@@ -35,7 +35,7 @@ const OTHER_COMMANDS: [&str; 15] = [
     "EXPIRE cart 3600",
     "EXPIRE large:list 3600",
     "EXPIRE large:stream 3600",
-    "ACL SETUSER importer on >s:cret ~* +@read +@connection",
+    "ACL SETUSER importer on >s:cret ~* +@read +@connection +info",
 ];
 /// With this many elements, a large collection needs many requests in an import, and two in an export.
 const LARGE_ELEMENTS: u32 = 20_000;
@@ -75,6 +75,39 @@ async fn the_keys_of_a_redis_are_imported() -> anyhow::Result<()> {
     scenario.log("interrupted imports of a list were completed");
     while_collections_change(&cluster).await?;
     scenario.log("exports reported collections that changed");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-redis"]
+async fn each_database_is_imported_into_its_own_table() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("redis import of databases")?;
+    let redis = RedisServer::start(&["--repl-diskless-sync-delay", "0"]).await?;
+    let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
+    for database in ["0", "2", "3"] {
+        select(redis.address(), database).await?.command(&["SET", "origin", database]).await?;
+    }
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("dump.rdb").display().to_string();
+    let port = redis.address().port().to_string();
+    programs::run("redis-cli", &["-p", &port, "--rdb", &file], b"").await?.success()?;
+    let url = |path: &str| format!("redis://{}{path}", redis.address());
+    let imports: [(&[&str], _, _, _); 4] = [
+        (&[&url("/2")], "2", "2", "0"),
+        (&[&url("")], "0", "default", "3"),
+        (&[&file, "--db", "3"], "3", "3", "2"),
+        (&[&url("/2"), "-t", "7"], "2", "7", "3"),
+    ];
+    for (arguments, database, table, other) in imports {
+        let imported = trilith(&cluster.endpoints(), &[&["import"], arguments].concat()).await?;
+        let origin = select(cluster.redis_address(0)?, table).await?.command(&["GET", "origin"]).await?;
+        ensure!(
+            origin.bytes().is_ok_and(|origin| origin == database.as_bytes()),
+            "table {table} has {origin}"
+        );
+        imported.failed_with(0, &format!("importing database {database} into table {table}"))?;
+        imported.failed_with(0, &format!("not imported: 1 key in database {other}"))?;
+    }
     cluster.finish()
 }
 

@@ -109,6 +109,8 @@ impl TableName {
     pub const MAX_LENGTH: usize = 128;
     /// The table that is used if no name is given.
     pub const DEFAULT: &'static str = "default";
+    /// The number of Redis databases, as in the default configuration of Redis.
+    pub const DATABASES: u64 = 16;
 
     /// Validates a name. An empty name means `default`.
     pub fn parse(name: &str) -> Result<Self, BadTableName> {
@@ -123,6 +125,16 @@ impl TableName {
             // An invalid name can have any length, so the message only contains its beginning.
             Err(BadTableName { name: name.chars().take(Self::MAX_LENGTH).collect() })
         }
+    }
+
+    /// The table of a Redis database.
+    pub fn of_database(number: u64) -> Self {
+        Self(if number == 0 { Self::DEFAULT.to_owned() } else { number.to_string() })
+    }
+
+    /// Whether a table is one of the Redis databases that are created at their first use.
+    pub fn is_created_on_demand(name: &str) -> bool {
+        (1..Self::DATABASES).any(|number| number.to_string() == name)
     }
 
     /// The name as text.

@@ -63,6 +63,26 @@ impl RedisReader {
         self.connection.name()
     }
 
+    /// The number of the database.
+    pub fn database(&self) -> u64 {
+        self.connection.database
+    }
+
+    /// The other databases with keys, and their numbers of keys.
+    pub fn other_databases(&mut self) -> io::Result<Vec<(u64, u64)>> {
+        let mut command = Vec::new();
+        add_command(&mut command, &[b"INFO", b"keyspace"]);
+        self.connection.send(&command)?;
+        let info = self.connection.string()?;
+        // A line is `db2:keys=7,expires=0,avg_ttl=0`.
+        let parse = |line: &str| {
+            let (database, counts) = line.strip_prefix("db")?.split_once(":keys=")?;
+            Some((database.parse().ok()?, counts.split(',').next()?.parse().ok()?))
+        };
+        let is_other = |(database, _): &(u64, u64)| *database != self.database();
+        Ok(String::from_utf8_lossy(&info).lines().filter_map(parse).filter(is_other).collect())
+    }
+
     /// The number of keys in the database.
     pub fn key_count(&mut self) -> io::Result<u64> {
         let mut command = Vec::new();

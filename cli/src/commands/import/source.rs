@@ -6,13 +6,16 @@ use std::io::BufReader;
 use std::path::Path;
 
 use anyhow::Context as _;
+use placement::TableName;
 
 use super::checkpoint::Checkpoint;
 use super::redis::RedisReader;
 use super::{Import, SourceFile};
+use crate::arguments::Global;
 use crate::exit::UsageError;
 use crate::item_file::{ChosenColumns, FileFormat, ItemReader, Location, Position, ReadError, read_rdb};
 use crate::output::note;
+use crate::quantity::show_count;
 
 /// What an import reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +33,8 @@ pub struct Source {
     pub kind: SourceKind,
     /// Its name in messages.
     pub name: String,
+    /// The table that gets the items.
+    pub table: String,
     pub reader: Box<dyn ItemReader>,
     /// Where reading begins.
     pub from: Position,
@@ -52,29 +57,32 @@ impl SourceKind {
 
 impl Import {
     /// Opens the input.
-    pub(super) fn open(&self, table: &str) -> anyhow::Result<Source> {
+    pub(super) fn open(&self, global: &Global) -> anyhow::Result<Source> {
         let kind = self.kind()?;
         self.check_options(kind)?;
         let columns = self.key.clone().map(|key| ChosenColumns { key, value: self.value.clone() });
         let format = match kind {
-            SourceKind::Redis => return connect(&self.file.to_string_lossy()),
+            SourceKind::Redis => return connect(&self.file.to_string_lossy(), global),
             SourceKind::Rdb => None,
             SourceKind::Items(format) => Some(format),
         };
+        let table =
+            if kind == SourceKind::Rdb { choose_table(self.db, global) } else { global.table.clone() };
         if let Some(format) = format.filter(|_| self.file == Path::new("-")) {
-            return self.stream(kind, "standard input", || format.read_standard_input(columns.as_ref()));
+            return self
+                .stream(kind, "standard input", table, || format.read_standard_input(columns.as_ref()));
         }
         let name = self.file.display().to_string();
         let file = File::open(&self.file).with_context(|| format!("cannot read {name}"))?;
         let data = file.metadata().with_context(|| format!("cannot read {name}"))?;
         anyhow::ensure!(!data.is_dir(), "{name} is a folder");
         if !data.is_file() {
-            return self.stream(kind, &name, || match format {
+            return self.stream(kind, &name, table, || match format {
                 Some(format) => format.read_stream(BufReader::new(file), columns.as_ref()),
                 None => read_rdb(file, self.db, None),
             });
         }
-        let checkpoint = Checkpoint::new(&self.file, file.try_clone()?, table);
+        let checkpoint = Checkpoint::new(&self.file, file.try_clone()?, &table);
         let from = self.resume.then(|| checkpoint.load()).transpose()?;
         if from.is_none() && checkpoint.exists() {
             note(format_args!(
@@ -92,6 +100,7 @@ impl Import {
         Ok(Source {
             kind,
             name,
+            table,
             reader,
             from,
             end,
@@ -136,17 +145,55 @@ impl Import {
         &self,
         kind: SourceKind,
         name: &str,
+        table: String,
         read: impl FnOnce() -> Result<Box<dyn ItemReader>, ReadError>,
     ) -> anyhow::Result<Source> {
         anyhow::ensure!(!self.resume, UsageError("--resume requires a file: use --from-line".to_owned()));
         let reader = read().with_context(|| name.to_owned())?;
-        Ok(Source { kind, name: name.to_owned(), from: reader.position(), reader, end: None, file: None })
+        Ok(Source {
+            kind,
+            name: name.to_owned(),
+            table,
+            from: reader.position(),
+            reader,
+            end: None,
+            file: None,
+        })
     }
 }
 
-fn connect(url: &str) -> anyhow::Result<Source> {
+fn connect(url: &str, global: &Global) -> anyhow::Result<Source> {
     let mut reader = RedisReader::connect(url)?;
     let (name, from) = (reader.name().to_owned(), reader.position());
     let end = reader.key_count().map_err(|error| anyhow::anyhow!("{name}: {error}"))?;
-    Ok(Source { kind: SourceKind::Redis, name, reader: Box::new(reader), from, end: Some(end), file: None })
+    let table = choose_table(reader.database(), global);
+    match reader.other_databases() {
+        Ok(others) => {
+            for (database, count) in others {
+                let keys = if count == 1 { "key" } else { "keys" };
+                note(format_args!("not imported: {} {keys} in database {database}", show_count(count)));
+            }
+        }
+        Err(error) => note(format_args!("cannot check whether other databases have keys: {error}")),
+    }
+    Ok(Source {
+        kind: SourceKind::Redis,
+        name,
+        table,
+        reader: Box::new(reader),
+        from,
+        end: Some(end),
+        file: None,
+    })
+}
+
+/// Chooses the table for a Redis database, and prints it. By default, it is the one that SELECT chooses.
+fn choose_table(database: u64, global: &Global) -> String {
+    let table = if global.table_is_given {
+        global.table.clone()
+    } else {
+        TableName::of_database(database).to_string()
+    };
+    note(format_args!("importing database {database} into table {table}"));
+    table
 }

@@ -1,21 +1,21 @@
 //! The numbered databases of Redis. Database 0 is the table `default`. The others are tables with the number
 //! as their name, and the first SELECT creates them.
 
+use placement::TableName;
 use proto::v1::Failure;
 use proto::v1::error_detail::Detail;
 
 use super::RespServer;
 use super::command_batch::OPERATION_TIMEOUT;
 
-/// The number of databases, as in the default configuration of Redis.
-pub const DATABASES: u8 = 16;
-
 /// Returns when this node knows the table. Creates a missing database, if the caller may read or write it.
 pub async fn find_or_create(server: &RespServer, name: &str) -> Result<(), Failure> {
     let (operations, member) = (&server.operations, server.operations.member()?);
     let context = operations.context(OPERATION_TIMEOUT);
     match member.router.find_table_or_refresh(&context, name).await {
-        Err(failure) if is_database(name) && matches!(failure.reason(), Some(Detail::UnknownTable(_))) => {}
+        Err(failure)
+            if TableName::is_created_on_demand(name)
+                && matches!(failure.reason(), Some(Detail::UnknownTable(_))) => {}
         found => return found.map(drop),
     }
     let created = operations.node().create_table_on_demand(&context, name).await;
@@ -25,9 +25,4 @@ pub async fn find_or_create(server: &RespServer, name: &str) -> Result<(), Failu
         Ok(_) => Ok(()),
         Err(failure) => created.and(Err(failure)),
     }
-}
-
-/// Whether SELECT creates the table with this name.
-pub fn is_database(name: &str) -> bool {
-    (1..DATABASES).any(|number| number.to_string() == name)
 }

@@ -147,7 +147,7 @@ pub fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
         ("appendonly", "yes".to_owned()),
         ("bind", server.listen_address.clone()),
         ("cluster-enabled", if server.redirects() { "yes" } else { "no" }.to_owned()),
-        ("databases", super::databases::DATABASES.to_string()),
+        ("databases", placement::TableName::DATABASES.to_string()),
         ("maxclients", config.max_connections.to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-policy", "noeviction".to_owned()),

@@ -319,7 +319,8 @@ impl Session {
                 return Err(Reply::err("SELECT is not allowed in cluster mode"));
             }
             if let Err(failure) = databases::find_or_create(&self.server, &name).await {
-                let out_of_range = integer(name.as_bytes()).is_ok() && !databases::is_database(&name);
+                let out_of_range =
+                    integer(name.as_bytes()).is_ok() && !placement::TableName::is_created_on_demand(&name);
                 return Err(if out_of_range {
                     Reply::err("DB index is out of range")
                 } else {

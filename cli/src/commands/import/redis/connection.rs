@@ -24,6 +24,7 @@ const MAX_LINE_BYTES: u64 = 64 << 10;
 /// A connection to a database.
 pub struct RedisConnection {
     name: String,
+    pub database: u64,
     stream: BufReader<Box<dyn Stream>>,
 }
 
@@ -47,18 +48,19 @@ impl RedisConnection {
         let host = url.host_str().unwrap_or_default();
         let name = format!("Redis at {host}:{}", url.port().unwrap_or(DEFAULT_PORT));
         let database = match url.path().trim_matches('/') {
-            "" => "0",
-            number if number.bytes().all(|byte| byte.is_ascii_digit()) => number,
-            // The path can be the rest of a password with a slash.
-            _ => return Err(UsageError("the path of the URL is not the number of a database".into()).into()),
+            "" => Ok(0),
+            number => number.parse::<u64>(),
         };
+        // The path can be the rest of a password with a slash.
+        let database =
+            database.map_err(|_| UsageError("the path of the URL is not the number of a database".into()))?;
         let open = || {
             let stream = connect(&url)?;
             let stream: Box<dyn Stream> =
                 if is_encrypted { Box::new(encrypt(stream, host)?) } else { Box::new(stream) };
-            let mut connection = Self { name: name.clone(), stream: BufReader::new(stream) };
+            let mut connection = Self { name: name.clone(), database, stream: BufReader::new(stream) };
             connection.authenticate(&url)?;
-            connection.call(&[b"SELECT", database.as_bytes()])?;
+            connection.call(&[b"SELECT", database.to_string().as_bytes()])?;
             io::Result::Ok(connection)
         };
         // Not as the source of the error: a connection that the server closes would count as a closed
