@@ -15,6 +15,7 @@ mod attempts;
 pub mod context;
 pub mod cursor;
 pub mod in_flight;
+pub mod key_scan;
 mod known_leaders;
 mod leader;
 pub mod limits;

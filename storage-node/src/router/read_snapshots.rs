@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use parking_lot::Mutex;
 use placement::{Bucket, BucketRange, NodeId, PartitionId, TableId};
 use proto::failure;
@@ -157,6 +158,31 @@ impl SnapshotHandle {
     }
 }
 
+/// Releases the read snapshots of a request when it is dropped.
+pub(super) struct SnapshotGuard<'a> {
+    pub(super) router: &'a Arc<Router>,
+    pub(super) context: &'a Context,
+    pub(super) table: TableId,
+    /// Empty: there are none.
+    pub(super) id: Bytes,
+}
+
+impl Drop for SnapshotGuard<'_> {
+    fn drop(&mut self) {
+        self.router.release_snapshot(self.context, self.table, std::mem::take(&mut self.id));
+    }
+}
+
+/// The lifetime of a read snapshot that only one request uses.
+pub(super) fn request_ttl_ms(context: &Context) -> u64 {
+    (context.remaining().min(MAX_SNAPSHOT_TTL).as_millis() as u64).max(1)
+}
+
+/// Whether no replica holds the read snapshot any more, as after a crash or a move.
+pub(super) fn is_lost(failure: &Failure) -> bool {
+    matches!(failure.reason(), Some(Detail::SnapshotExpired(_)))
+}
+
 /// Rejects a lifetime above the maximum.
 pub(super) fn check_snapshot_ttl(ttl_ms: u64) -> Result<(), Failure> {
     let max_ttl_ms = u64::try_from(MAX_SNAPSHOT_TTL.as_millis()).unwrap_or(u64::MAX);
@@ -237,16 +263,20 @@ impl Router {
         holders.remove(&self.parts.node);
         let (router, context) =
             (Arc::clone(self), context.clone().with_deadline(clock::now() + HOLDER_TIMEOUT));
-        tokio::spawn(async move {
-            for (node, partition) in holders {
+        // A guard can be dropped after the runtime has ended.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        runtime.spawn(async move {
+            // A node that hangs must not delay the others.
+            let releases = holders.into_iter().map(|(node, partition)| {
                 let release = ReadSnapshotRef { id: id.clone(), ttl_ms: 0, action: Action::Release.into() };
                 let request = ScanPageRequest {
                     partition: partition.0,
                     snapshot: Some(release),
                     ..ScanPageRequest::default()
                 };
-                let _ = router.fetch_page_from(&context, partition, node, request).await;
-            }
+                router.fetch_page_from(&context, partition, node, request)
+            });
+            join_all(releases).await;
         });
     }
 }

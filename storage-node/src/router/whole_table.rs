@@ -13,6 +13,7 @@ use proto::v1::{ClearRequest, Failure, KeyCount, KeyCounting, ScanPage, ScanPage
 use super::context::Context;
 use super::operations::{Router, deadline_exceeded};
 use super::page_requests::{MAX_CONCURRENT_PARTITIONS, PageError};
+use super::read_snapshots::{self, SnapshotGuard, SnapshotHandle};
 use super::scan;
 use crate::seams::{clock, runtime};
 
@@ -23,8 +24,8 @@ const MAX_COUNTED_KEYS: u64 = 100_000;
 const MAX_COUNTED_BYTES: u64 = 256 << 20;
 
 impl Router {
-    /// Counts the items of a table, or only those in partitions that this node leads. The buckets
-    /// are counted in several steps, each from its own snapshot.
+    /// Counts the items of a table, or only those in partitions that this node leads. Each partition
+    /// is counted in one read snapshot.
     pub async fn count(
         self: &Arc<Self>,
         context: &Context,
@@ -61,12 +62,16 @@ impl Router {
             let partitions: Vec<_> = owned
                 .filter(|(id, _)| !only_led_here || self.leader_of(*id) == Some(self.parts.node))
                 .collect();
+            let ttl_ms =
+                if counting == KeyCounting::Quick { 0 } else { read_snapshots::request_ttl_ms(context) };
+            let snapshot = &SnapshotHandle::of(None, ttl_ms);
+            let _guard = SnapshotGuard { router: self, context, table: id, id: snapshot.id.clone() };
             let pending = stream::iter(partitions.into_iter().map(|(partition, buckets)| {
                 let (router, context) = (Arc::clone(self), context.clone());
                 async move {
                     match counting {
                         KeyCounting::Quick => router.estimate_partition(&context, partition, buckets).await,
-                        _ => router.count_partition(&context, partition, buckets).await,
+                        _ => router.count_partition(&context, partition, buckets, snapshot).await,
                     }
                 }
             }));
@@ -78,6 +83,9 @@ impl Router {
                         keys: counts.iter().map(|count| count.keys).sum(),
                         is_estimate: counts.iter().any(|count| count.is_estimate),
                     });
+                }
+                Err(PageError::Failed(failure)) if read_snapshots::is_lost(&failure) => {
+                    pause(context).await?
                 }
                 Err(PageError::Failed(failure)) => return Err(failure),
                 Err(PageError::MapChanged | PageError::SnapshotEndsAt(_)) => pause(context).await?,
@@ -110,6 +118,7 @@ impl Router {
         context: &Context,
         partition: PartitionId,
         buckets: BucketRange,
+        snapshot: &SnapshotHandle,
     ) -> Result<KeyCount, PageError> {
         let (mut count, mut step) = (0, 1_u16);
         let mut remaining = buckets;
@@ -118,9 +127,13 @@ impl Router {
                 return Err(PageError::Failed(deadline_exceeded()));
             }
             let last = Bucket(remaining.first.0.saturating_add(step - 1)).min(buckets.last);
-            let request = scan::request_for(partition, BucketRange { first: remaining.first, last });
+            let request = ScanPageRequest {
+                count_only: true,
+                snapshot: snapshot.reference(remaining.first > buckets.first),
+                ..scan::request_for(partition, BucketRange { first: remaining.first, last })
+            };
             let began = clock::now();
-            count += self.fetch_page(context, ScanPageRequest { count_only: true, ..request }).await?.count;
+            count += self.fetch_page(context, request).await?.count;
             if last == buckets.last {
                 return Ok(KeyCount { keys: count, is_estimate: false });
             }
@@ -224,7 +237,8 @@ impl FromKey {
     }
 }
 
-async fn pause(context: &Context) -> Result<(), Failure> {
+/// Waits before a read begins again.
+pub(super) async fn pause(context: &Context) -> Result<(), Failure> {
     if context.remaining().is_zero() {
         return Err(failure::retry_after("the partition map changed during the operation: retry it", 50));
     }

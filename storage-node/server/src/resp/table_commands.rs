@@ -9,6 +9,7 @@ use proto::Right;
 use proto::v1::{Failure, Item, ScanRequest};
 use state_machine::partition::execution::kind_of;
 use storage_node::router::Context;
+use storage_node::router::key_scan::KeyScan;
 use storage_node::router::whole_table::FromKey;
 use storage_node::seams::runtime;
 
@@ -130,16 +131,19 @@ pub async fn keys(
 ) -> Result<Reply, Reply> {
     let pattern = word(words, 1);
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
-    let mut request = ScanRequest { table: table.to_owned(), keys_only: true, ..ScanRequest::default() };
+    let member = server.operations.member().map_err(|failure| errors::from_failure(&failure))?;
+    let mut scan = KeyScan::begin(&member.router, &context, table)
+        .await
+        .map_err(|failure| errors::from_failure(&failure))?;
     let (mut found, mut bytes) = (Vec::new(), 0);
     let mut memory = memory.empty_reservation();
     loop {
-        let page = server
-            .operations
-            .scan(&context, &request)
-            .await
-            .map_err(|failure| errors::from_failure(&failure))?;
-        let mut keys: Vec<Bytes> = page.items.into_iter().map(|item| item.key).collect();
+        let page = scan.next_page().await.map_err(|failure| errors::from_failure(&failure))?;
+        if page.is_first {
+            found.clear();
+            bytes = 0;
+        }
+        let mut keys = page.keys;
         keys.retain(|key| glob::matches(pattern, key));
         if server.redirects() {
             retain_served_here(server, &context, table, &mut keys)
@@ -153,10 +157,9 @@ pub async fn keys(
         if bytes > MAX_KEYS_REPLY_BYTES || memory.resize(bytes).is_err() {
             return Err(Reply::err("the matching keys exceed the size limit of a reply: use SCAN"));
         }
-        if page.cursor.is_empty() {
+        if page.is_last {
             return Ok(Reply::Array(found));
         }
-        request.cursor = page.cursor;
     }
 }
 
