@@ -18,6 +18,12 @@ cargo test --quiet --locked --workspace --test generated >/dev/null || {
     exit 1
 }
 
+# The reference page, the contract cases and the tables of the clients, from the table of errors.
+cargo test --quiet --locked --workspace --test error_files >/dev/null || {
+    echo "Files do not match the table of errors: UPDATE_ERRORS=1 cargo test --workspace --test error_files writes them" >&2
+    exit 1
+}
+
 # New snapshots that a test has written and that were not reviewed.
 pending=$(find . -name target -prune -o -name '*.snap.new' -print)
 if [ -n "$pending" ]; then

@@ -17,9 +17,6 @@ const (
 	// one request does not delay the others on its connection for long.
 	maxBatchOperations = 1000
 	maxBatchBytes      = 4 << 20
-	// The limit that is reported if a value was left out only because the other values of its request
-	// filled the response.
-	valuesRead = "values read by a batch or transaction"
 )
 
 // Batch runs many independent operations in few requests. There may be any number of them. The
@@ -165,7 +162,7 @@ func (t *Table) batchRequest(ctx context.Context, operations []Operation) ([]Res
 	for index, operation := range operations {
 		failure := response.GetResults()[index].GetFailure()
 		lastWrite, isWritten := lastWrites[operation.key]
-		didNotFit := failure.GetDetail().GetOverLimit().GetWhat() == valuesRead
+		didNotFit := failure.GetDetail().GetOverLimit().GetWhat() == wire.Limit_LIMIT_READ_BYTES
 		switch {
 		case failure != nil && operation.isWrite:
 			// An earlier attempt may have applied it.

@@ -175,19 +175,18 @@ func (c *call) learn(failure attemptFailure, isCutOff bool) {
 			c.maps.expire()
 		}
 	}
-	c.busy = false
-	switch detail := failure.GetDetail().GetDetail().(type) {
-	case *wire.ErrorDetail_NotLeader:
+	row := rowOf(failure.Failure)
+	// In an overload, another node would forward the call, which costs both of them more.
+	c.busy = row.verdict == busy && row.reason != ReasonOverloaded
+	switch row.reason {
+	case ReasonNotLeader:
 		c.maps.expire()
-		address := detail.NotLeader.GetLeaderAddress()
+		address := failure.GetDetail().GetNotLeader().GetLeaderAddress()
 		if c.options.checkAddress(address) == nil && !c.connections.isSuspect(address) {
 			c.redirect = address
 		}
-	case *wire.ErrorDetail_WrongEpoch:
+	case ReasonWrongEpoch:
 		c.maps.expire()
-	case *wire.ErrorDetail_RetryAfter:
-		// In an overload, another node would forward the call, which costs both of them more.
-		c.busy = failure.overloadDelay() == 0
 	}
 }
 

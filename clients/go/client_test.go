@@ -117,8 +117,8 @@ func TestDeadlinesHold(t *testing.T) {
 
 // refuseCalls answers as a node that has no leader for the partition.
 func refuseCalls(_ string, _ grpc.ServerStream) error {
-	reason := &wire.ErrorDetail_RetryAfter{RetryAfter: &wire.RetryAfter{Milliseconds: 5}}
-	busy, err := status.New(codes.Unavailable, "busy").WithDetails(&wire.ErrorDetail{Detail: reason})
+	detail := &wire.ErrorDetail{Reason: wire.Reason_REASON_WRITE_QUEUE_FULL, RetryAfterMs: 5}
+	busy, err := status.New(codes.Unavailable, "busy").WithDetails(detail)
 	if err != nil {
 		return err
 	}

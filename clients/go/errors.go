@@ -2,6 +2,7 @@ package trilith
 
 import (
 	"fmt"
+	"strings"
 
 	"google.golang.org/grpc/codes"
 
@@ -44,7 +45,7 @@ const (
 	ErrCommand ErrorKind = "Command"
 	// The cluster's state does not allow the operation.
 	ErrFailedPrecondition ErrorKind = "FailedPrecondition"
-	// The cluster is overloaded or out of space.
+	// A quota or the capacity of the cluster is reached.
 	ErrResourceExhausted ErrorKind = "ResourceExhausted"
 	// The user does not have the right to do this, or the user name or the secret is wrong.
 	ErrPermissionDenied ErrorKind = "PermissionDenied"
@@ -74,12 +75,20 @@ const (
 // Error returns the name of the kind.
 func (kind ErrorKind) Error() string { return string(kind) }
 
+// Reason is the cause of an error. A kind of errors can have several reasons.
+type Reason string
+
+// LimitName names a limit that a request can exceed. "UNSPECIFIED": this client does not know it.
+type LimitName string
+
 // Error is the error of a call. Find it with errors.As to read its fields. The error of a cancelled
 // call is context.Canceled instead, unless the outcome of a write is unknown: then errors.Is finds
 // both.
 type Error struct {
 	Kind    ErrorKind
 	Message string
+	// Empty: the error is not from a node, or this client does not know its reason.
+	Reason Reason
 
 	// The operation at which a transaction was rolled back, such as "then[1]" or "otherwise[0]".
 	Operation string
@@ -90,7 +99,7 @@ type Error struct {
 	// The index of [ErrUniqueViolation], and the key that already has the value.
 	Index, Key string
 	// The limit of [ErrOverLimit], and the actual size.
-	What          string
+	What          LimitName
 	Limit, Actual uint64
 	// The partition of [ErrCompacted], the position of the watch, and the oldest possible one.
 	Partition, Requested, Oldest uint64
@@ -110,53 +119,47 @@ func (e *Error) Is(target error) bool {
 // Unwrap returns the error of the context that ended the call, if there is one.
 func (e *Error) Unwrap() error { return e.cause }
 
+// row is a row of the table of errors.
+type row struct {
+	reason  Reason
+	verdict verdict
+	kind    ErrorKind
+}
+
+// rowOfCode returns the row for a status of a proxy, of the gRPC library or of a newer node.
+func rowOfCode(code int32) row {
+	return row{verdict: verdictOf(codes.Code(code)), kind: kindOf(codes.Code(code))}
+}
+
 // errorOf converts a failure, without the history of the call.
 func errorOf(failure *wire.Failure) *Error {
-	err := &Error{Message: failure.GetMessage(), Operation: failure.GetDetail().GetFailedOperation()}
-	switch detail := failure.GetDetail().GetDetail().(type) {
-	case *wire.ErrorDetail_OverLimit:
-		over := detail.OverLimit
-		err.Kind, err.What, err.Limit, err.Actual = ErrOverLimit, over.GetWhat(), over.GetLimit(), over.GetActual()
-	case *wire.ErrorDetail_UnknownTable:
-		err.Kind, err.Table = ErrUnknownTable, detail.UnknownTable.GetTable()
-	case *wire.ErrorDetail_CrossSlot:
-		err.Kind = ErrCrossSlot
-	case *wire.ErrorDetail_BadCursor:
-		err.Kind = ErrBadCursor
-	case *wire.ErrorDetail_SnapshotExpired:
-		err.Kind = ErrSnapshotExpired
-	case *wire.ErrorDetail_BadToken:
-		err.Kind = ErrBadToken
-	case *wire.ErrorDetail_Compacted:
-		gone := detail.Compacted
-		err.Kind, err.Partition = ErrCompacted, gone.GetPartition()
-		err.Requested, err.Oldest = gone.GetRequested(), gone.GetOldest()
-	case *wire.ErrorDetail_AlreadyExists:
-		err.Kind = ErrAlreadyExists
-	case *wire.ErrorDetail_WrongCluster, *wire.ErrorDetail_IndexNotReady:
-		err.Kind = ErrFailedPrecondition
-	case *wire.ErrorDetail_OutcomeUnknown:
-		err.Kind = ErrOutcomeUnknown
-	case *wire.ErrorDetail_NotLeader, *wire.ErrorDetail_WrongEpoch, *wire.ErrorDetail_RetryAfter:
-		err.Kind = ErrUnavailable
-	case *wire.ErrorDetail_ConditionNotMet:
-		err.Kind = ErrConditionNotMet
-	case *wire.ErrorDetail_Unsuitable:
-		err.Kind = ErrUnsuitable
-		if detail.Unsuitable.GetWhy() == wire.Unsuitable_WRONG_TYPE {
-			err.Kind = ErrWrongType
-		}
-	case *wire.ErrorDetail_UniqueViolation:
-		clash := detail.UniqueViolation
-		err.Kind, err.Index, err.Key = ErrUniqueViolation, clash.GetIndex(), string(clash.GetKey())
-	case *wire.ErrorDetail_UnknownIndex:
-		err.Kind = ErrNotFound
-	case *wire.ErrorDetail_SequenceReused:
-		err.Kind = ErrSequenceReused
-	default:
-		err.Kind = kindOf(codes.Code(failure.GetCode()))
+	row := rowOf(failure)
+	detail := failure.GetDetail()
+	return &Error{
+		Kind:      row.kind,
+		Message:   failure.GetMessage(),
+		Reason:    row.reason,
+		Operation: detail.GetFailedOperation(),
+		Table:     detail.GetUnknownTable().GetTable(),
+		Index:     detail.GetUniqueViolation().GetIndex(),
+		Key:       string(detail.GetUniqueViolation().GetKey()),
+		What:      limitOf(detail.GetOverLimit()),
+		Limit:     detail.GetOverLimit().GetLimit(),
+		Actual:    detail.GetOverLimit().GetActual(),
+		Partition: detail.GetCompacted().GetPartition(),
+		Requested: detail.GetCompacted().GetRequested(),
+		Oldest:    detail.GetCompacted().GetOldest(),
 	}
-	return err
+}
+
+func limitOf(over *wire.OverLimit) LimitName {
+	if over == nil {
+		return ""
+	}
+	if name, isKnown := wire.Limit_name[int32(over.GetWhat())]; isKnown {
+		return LimitName(strings.TrimPrefix(name, "LIMIT_"))
+	}
+	return "UNSPECIFIED"
 }
 
 func kindOf(code codes.Code) ErrorKind {

@@ -80,7 +80,9 @@ const (
 	// This attempt was not applied, because of the state, or of the settings of this node.
 	refused
 	// This attempt was not applied. Retry it later or at another node.
-	retryable
+	busy
+	// This attempt was not applied. Another node is responsible.
+	redirected
 	// This attempt was not applied. Another node may know the table.
 	tableUnknown
 	// It may have been applied.
@@ -106,10 +108,10 @@ func (h *attemptHistory) record(failure attemptFailure) {
 	if failure.isAmbiguous() {
 		h.ambiguous++
 	}
-	switch failure.GetDetail().GetDetail().(type) {
-	case *wire.ErrorDetail_NotLeader, *wire.ErrorDetail_WrongEpoch:
+	switch rowOf(failure.Failure).verdict {
+	case redirected:
 		h.redirects++
-	case *wire.ErrorDetail_UnknownTable:
+	case tableUnknown:
 		h.unknownTable++
 	}
 }
@@ -124,13 +126,15 @@ func (f attemptFailure) isAmbiguous() bool {
 // from other nodes. Another node should be tried.
 func (f attemptFailure) isWithoutResult() bool {
 	verdict, _ := f.verdict()
-	return f.origin != rejected || verdict == ambiguous
+	return f.origin != rejected || verdict == ambiguous || f.reason() == ReasonDeadlineExceeded
 }
+
+func (f attemptFailure) reason() Reason { return rowOf(f.Failure).reason }
 
 func (f attemptFailure) verdict() (verdict, delay) {
 	switch f.origin {
 	case notSent:
-		return retryable, delay{}
+		return busy, delay{}
 	case noResponse:
 		return ambiguous, delay{}
 	}
@@ -138,26 +142,15 @@ func (f attemptFailure) verdict() (verdict, delay) {
 		// The partition gives this answer to every attempt.
 		return invalid, delay{}
 	}
-	switch detail := f.GetDetail().GetDetail().(type) {
-	case *wire.ErrorDetail_NotLeader:
-		hasLeader := detail.NotLeader.GetLeaderAddress() != "" || len(detail.NotLeader.GetLeaderNode()) > 0
-		return retryable, delay{none: hasLeader}
-	case *wire.ErrorDetail_WrongEpoch:
-		return retryable, delay{none: true}
-	case *wire.ErrorDetail_RetryAfter:
-		ms := min(detail.RetryAfter.GetMilliseconds(), uint64(maxRetryAfter/time.Millisecond))
-		return retryable, delay{least: time.Duration(ms) * time.Millisecond}
-	case *wire.ErrorDetail_OutcomeUnknown:
-		return ambiguous, delay{}
-	case *wire.ErrorDetail_UnknownTable:
-		return tableUnknown, delay{}
-	case *wire.ErrorDetail_CrossSlot, *wire.ErrorDetail_BadCursor, *wire.ErrorDetail_BadToken,
-		*wire.ErrorDetail_Compacted:
-		return invalid, delay{}
-	case nil:
-		return verdictOf(codes.Code(f.GetCode())), delay{}
+	switch verdict := rowOf(f.Failure).verdict; verdict {
+	case redirected:
+		hint := f.GetDetail().GetNotLeader()
+		return verdict, delay{none: hint == nil || hint.GetLeaderAddress() != "" || len(hint.GetLeaderNode()) > 0}
+	case busy:
+		least := time.Duration(f.GetDetail().GetRetryAfterMs()) * time.Millisecond
+		return verdict, delay{least: min(least, maxRetryAfter)}
 	default:
-		return refused, delay{}
+		return verdict, delay{}
 	}
 }
 
@@ -178,12 +171,12 @@ func verdictOf(code codes.Code) verdict {
 func decide(effect effect, history attemptHistory, failure attemptFailure) decision {
 	verdict, wait := failure.verdict()
 	switch {
-	case verdict == retryable && wait.none && history.redirects > maxImmediateRedirects:
+	case verdict == redirected && history.redirects > maxImmediateRedirects:
 		return decision{}
 	case failure.origin == notSent && history.failed == 1:
 		// Another endpoint may accept the connection.
 		return decision{delay: delay{none: true}}
-	case verdict == retryable:
+	case verdict == busy, verdict == redirected:
 		return decision{delay: wait}
 	case verdict == tableUnknown && history.unknownTable <= maxUnknownTableRetries:
 		return decision{}
@@ -202,10 +195,10 @@ func finalError(effect effect, history attemptHistory, failure attemptFailure) *
 	isAnswer := effect == readOnly || verdict == invalid
 	if effect == idempotent {
 		// If its repetition is rejected, it has certainly not had its effect.
-		isAnswer = verdict != retryable && verdict != ambiguous
+		isAnswer = verdict != busy && verdict != redirected && verdict != ambiguous
 	}
 	if history.ambiguous > 0 && !isAnswer {
-		return &Error{Kind: ErrOutcomeUnknown, Message: failure.GetMessage()}
+		return &Error{Kind: ErrOutcomeUnknown, Reason: ReasonOutcomeUnknown, Message: failure.GetMessage()}
 	}
 	switch failure.origin {
 	case notSent:
@@ -216,7 +209,7 @@ func finalError(effect effect, history attemptHistory, failure attemptFailure) *
 	err := errorOf(failure.Failure)
 	if err.Kind == ErrOutcomeUnknown {
 		// An operation without side effects has no unknown outcome.
-		err.Kind = ErrUnavailable
+		return &Error{Kind: ErrUnavailable, Message: err.Message}
 	}
 	return err
 }

@@ -3,16 +3,10 @@ package trilith
 import (
 	"sync"
 	"time"
-
-	"google.golang.org/grpc/codes"
 )
 
-const (
-	// A node that is unavailable for at least this long is overloaded.
-	minOverloadDelay = time.Second
-	// It still gets this many calls at a time.
-	maxCallsInOverload = 8
-)
+// An overloaded node still gets this many calls at a time.
+const maxCallsInOverload = 8
 
 // throttle limits the calls for keys to an overloaded node. A rejection costs a node processor time
 // too. So after one, the client repeats it for further calls, without sending them.
@@ -39,17 +33,10 @@ func (t *throttle) run(attempt func() *attemptFailure) *attemptFailure {
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
 	t.calls--
-	if failure != nil && failure.overloadDelay() > 0 {
-		t.rejection, t.until = failure, time.Now().Add(failure.overloadDelay())
+	if failure != nil && failure.reason() == ReasonOverloaded {
+		_, wait := failure.verdict()
+		t.rejection = failure
+		t.until = time.Now().Add(wait.least)
 	}
 	return failure
-}
-
-// overloadDelay returns the retry delay if the node says that it is overloaded, otherwise 0.
-func (f attemptFailure) overloadDelay() time.Duration {
-	_, wait := f.verdict()
-	if codes.Code(f.GetCode()) != codes.Unavailable || wait.least < minOverloadDelay {
-		return 0
-	}
-	return wait.least
 }

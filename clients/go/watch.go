@@ -254,8 +254,7 @@ func (w *Watch) take(response *wire.WatchResponse) {
 // initial items has arrived, or if the changes after the position are no longer available. It reports
 // whether the next attempt can follow immediately.
 func (w *Watch) restartAfter(failure attemptFailure) bool {
-	_, isCompacted := failure.GetDetail().GetDetail().(*wire.ErrorDetail_Compacted)
-	isCompacted = isCompacted && w.canRestart
+	isCompacted := failure.reason() == ReasonCompacted && w.canRestart
 	if isCompacted || w.hasItems {
 		w.begin.Token, w.begin.WithItems, w.hasItems = nil, true, false
 		w.events = []*Event{{Kind: EventRestart}}

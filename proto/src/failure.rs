@@ -1,5 +1,8 @@
 //! The errors that clients can receive. Each message says what to do.
 //!
+//! Each failure has a [`Reason`]. Its [`Row`] in `failure/table.rs` says whether anything was done, whether to
+//! retry, and how each protocol reports it. Decide by these, never by a message, a code or a delay.
+//!
 //! A failed unary call returns a gRPC status. Its details contain a `google.rpc.Status` with a
 //! `trilith.v1.ErrorDetail` in an `Any`, the format that gRPC tools expect. In streams the same
 //! error is sent as a [`Failure`].
@@ -11,26 +14,57 @@ use placement::{Bucket, NodeId, PartitionId};
 use crate::code::Code;
 use crate::redact::redact;
 use crate::v1::{
-    BadCursor, BadToken, Compacted, ConditionNotMet, CrossSlot, ErrorDetail, Failure, IndexNotReady,
-    NotLeader, OutcomeUnknown, OverLimit, RetryAfter, SnapshotExpired, UniqueViolation, UnknownIndex,
-    UnknownTable, WrongEpoch, error_detail::Detail,
+    BadCursor, BadToken, Compacted, ErrorDetail, Failure, IndexNotReady, Limit, NotLeader, OutcomeUnknown,
+    OverLimit, Reason, SnapshotExpired, UniqueViolation, UnknownIndex, UnknownTable, WrongEpoch,
+    error_detail::Detail,
 };
 
+pub use row::{ClientError, Outcome, Redis, Retry, Row};
+
+mod limit;
+mod row;
 #[cfg(feature = "grpc")]
 mod status;
+mod table;
 
-/// The limit that is reported if a value was left out only because the other values of its request
-/// filled the response. Clients compare this text.
-pub const VALUES_READ: &str = "values read by a batch or transaction";
+impl Reason {
+    /// The name for programs, such as `DISK_FULL`.
+    pub fn name(self) -> &'static str {
+        self.as_str_name().trim_start_matches("REASON_")
+    }
+}
 
 impl Failure {
-    /// Creates a failure with an optional typed reason.
-    pub fn new(code: Code, message: impl Into<String>, detail: Option<Detail>) -> Self {
+    /// Creates a failure with the status code and the retry delay of its reason.
+    pub fn new(reason: Reason, message: impl Into<String>) -> Self {
+        debug_assert_ne!(reason, Reason::Unspecified);
+        let row = reason.row();
+        let detail = ErrorDetail {
+            reason: reason.into(),
+            retry_after_ms: row.retry.delay_ms(),
+            ..ErrorDetail::default()
+        };
         Self {
-            code: code as i32,
+            code: row.grpc as i32,
             message: redact(&message.into()).into_owned(),
-            detail: detail.map(|detail| ErrorDetail { detail: Some(detail), ..ErrorDetail::default() }),
+            detail: Some(Box::new(detail)),
         }
+    }
+
+    /// Adds the details of the reason.
+    #[must_use]
+    pub fn with_detail(mut self, detail: Detail) -> Self {
+        self.detail.get_or_insert_default().detail = Some(detail);
+        self
+    }
+
+    /// Replaces the retry delay of the reason.
+    #[must_use]
+    pub fn with_retry_delay(mut self, delay: Duration) -> Self {
+        debug_assert!(self.retry_delay().is_some(), "{:?} has no retry delay", self.reason());
+        self.detail.get_or_insert_default().retry_after_ms =
+            u32::try_from(delay.as_millis()).unwrap_or(u32::MAX).max(1);
+        self
     }
 
     /// The status code. As in gRPC, a number without a meaning is [`Code::Unknown`].
@@ -38,8 +72,18 @@ impl Failure {
         Code::try_from(self.code).unwrap_or(Code::Unknown)
     }
 
-    /// The typed reason, if there is one.
-    pub fn reason(&self) -> Option<&Detail> {
+    /// The cause. It is unspecified if the failure is not from a node, or from a newer one with a new reason.
+    pub fn reason(&self) -> Reason {
+        self.detail.as_ref().map_or(Reason::Unspecified, |detail| detail.reason())
+    }
+
+    /// The row of the reason in the table of errors.
+    pub fn row(&self) -> &'static Row {
+        self.reason().row()
+    }
+
+    /// The details of the reason, if it has any.
+    pub fn details(&self) -> Option<&Detail> {
         self.detail.as_ref()?.detail.as_ref()
     }
 
@@ -60,67 +104,77 @@ impl Failure {
 
     /// Whether the operation may have been applied, or may still be applied.
     pub fn is_unknown(&self) -> bool {
-        matches!(self.reason(), Some(Detail::OutcomeUnknown(_)))
+        self.row().outcome == Outcome::Unknown
+    }
+
+    /// Whether nothing was done, and the same request may succeed soon without the help of a person.
+    pub fn is_transient(&self) -> bool {
+        self.row().retry.is_transient()
+    }
+
+    /// The minimum delay before a retry. It does not say whether to retry: a redirect has none.
+    pub fn retry_delay(&self) -> Option<Duration> {
+        let milliseconds = self.detail.as_ref()?.retry_after_ms;
+        (milliseconds > 0).then(|| Duration::from_millis(milliseconds.into()))
     }
 
     /// Whether the operation was rejected because the caller's partition map is stale.
     pub fn is_wrong_epoch(&self) -> bool {
-        matches!(self.reason(), Some(Detail::WrongEpoch(_)))
+        self.reason() == Reason::WrongEpoch
     }
 }
 
 /// The caller has not authenticated.
 pub fn unauthenticated() -> Failure {
     let message = "authentication is required: log in with a user name and a secret (`trilith login`)";
-    Failure::new(Code::Unauthenticated, message, None)
+    Failure::new(Reason::Unauthenticated, message)
 }
 
 /// The connection is not encrypted.
 pub fn tls_required() -> Failure {
-    Failure::new(Code::Unauthenticated, "this cluster accepts secrets only over TLS", None)
+    Failure::new(Reason::Unauthenticated, "this cluster accepts secrets only over TLS")
 }
 
 /// The credentials are wrong, or were revoked. The message does not say whether the user exists.
 pub fn wrong_credentials() -> Failure {
-    Failure::new(Code::Unauthenticated, "the user name or the secret is wrong", None)
+    Failure::new(Reason::Unauthenticated, "the user name or the secret is wrong")
 }
 
 /// The token of the caller has expired since it authenticated.
 pub fn token_expired() -> Failure {
-    Failure::new(Code::Unauthenticated, "the token has expired: authenticate with a new one", None)
+    Failure::new(Reason::Unauthenticated, "the token has expired: authenticate with a new one")
 }
 
 /// The user lacks a right.
 pub fn permission_denied(user: &str, action: &str) -> Failure {
     let message =
         format!("user {user:?} has no right to {action}: an admin can grant it with `trilith user`");
-    Failure::new(Code::PermissionDenied, message, None)
+    Failure::new(Reason::PermissionDenied, message)
 }
 
 /// The request is invalid.
 pub fn invalid(message: impl Into<String>) -> Failure {
-    Failure::new(Code::InvalidArgument, message, None)
+    Failure::new(Reason::InvalidRequest, message)
 }
 
 /// The present state of the cluster does not allow the request. Nothing was done.
 pub fn rejected(why: impl Into<String>) -> Failure {
-    Failure::new(Code::FailedPrecondition, why, None)
+    Failure::new(Reason::FailedPrecondition, why)
 }
 
 /// The condition of an operation in a transaction does not hold.
 pub fn condition_not_met() -> Failure {
-    let detail = Detail::ConditionNotMet(ConditionNotMet {});
-    Failure::new(Code::FailedPrecondition, "its condition does not hold", Some(detail))
+    Failure::new(Reason::ConditionNotMet, "its condition does not hold")
 }
 
-/// A limit is exceeded. Clients recognise the limit by `what`.
-pub fn over_limit(what: &str, limit: u64, actual: u64) -> Failure {
-    let message = format!("the {what} is {actual}; the limit is {limit}");
-    Failure::new(
-        Code::InvalidArgument,
-        message,
-        Some(Detail::OverLimit(OverLimit { what: what.to_owned(), limit, actual })),
-    )
+/// A limit is exceeded.
+pub fn over_limit(what: Limit, limit: u64, actual: u64) -> Failure {
+    let message = format!("the {} is {actual}; the limit is {limit}", what.description());
+    Failure::new(Reason::OverLimit, message).with_detail(Detail::OverLimit(OverLimit {
+        what: what.into(),
+        limit,
+        actual,
+    }))
 }
 
 /// The table does not exist.
@@ -128,17 +182,14 @@ pub fn unknown_table(table: &str) -> Failure {
     let message = format!(
         "there is no table {table:?}: `trilith table create {table}` makes one, `trilith table list` shows all"
     );
-    Failure::new(
-        Code::NotFound,
-        message,
-        Some(Detail::UnknownTable(UnknownTable { table: table.to_owned() })),
-    )
+    Failure::new(Reason::UnknownTable, message)
+        .with_detail(Detail::UnknownTable(UnknownTable { table: table.to_owned() }))
 }
 
 /// The cluster has no node with this name or UUID.
 pub fn unknown_node(node: &str) -> Failure {
     let message = format!("there is no node {node:?}: `trilith cluster nodes` lists all nodes");
-    Failure::new(Code::NotFound, message, None)
+    Failure::new(Reason::NotFound, message)
 }
 
 /// The table is not in the map cache, and the metadata leader did not respond in time.
@@ -146,7 +197,7 @@ pub fn table_lookup_timed_out(table: &str) -> Failure {
     let message = format!(
         "table {table:?} is unknown to this node, and the metadata leader did not respond in time; nothing was done"
     );
-    retry_after(message, 200)
+    Failure::new(Reason::NoMetadataLeader, message)
 }
 
 /// The index does not exist.
@@ -154,7 +205,7 @@ pub fn unknown_index(table: &str, index: &str) -> Failure {
     let message =
         format!("table {table:?} has no index {index:?}: `trilith table describe {table}` shows its indexes");
     let detail = UnknownIndex { index: index.to_owned() };
-    Failure::new(Code::NotFound, message, Some(Detail::UnknownIndex(detail)))
+    Failure::new(Reason::UnknownIndex, message).with_detail(Detail::UnknownIndex(detail))
 }
 
 /// Another key has the same value in a unique index. An empty key: the caller may not read it.
@@ -165,17 +216,14 @@ pub fn unique_violation(index: &str, key: bytes::Bytes) -> Failure {
     };
     let message = format!("{owner} has the same value in the unique index {index}");
     let detail = UniqueViolation { index: index.to_owned(), key };
-    Failure::new(Code::AlreadyExists, message, Some(Detail::UniqueViolation(detail)))
+    Failure::new(Reason::UniqueViolation, message).with_detail(Detail::UniqueViolation(detail))
 }
 
 /// The index was dropped after the query began.
 pub fn index_was_dropped() -> Failure {
     let detail = UnknownIndex::default();
-    Failure::new(
-        Code::NotFound,
-        "the index was dropped while the query ran",
-        Some(Detail::UnknownIndex(detail)),
-    )
+    Failure::new(Reason::UnknownIndex, "the index was dropped while the query ran")
+        .with_detail(Detail::UnknownIndex(detail))
 }
 
 /// The index is still being built, or its build failed.
@@ -187,7 +235,7 @@ pub fn index_not_ready(index: &str, percent: u32, failed: String) -> Failure {
         ),
     };
     let detail = IndexNotReady { index: index.to_owned(), percent, failed };
-    Failure::new(Code::FailedPrecondition, message, Some(Detail::IndexNotReady(detail)))
+    Failure::new(Reason::IndexNotReady, message).with_detail(Detail::IndexNotReady(detail))
 }
 
 /// The keys of an atomic operation are in several slots.
@@ -195,22 +243,42 @@ pub fn cross_slot() -> Failure {
     let message = "an atomic batch or transaction needs keys of one slot: give them a common {tag}, \
                    as in {user7}.name and {user7}.email, or allow any keys with \
                    `trilith table alter NAME --transactions any-keys`";
-    Failure::new(Code::InvalidArgument, message, Some(Detail::CrossSlot(CrossSlot {})))
+    Failure::new(Reason::CrossSlot, message)
 }
 
-/// The request was rejected and nothing was done. The client may retry after this time.
-pub fn retry_after(message: impl Into<String>, milliseconds: u64) -> Failure {
-    Failure::new(Code::Unavailable, message, Some(Detail::RetryAfter(RetryAfter { milliseconds })))
+/// This node cannot serve requests at present, but another one may; nothing was done.
+pub fn not_ready(message: impl Into<String>) -> Failure {
+    Failure::new(Reason::NodeNotReady, message)
+}
+
+/// This node is shutting down or cut off; nothing was done.
+pub fn shutting_down() -> Failure {
+    Failure::new(Reason::ShuttingDown, "this node is shutting down or cut off: use another node")
+}
+
+/// A request of a pipeline was not executed, so that it does not overtake an earlier one.
+pub fn earlier_request_failed() -> Failure {
+    let message =
+        "an earlier request of this pipeline was refused or has an unknown outcome; nothing was done";
+    Failure::new(Reason::EarlierRequestFailed, message)
+}
+
+/// The processors of this node are overloaded; nothing was done.
+pub fn overloaded() -> Failure {
+    Failure::new(Reason::Overloaded, "this node is overloaded; nothing was done")
 }
 
 /// The write queue of this node is full; nothing was done.
 pub fn write_queue_full() -> Failure {
-    retry_after("too many writes are queued on this node", 20)
+    Failure::new(Reason::WriteQueueFull, "too many writes are queued on this node")
 }
 
 /// This node has no memory for a request, or for the response to a read; nothing was done.
 pub fn memory_limit_reached() -> Failure {
-    retry_after("this node holds too many large requests and responses; nothing was done", 100)
+    Failure::new(
+        Reason::MemoryLimit,
+        "this node holds too many large requests and responses; nothing was done",
+    )
 }
 
 /// This node has no memory for the response to a write.
@@ -218,26 +286,16 @@ pub fn response_dropped() -> Failure {
     outcome_unknown("the node had no memory for the response")
 }
 
-/// The retry delay while a disk is nearly full. All other overload passes much sooner.
-pub const DISK_FULL_RETRY_MS: u64 = 5_000;
-
 /// The user has reached its limit of operations per second on this node. Nothing was done.
 pub fn rate_limit_exceeded(limit: u32, wait: Duration) -> Failure {
     let message = format!("this user may run {limit} operations per second on each node: try again later");
-    too_many_operations(message, wait)
+    Failure::new(Reason::RateLimit, message).with_retry_delay(wait)
 }
 
 /// Clients exceed the rate quota of a table. Nothing was done.
 pub fn rate_quota_exceeded(table: &str, limit: u32, wait: Duration) -> Failure {
     let message = format!("table {table:?} has a quota of {limit} operations per second: try again later");
-    too_many_operations(message, wait)
-}
-
-fn too_many_operations(message: String, wait: Duration) -> Failure {
-    let milliseconds = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-    // Redis clients would take a longer delay for a full disk.
-    let milliseconds = milliseconds.clamp(1, DISK_FULL_RETRY_MS - 1);
-    Failure::new(Code::ResourceExhausted, message, Some(Detail::RetryAfter(RetryAfter { milliseconds })))
+    Failure::new(Reason::RateQuota, message).with_retry_delay(wait)
 }
 
 /// The disk of a node with a replica is nearly full.
@@ -246,31 +304,21 @@ pub fn disk_nearly_full(node: &str) -> Failure {
         "writes are rejected: the disk of node {node}, which has a replica, is nearly full; delete data, enlarge \
          the disk or add nodes (reads and deletes still work)"
     );
-    Failure::new(
-        Code::ResourceExhausted,
-        message,
-        Some(Detail::RetryAfter(RetryAfter { milliseconds: DISK_FULL_RETRY_MS })),
-    )
+    Failure::new(Reason::DiskFull, message)
 }
 
 /// It is unknown whether the write was applied. It may still be applied later.
 pub fn outcome_unknown(why: &str) -> Failure {
     let message = format!("the outcome of this write is unknown: {why}; read the key to see");
-    Failure::new(
-        Code::Unknown,
-        message,
-        Some(Detail::OutcomeUnknown(OutcomeUnknown { why: why.to_owned(), is_final: false })),
-    )
+    Failure::new(Reason::OutcomeUnknown, message)
+        .with_detail(Detail::OutcomeUnknown(OutcomeUnknown { why: why.to_owned(), is_final: false }))
 }
 
 /// Some partitions of a table were cleared, others were not.
 pub fn partly_cleared(table: &str) -> Failure {
     let why = format!("only a part of table {table:?} was cleared");
-    Failure::new(
-        Code::Unknown,
-        format!("{why}: clear it again"),
-        Some(Detail::OutcomeUnknown(OutcomeUnknown { why, is_final: false })),
-    )
+    Failure::new(Reason::OutcomeUnknown, format!("{why}: clear it again"))
+        .with_detail(Detail::OutcomeUnknown(OutcomeUnknown { why, is_final: false }))
 }
 
 /// This node is not the leader of the partition; nothing was done.
@@ -281,19 +329,19 @@ pub fn not_leader(partition: PartitionId, leader: Option<NodeId>, leader_address
         leader_node: leader.map(|node| node.to_bytes().to_vec().into()).unwrap_or_default(),
         leader_address,
     };
-    Failure::new(Code::Unavailable, message, Some(Detail::NotLeader(detail)))
+    Failure::new(Reason::NotLeader, message).with_detail(Detail::NotLeader(detail))
 }
 
 /// The partition map of the caller or of this node is stale; nothing was done.
 pub fn wrong_epoch(detail: WrongEpoch) -> Failure {
-    Failure::new(Code::Aborted, "the partition map has changed", Some(Detail::WrongEpoch(detail)))
+    Failure::new(Reason::WrongEpoch, "the partition map has changed").with_detail(Detail::WrongEpoch(detail))
 }
 
 /// No leader could be reached before the deadline; nothing was done.
 pub fn no_leader_in_time(partition: PartitionId) -> Failure {
     let message =
         format!("no leader of partition {partition} could be reached before the deadline; nothing was done");
-    retry_after(message, 200)
+    Failure::new(Reason::NoLeader, message)
 }
 
 /// The read snapshot of a cursor is gone, or it covers only the buckets up to `covered_up_to`.
@@ -301,24 +349,24 @@ pub fn snapshot_expired(covered_up_to: Option<Bucket>) -> Failure {
     let message = "the cursor's read snapshot has expired, or the nodes that held it have stopped or lost the \
                    partition; restart without a cursor";
     let expired = SnapshotExpired { covered_up_to: covered_up_to.map(|bucket| bucket.0.into()) };
-    Failure::new(Code::FailedPrecondition, message, Some(Detail::SnapshotExpired(expired)))
+    Failure::new(Reason::SnapshotExpired, message).with_detail(Detail::SnapshotExpired(expired))
 }
 
 /// A node holds the maximum number of read snapshots.
 pub fn too_many_snapshots(limit: usize) -> Failure {
-    retry_after(format!("a node has reached its limit of {limit} read snapshots"), 1000)
+    Failure::new(Reason::TooManySnapshots, format!("a node has reached its limit of {limit} read snapshots"))
 }
 
 /// The cursor is invalid or does not belong to this request.
 pub fn bad_cursor(why: &str) -> Failure {
     let message = format!("the cursor cannot be used: {why}; restart the scan without a cursor");
-    Failure::new(Code::InvalidArgument, message, Some(Detail::BadCursor(BadCursor { why: why.to_owned() })))
+    Failure::new(Reason::BadCursor, message).with_detail(Detail::BadCursor(BadCursor { why: why.to_owned() }))
 }
 
 /// The resume token is invalid or does not belong to this watch.
 pub fn bad_token(why: &str) -> Failure {
     let message = format!("the resume token cannot be used: {why}; restart the watch without a token");
-    Failure::new(Code::InvalidArgument, message, Some(Detail::BadToken(BadToken { why: why.to_owned() })))
+    Failure::new(Reason::BadToken, message).with_detail(Detail::BadToken(BadToken { why: why.to_owned() }))
 }
 
 /// The changes after a watch's position are no longer in the history.
@@ -328,7 +376,7 @@ pub fn compacted(partition: PartitionId, wanted: u64, oldest: u64) -> Failure {
          restart the watch with all current items"
     );
     let detail = Compacted { partition: partition.0, requested: wanted, oldest };
-    Failure::new(Code::OutOfRange, message, Some(Detail::Compacted(detail)))
+    Failure::new(Reason::Compacted, message).with_detail(Detail::Compacted(detail))
 }
 
 /// The table keeps no history of changes, so it cannot be watched.
@@ -337,12 +385,12 @@ pub fn no_history(table: &str) -> Failure {
         "table {table:?} keeps no history, so it cannot be watched: `trilith table alter {table} --history default` \
          enables it"
     );
-    Failure::new(Code::FailedPrecondition, message, None)
+    Failure::new(Reason::FailedPrecondition, message)
 }
 
-/// A bug or a fault in this node.
+/// A bug or a fault in this node. The request may have been applied.
 pub fn internal(message: impl Into<String>) -> Failure {
-    Failure::new(Code::Internal, message, None)
+    Failure::new(Reason::Internal, message)
 }
 
 /// A result does not match its operation. This is a bug.

@@ -3,7 +3,7 @@
 //! The messages and services are generated from `trilith/v1/*.proto`. Start reading there.
 //! `codegen/tests/generated.rs` writes `src/generated/` and checks it. This crate adds the file
 //! descriptors for reflection, [`convert`] to and from the types of `placement`, [`failure`], which
-//! converts between [`v1::ErrorDetail`] and gRPC statuses, [`operation`], which has the properties of
+//! has the table of errors and their constructors, [`operation`], which has the properties of
 //! operations and the types of their responses, the tables of [`admin`] calls and [`settings`](mod@settings),
 //! the limit of nested [`json`], histograms of [`latencies`], and the result of a [`restore`] in words.
 

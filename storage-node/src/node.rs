@@ -9,10 +9,11 @@ use encryption::Cipher;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use placement::{ClusterId, NodeId, NodeState, ReplicaId, Revision, TableId};
-use proto::Code;
 use proto::failure;
 use proto::v1::meta_command::Command;
-use proto::v1::{Addresses, Failure, InitCluster, InitResponse, JoinResponse, MapResponse, NodeEntry};
+use proto::v1::{
+    Addresses, Failure, InitCluster, InitResponse, JoinResponse, MapResponse, NodeEntry, Reason,
+};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -248,12 +249,12 @@ impl Node {
         self.check_data()?;
         // The node may be in the maps of other nodes before it has finished joining.
         let Ok(_idle) = self.membership_lock.try_lock() else {
-            return Err(failure::retry_after("this node is joining its cluster: use another node", 50));
+            return Err(failure::not_ready("this node is joining its cluster: use another node"));
         };
         known().ok_or_else(|| {
             let message = "this node does not belong to a cluster: create one with `trilith cluster init`, or join \
                            one with `trilith cluster join ADDRESS`";
-            Failure::new(Code::FailedPrecondition, message, None)
+Failure::new(Reason::NoCluster, message)
         })
     }
 
@@ -312,13 +313,13 @@ impl Node {
             );
             let detail = proto::v1::AlreadyExists { what: "cluster".to_owned() };
             let detail = proto::v1::error_detail::Detail::AlreadyExists(detail);
-            return Err(Failure::new(Code::AlreadyExists, message, Some(detail)));
+            return Err(Failure::new(Reason::AlreadyExists, message).with_detail(detail));
         }
         if let Some((current, requested)) =
             creating.zip(requested).filter(|(current, requested)| current != requested)
         {
             let message = format!("this node is already creating cluster {current}, not {requested}");
-            return Err(Failure::new(Code::FailedPrecondition, message, None));
+            return Err(failure::rejected(message));
         }
         let cluster = requested.or(creating).unwrap_or_else(|| ClusterId(runtime::random_uuid()));
         // Write the identity first. If the process crashes before the meta group has its first
@@ -467,13 +468,13 @@ impl Node {
         let cluster = member.cluster;
         if member.router.map().revision() == Revision(0) {
             let message = format!("this node belongs to cluster {cluster}, but has not received its map yet");
-            return Err(failure::retry_after(message, 500));
+            return Err(failure::not_ready(message));
         }
         let message = format!(
             "this node already belongs to cluster {cluster}, and no node there has the address {address}: \
              to join another cluster, start a node with an empty data folder"
         );
-        Err(Failure::new(Code::FailedPrecondition, message, None))
+        Err(failure::rejected(message))
     }
 
     /// Joins through the configured addresses. Retries until it succeeds.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use proto::v1::{
-    ChangeSettingsRequest, ListSettingsRequest, ListSettingsResponse, SettingChange, SettingStatus,
+    ChangeSettingsRequest, ListSettingsRequest, ListSettingsResponse, Reason, SettingChange, SettingStatus,
     SettingUpdate, SettingsHistoryRequest,
 };
 use serde_json::json;
-use trilith_client::{Admin, Error};
+use trilith_client::Admin;
 
 use self::apply::Apply;
 use crate::arguments::Global;
@@ -208,7 +208,7 @@ async fn change(
     };
     let answer = match admin.change_settings(request).await {
         Ok(answer) => answer,
-        Err(Error::FailedPrecondition(why)) if has_changed_since(admin, terms.if_version).await? => {
+        Err(why) if why.reason() == Some(Reason::Conflict) => {
             note(format_args!("not set: {why}"));
             return Ok(Exit::NotMet);
         }
@@ -236,12 +236,6 @@ async fn change(
         },
     )?;
     Ok(Exit::Done)
-}
-
-/// Whether the settings no longer have the expected version.
-async fn has_changed_since(admin: &Admin, expected: Option<u64>) -> anyhow::Result<bool> {
-    let Some(expected) = expected else { return Ok(false) };
-    Ok(admin.list_settings(ListSettingsRequest {}).await?.version != expected)
 }
 
 /// The cluster-wide value of a setting.

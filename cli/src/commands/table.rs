@@ -223,8 +223,8 @@ impl TableCommand {
                         let table = admin.describe_table(request).await?.table;
                         show_table(&table.unwrap_or_default(), out)?;
                     }
-                    Err(Error::AlreadyExists(why)) => {
-                        let why = format!("{why}, or use --if-missing to keep the existing table");
+                    Err(Error::AlreadyExists(mut why)) => {
+                        why.message = format!("{why}, or use --if-missing to keep the existing table");
                         return Err(Error::AlreadyExists(why).into());
                     }
                     Err(error) => return Err(error.into()),

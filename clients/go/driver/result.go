@@ -158,6 +158,9 @@ func describe(err error) object {
 		panic(err)
 	}
 	fields := object{"error": failed.Kind, "operation": failed.Operation}
+	if failed.Reason != "" {
+		fields["reason"] = failed.Reason
+	}
 	switch failed.Kind {
 	case trilith.ErrUnknownTable:
 		fields["table"] = failed.Table

@@ -375,8 +375,9 @@ final class Driver {
         TrilithException error = TrilithException.of(failure(status).error());
         JsonObject json = object("error", error.getClass().getSimpleName());
         error.operation().ifPresent(operation -> json.addProperty("operation", operation));
+        error.reason().ifPresent(reason -> json.addProperty("reason", reason.name()));
         if (error instanceof TrilithException.OverLimit over) {
-            json.addProperty("what", over.what());
+            json.addProperty("what", over.what().name());
             json.addProperty("limit", over.limit());
             json.addProperty("actual", over.actual());
         } else if (error instanceof TrilithException.UnknownTable unknown) {

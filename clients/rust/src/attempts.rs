@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use proto::v1::Retry;
+use proto::failure;
 use proto::v1::error_detail::Detail;
+use proto::v1::{Reason, Retry};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -20,7 +21,6 @@ use crate::error::Error;
 use crate::retry::{self, AttemptFailure, AttemptHistory, Decision, Delay, Effect};
 use crate::route::Address;
 use crate::sequence::Ticket;
-use crate::throttle::overload_delay;
 
 /// A write is not retried after this time. Nodes store responses for ten minutes by their own
 /// clocks, and the difference allows for clock skew.
@@ -167,7 +167,7 @@ impl Attempts {
         if uses_socket || self.core.options.is_local_only() {
             return;
         }
-        match failure.reason() {
+        match failure.details() {
             Some(Detail::NotLeader(hint)) => {
                 self.core.learn_leader(hint);
                 let address = Address::from(hint.leader_address.as_str());
@@ -177,8 +177,10 @@ impl Attempts {
             Some(Detail::WrongEpoch(update)) => self.core.learn_entries(update),
             Some(Detail::UnknownTable(_)) if self.core.options.watch_map => self.core.refresh_map().await,
             // Another node would forward the call, which costs both of them more.
-            Some(Detail::RetryAfter(_)) => self.busy = overload_delay(failure).is_none(),
-            _ => {}
+            _ if failure.reason() == Reason::Overloaded => {}
+            _ => {
+                self.busy = matches!(failure.row().retry, failure::Retry::Soon(_) | failure::Retry::Later(_))
+            }
         }
     }
 

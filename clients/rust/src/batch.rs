@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use proto::failure::{VALUES_READ, mismatched_result};
-use proto::v1::{self, BatchRequest};
+use proto::failure::mismatched_result;
+use proto::v1::{self, BatchRequest, Limit};
 
 use self::progress::Progress;
 use crate::attempts::{Attempts, Target, attempt_once, unary};
@@ -91,7 +91,7 @@ pub(crate) async fn atomic(
     operations.iter().try_for_each(Operation::check)?;
     if operations.iter().any(Operation::is_transaction) {
         let why = "an atomic batch cannot contain an add with a TTL: use a transaction";
-        return Err(Error::InvalidArgument(why.to_owned()));
+        return Err(Error::InvalidArgument(why.into()));
     }
     let attempts = Attempts::new(client, target(table, &operations), effect(&operations), deadline);
     let answer = unary(attempts, |attempt| {
@@ -148,7 +148,7 @@ async fn run_request_and_missing_reads(
 
 /// Whether a value is missing only because the other values of its request filled the response.
 fn did_not_fit(result: &Result<OperationResult, Error>) -> bool {
-    matches!(result, Err(Error::OverLimit { what, .. }) if what == VALUES_READ)
+    matches!(result, Err(Error::OverLimit { what: Limit::ReadBytes, .. }))
 }
 
 /// Runs one request until each operation has a result.

@@ -1,16 +1,16 @@
 //! The decisions and errors of the Rust client are those that `clients/contract` defines for the
 //! clients in all languages.
 
-use std::collections::BTreeSet;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use proto::v1::Failure;
-use serde_json::Value;
+use proto::v1::{Failure, Reason};
+use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use crate::error::Error;
 use crate::retry::{AttemptFailure, AttemptHistory, Decision, Delay, Effect, decide, final_error};
+
+const REASONS: &str = include_str!("../../contract/reasons.json");
 
 fn rows(json: &str) -> Vec<Value> {
     serde_json::from_str(json).unwrap()
@@ -34,15 +34,24 @@ fn attempt_failure(row: &Value) -> AttemptFailure {
 }
 
 fn name(error: &Error) -> String {
-    if let Error::RolledBack { cause, .. } = error {
-        return name(cause);
+    match error {
+        Error::RolledBack { cause, .. } => name(cause),
+        // Only this client has the calls that can fail in this way.
+        Error::WrongCluster(_) => "FailedPrecondition".to_owned(),
+        _ => format!("{error:?}").split(['(', ' ']).next().unwrap().to_owned(),
     }
-    format!("{error:?}").split(['(', ' ']).next().unwrap().to_owned()
 }
 
 #[test]
 fn the_decisions_are_those_of_the_contract() {
-    for row in rows(include_str!("../../contract/retry.json")) {
+    let mut cases = rows(include_str!("../../contract/retry.json"));
+    for reason in rows(REASONS) {
+        for mut case in reason["decisions"].as_array().unwrap().clone() {
+            case["failure"] = reason["status"].clone();
+            cases.push(case);
+        }
+    }
+    for row in cases {
         let effect = match row["effect"].as_str().unwrap() {
             "read_only" => Effect::ReadOnly,
             "idempotent" => Effect::Idempotent,
@@ -74,29 +83,27 @@ fn the_decisions_are_those_of_the_contract() {
 
 #[test]
 fn the_errors_are_those_of_the_contract() {
-    let mut names = BTreeSet::new();
-    for row in rows(include_str!("../../contract/errors.json")) {
+    for row in [rows(include_str!("../../contract/errors.json")), rows(REASONS)].concat() {
         let error = Error::from_failure(&failure(&row["status"]));
-        let fields = &row["fields"];
-        let has_fields = match &error {
+        let mut fields = match &error {
             Error::OverLimit { what, limit, actual } => {
-                fields["what"] == what.as_str() && fields["limit"] == *limit && fields["actual"] == *actual
+                json!({"what": what.name(), "limit": limit, "actual": actual})
             }
-            Error::RolledBack { operation, .. } => fields["operation"] == operation.as_str(),
-            Error::UnknownTable(table) => fields["table"] == table.as_str(),
+            Error::RolledBack { operation, .. } => json!({"operation": operation}),
+            Error::UnknownTable(table) => json!({"table": table}),
             Error::Compacted { partition, wanted, oldest } => {
-                fields["partition"] == *partition
-                    && fields["requested"] == *wanted
-                    && fields["oldest"] == *oldest
+                json!({"partition": partition, "requested": wanted, "oldest": oldest})
             }
             Error::UniqueViolation { index, key } => {
-                let text = std::str::from_utf8(key).ok();
-                fields["index"] == index.as_str() && fields["key"].as_str() == text
+                let key =
+                    str::from_utf8(key).map_or_else(|_| json!({"hex": format!("{key:x}")}), Value::from);
+                json!({"index": index, "key": key})
             }
-            _ => fields.as_object().unwrap().is_empty(),
+            _ => json!({}),
         };
+        fields["reason"] = error.reason().map(Reason::name).into();
+        let has_fields =
+            row["fields"].as_object().unwrap().iter().all(|(name, value)| fields[name] == *value);
         assert!(row["error"] == name(&error).as_str() && has_fields, "{row}: {error:?}");
-        names.insert(name(&error));
     }
-    assert_eq!(names.len(), 22, "an error of the contract has no row: {names:?}");
 }

@@ -1,8 +1,8 @@
 //! The errors of the client. All conversions from protocol failures are here.
 
-use proto::v1::unsuitable::Why;
-use proto::v1::{Failure, error_detail::Detail};
-use tonic::Code;
+use proto::Code;
+use proto::failure::ClientError;
+use proto::v1::{Failure, Limit, Reason, error_detail::Detail};
 
 /// The error of a call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -31,12 +31,12 @@ pub enum Error {
     },
     /// The request is invalid, independent of the cluster's state.
     #[error("{0}")]
-    InvalidArgument(String),
+    InvalidArgument(Cause),
     /// A limit was exceeded.
-    #[error("the {what} is {actual}; the limit is {limit}")]
+    #[error("the {} is {actual}; the limit is {limit}", what.description())]
     OverLimit {
         /// What exceeds its limit.
-        what: String,
+        what: Limit,
         /// The limit.
         limit: u64,
         /// The actual size.
@@ -83,17 +83,17 @@ pub enum Error {
     },
     /// The object to create exists already.
     #[error("{0}")]
-    AlreadyExists(String),
+    AlreadyExists(Cause),
     /// The object, such as a node or a move, does not exist.
     #[error("{0}")]
-    NotFound(String),
+    NotFound(Cause),
     /// The node belongs to another cluster.
     #[error("the node belongs to another cluster: {0}")]
     WrongCluster(String),
     /// The new or the stored value has the wrong type for this operation, or violates a constraint
     /// of the table.
     #[error("{0}")]
-    Unsuitable(String),
+    Unsuitable(Cause),
     /// The key holds a collection. Only [`crate::Table::command`] reads and changes its elements.
     #[error("{0}")]
     WrongType(String),
@@ -121,20 +121,20 @@ pub enum Error {
     ConditionNotMet,
     /// The cluster's state does not allow the operation.
     #[error("{0}")]
-    FailedPrecondition(String),
-    /// The cluster is overloaded or out of space. Nothing was done.
+    FailedPrecondition(Cause),
+    /// A quota or the capacity of the cluster is reached. Nothing was done.
     #[error("{0}")]
-    ResourceExhausted(String),
+    ResourceExhausted(Cause),
     /// The caller is not allowed to do this.
     #[error("{0}")]
-    PermissionDenied(String),
+    PermissionDenied(Cause),
     /// No node could run the operation within the deadline. Nothing was done.
     #[error("unavailable: {0}")]
-    Unavailable(String),
+    Unavailable(Cause),
     /// There was no response within the deadline. Only operations without side effects end this
     /// way.
     #[error("no response within the deadline: {0}")]
-    DeadlineExceeded(String),
+    DeadlineExceeded(Cause),
     /// It is unknown whether the write was applied. It may still be applied later.
     #[error("the outcome is unknown: {0}")]
     OutcomeUnknown(String),
@@ -144,10 +144,67 @@ pub enum Error {
     SequenceReused(String),
     /// An unexpected error of the node.
     #[error("internal error of the node: {0}")]
-    Internal(String),
+    Internal(Cause),
+}
+
+/// The cause of an error that can have several reasons.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Cause {
+    /// None: the error is not from a node, or this client does not know its reason.
+    pub reason: Option<Reason>,
+    /// The description for people.
+    pub message: String,
+}
+
+impl From<String> for Cause {
+    fn from(message: String) -> Self {
+        Self { reason: None, message }
+    }
+}
+
+impl From<&str> for Cause {
+    fn from(message: &str) -> Self {
+        message.to_owned().into()
+    }
 }
 
 impl Error {
+    /// The reason in the table of errors. None: the error is not from a node, or this client does not know its
+    /// reason.
+    pub fn reason(&self) -> Option<Reason> {
+        match self {
+            Self::BadEndpoint { .. }
+            | Self::NotGrpc { .. }
+            | Self::Unreachable { .. }
+            | Self::Command { .. } => None,
+            Self::InvalidArgument(cause)
+            | Self::AlreadyExists(cause)
+            | Self::NotFound(cause)
+            | Self::Unsuitable(cause)
+            | Self::FailedPrecondition(cause)
+            | Self::ResourceExhausted(cause)
+            | Self::PermissionDenied(cause)
+            | Self::Unavailable(cause)
+            | Self::DeadlineExceeded(cause)
+            | Self::Internal(cause) => cause.reason,
+            Self::RolledBack { cause, .. } => cause.reason(),
+            Self::OverLimit { .. } => Some(Reason::OverLimit),
+            Self::UnknownTable(_) => Some(Reason::UnknownTable),
+            Self::CrossSlot => Some(Reason::CrossSlot),
+            Self::BadCursor(_) => Some(Reason::BadCursor),
+            Self::SnapshotExpired(_) => Some(Reason::SnapshotExpired),
+            Self::BadToken(_) => Some(Reason::BadToken),
+            Self::Compacted { .. } => Some(Reason::Compacted),
+            Self::UniqueViolation { .. } => Some(Reason::UniqueViolation),
+            Self::WrongCluster(_) => Some(Reason::WrongCluster),
+            Self::WrongType(_) => Some(Reason::WrongType),
+            Self::ConditionNotMet => Some(Reason::ConditionNotMet),
+            Self::OutcomeUnknown(_) => Some(Reason::OutcomeUnknown),
+            Self::SequenceReused(_) => Some(Reason::SequenceReused),
+        }
+    }
+
     /// Whether the outcome is certain: nothing was done, except by a script before its error.
     pub fn is_definite(&self) -> bool {
         !matches!(self, Self::OutcomeUnknown(_))
@@ -190,56 +247,81 @@ impl Error {
 
     fn from_reason(failure: &Failure) -> Self {
         let message = failure.message.clone();
-        match failure.reason() {
-            Some(Detail::OverLimit(over)) => {
-                Self::OverLimit { what: over.what.clone(), limit: over.limit, actual: over.actual }
+        let reason = failure.reason();
+        if reason == Reason::Unspecified {
+            return Self::from_code(failure.status_code(), message.into());
+        }
+        let cause = Cause { reason: Some(reason), message };
+        match (reason.row().client, failure.details()) {
+            (ClientError::OverLimit, Some(Detail::OverLimit(over))) => {
+                Self::OverLimit { what: over.what(), limit: over.limit, actual: over.actual }
             }
-            Some(Detail::UnknownTable(unknown)) => Self::UnknownTable(unknown.table.clone()),
-            Some(Detail::CrossSlot(_)) => Self::CrossSlot,
-            Some(Detail::BadCursor(bad)) => Self::BadCursor(bad.why.clone()),
-            Some(Detail::SnapshotExpired(_)) => Self::SnapshotExpired(message),
-            Some(Detail::BadToken(bad)) => Self::BadToken(bad.why.clone()),
-            Some(Detail::Compacted(gone)) => {
+            (ClientError::UnknownTable, Some(Detail::UnknownTable(unknown))) => {
+                Self::UnknownTable(unknown.table.clone())
+            }
+            (ClientError::BadCursor, Some(Detail::BadCursor(bad))) => Self::BadCursor(bad.why.clone()),
+            (ClientError::BadToken, Some(Detail::BadToken(bad))) => Self::BadToken(bad.why.clone()),
+            (ClientError::Compacted, Some(Detail::Compacted(gone))) => {
                 Self::Compacted { partition: gone.partition, wanted: gone.requested, oldest: gone.oldest }
             }
-            Some(Detail::AlreadyExists(_)) => Self::AlreadyExists(message),
-            Some(Detail::WrongCluster(_)) => Self::WrongCluster(message),
-            Some(Detail::OutcomeUnknown(unknown)) => Self::OutcomeUnknown(unknown.why.clone()),
-            Some(Detail::NotLeader(_) | Detail::WrongEpoch(_) | Detail::RetryAfter(_)) => {
-                Self::Unavailable(message)
-            }
-            Some(Detail::Unsuitable(detail)) if detail.why() == Why::WrongType => Self::WrongType(message),
-            Some(Detail::Unsuitable(_)) => Self::Unsuitable(message),
-            Some(Detail::ConditionNotMet(_)) => Self::ConditionNotMet,
-            Some(Detail::IndexNotReady(_)) => Self::FailedPrecondition(message),
-            Some(Detail::UniqueViolation(clash)) => {
+            (ClientError::UniqueViolation, Some(Detail::UniqueViolation(clash))) => {
                 Self::UniqueViolation { index: clash.index.clone(), key: clash.key.clone() }
             }
-            Some(Detail::UnknownIndex(_)) => Self::NotFound(message),
-            Some(Detail::SequenceReused(_)) => Self::SequenceReused(message),
-            None => Self::from_code(Code::from(failure.code), message),
+            (ClientError::OutcomeUnknown, Some(Detail::OutcomeUnknown(unknown))) => {
+                Self::OutcomeUnknown(unknown.why.clone())
+            }
+            (ClientError::FailedPrecondition, _) if reason == Reason::WrongCluster => {
+                Self::WrongCluster(cause.message)
+            }
+            (ClientError::CrossSlot, _) => Self::CrossSlot,
+            (ClientError::ConditionNotMet, _) => Self::ConditionNotMet,
+            (ClientError::OutcomeUnknown, _) => Self::OutcomeUnknown(cause.message),
+            (ClientError::SnapshotExpired, _) => Self::SnapshotExpired(cause.message),
+            (ClientError::WrongType, _) => Self::WrongType(cause.message),
+            (ClientError::SequenceReused, _) => Self::SequenceReused(cause.message),
+            (ClientError::InvalidArgument, _) => Self::InvalidArgument(cause),
+            (ClientError::AlreadyExists, _) => Self::AlreadyExists(cause),
+            (ClientError::NotFound, _) => Self::NotFound(cause),
+            (ClientError::Unsuitable, _) => Self::Unsuitable(cause),
+            (ClientError::FailedPrecondition, _) => Self::FailedPrecondition(cause),
+            (ClientError::ResourceExhausted, _) => Self::ResourceExhausted(cause),
+            (ClientError::PermissionDenied, _) => Self::PermissionDenied(cause),
+            (ClientError::Unavailable, _) => Self::Unavailable(cause),
+            (ClientError::DeadlineExceeded, _) => Self::DeadlineExceeded(cause),
+            (ClientError::Internal, _) => Self::Internal(cause),
+            // The details are missing.
+            (
+                ClientError::OverLimit
+                | ClientError::UnknownTable
+                | ClientError::BadCursor
+                | ClientError::BadToken
+                | ClientError::Compacted
+                | ClientError::UniqueViolation,
+                _,
+            ) => Self::from_code(failure.status_code(), cause),
         }
     }
 
-    fn from_code(code: Code, message: String) -> Self {
+    /// The error for a status of a proxy, of the gRPC library or of a newer node.
+    fn from_code(code: Code, cause: Cause) -> Self {
         match code {
-            Code::InvalidArgument | Code::OutOfRange => Self::InvalidArgument(message),
+            Code::InvalidArgument | Code::OutOfRange => Self::InvalidArgument(cause),
             Code::Unimplemented => {
                 let why = "the node does not support this call: it may run an older version, or this is not its port for clients";
-                Self::InvalidArgument(if message.is_empty() {
-                    why.to_owned()
+                Self::InvalidArgument(if cause.message.is_empty() {
+                    why.into()
                 } else {
-                    format!("{why} ({message})")
+                    format!("{why} ({cause})").into()
                 })
             }
-            Code::NotFound => Self::NotFound(message),
-            Code::AlreadyExists => Self::AlreadyExists(message),
-            Code::FailedPrecondition => Self::FailedPrecondition(message),
-            Code::ResourceExhausted => Self::ResourceExhausted(message),
-            Code::PermissionDenied | Code::Unauthenticated => Self::PermissionDenied(message),
-            Code::Unavailable | Code::Aborted | Code::Cancelled => Self::Unavailable(message),
-            Code::DeadlineExceeded => Self::DeadlineExceeded(message),
-            Code::Ok | Code::Unknown | Code::Internal | Code::DataLoss => Self::Internal(message),
+            Code::NotFound => Self::NotFound(cause),
+            Code::AlreadyExists => Self::AlreadyExists(cause),
+            Code::FailedPrecondition => Self::FailedPrecondition(cause),
+            Code::ResourceExhausted => Self::ResourceExhausted(cause),
+            Code::PermissionDenied | Code::Unauthenticated => Self::PermissionDenied(cause),
+            Code::Unavailable | Code::Aborted | Code::Cancelled => Self::Unavailable(cause),
+            Code::DeadlineExceeded => Self::DeadlineExceeded(cause),
+            Code::Ok | Code::Unknown | Code::Internal | Code::DataLoss => Self::Internal(cause),
         }
     }
 }

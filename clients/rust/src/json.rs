@@ -18,7 +18,7 @@ pub trait ItemExt {
 impl ItemExt for Item {
     fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.value)
-            .map_err(|error| Error::Unsuitable(format!("the value is not the expected JSON: {error}")))
+            .map_err(|error| Error::Unsuitable(format!("the value is not the expected JSON: {error}").into()))
     }
 }
 
@@ -47,6 +47,7 @@ impl Operation {
 }
 
 fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
-    serde_json::to_vec(value)
-        .map_err(|error| Error::InvalidArgument(format!("the value cannot be converted to JSON: {error}")))
+    serde_json::to_vec(value).map_err(|error| {
+        Error::InvalidArgument(format!("the value cannot be converted to JSON: {error}").into())
+    })
 }

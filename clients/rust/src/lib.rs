@@ -88,7 +88,7 @@ pub use admin::Admin;
 pub use batch::BatchOutcome;
 pub use client::Client;
 pub use election::{Election, Leader};
-pub use error::Error;
+pub use error::{Cause, Error};
 pub use json::ItemExt;
 pub use lock::{Lock, LockOptions};
 pub use operation::{AddOptions, Condition, GetOptions, Operation, OperationResult, Patch, PutOptions};
@@ -99,7 +99,7 @@ pub use proto::Reply;
 /// The protocol messages that [`Admin`] takes and returns.
 pub use proto::v1 as wire;
 pub use proto::v1::{
-    ContentKind, DeleteResponse, Event, IndexType, Item, ModifyResponse, PutResponse,
+    ContentKind, DeleteResponse, Event, IndexType, Item, Limit, ModifyResponse, PutResponse, Reason,
     event::Kind as EventKind,
 };
 pub use query::{Query, QueryFilter, QueryOptions};

@@ -235,7 +235,7 @@ async fn acquire(
     wait: Duration,
 ) -> Result<Option<Lock>, Error> {
     if options.ttl < LockOptions::MIN_TTL {
-        return Err(Error::InvalidArgument("the TTL of a lock must be at least 1 s".to_owned()));
+        return Err(Error::InvalidArgument("the TTL of a lock must be at least 1 s".into()));
     }
     let started = Instant::now();
     let mut is_free = true;
@@ -246,7 +246,7 @@ async fn acquire(
             is_free = false;
             // If the caller cancels, the task drops a lock that it has acquired, which releases it.
             let attempt = tokio::spawn(put_if_absent(table.clone(), key.clone(), options.clone()));
-            attempt.await.map_err(|error| Error::Internal(error.to_string()))?
+            attempt.await.map_err(|error| Error::Internal(error.to_string().into()))?
         } else {
             let Ok(exists) = timeout(left, table.exists_bytes(key.clone(), true)).await else { return last };
             is_free = exists == Ok(false);

@@ -136,7 +136,7 @@ impl AddOptions {
     /// Rejects options that cannot be sent.
     pub(crate) fn check(&self) -> Result<(), Error> {
         if self.ttl.is_some() && self.condition.is_some() {
-            return Err(Error::InvalidArgument("an add cannot have both a TTL and a condition".to_owned()));
+            return Err(Error::InvalidArgument("an add cannot have both a TTL and a condition".into()));
         }
         check_ttl(self.ttl)
     }
@@ -362,7 +362,7 @@ pub(crate) fn add_with_ttl_response(txn: v1::TxnResponse, by: i64) -> Result<Mod
 /// Rejects a TTL of zero. Other stores take it for "never", but the item would expire at once.
 pub(crate) fn check_ttl(ttl: Option<Duration>) -> Result<(), Error> {
     match ttl {
-        Some(Duration::ZERO) => Err(Error::InvalidArgument("a TTL must be greater than zero".to_owned())),
+        Some(Duration::ZERO) => Err(Error::InvalidArgument("a TTL must be greater than zero".into())),
         _ => Ok(()),
     }
 }

@@ -62,7 +62,7 @@ impl Options {
             return Ok(Self::default());
         };
         Self::from_secret(&folder).map_err(|error| {
-            Error::InvalidArgument(format!("cannot read the user in {}: {error}", folder.display()))
+            Error::InvalidArgument(format!("cannot read the user in {}: {error}", folder.display()).into())
         })
     }
 

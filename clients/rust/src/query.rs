@@ -117,7 +117,7 @@ pub(crate) async fn count(
         QueryRequest { count: true, limit: 0, cursor: Bytes::new(), ..request(table, index, options) };
     match Pages::single_page(client, request, deadline).next().await {
         Some(response) => response.map(|response| (response.count, response.plan)),
-        None => Err(Error::Internal("a count had no response".to_owned())),
+        None => Err(Error::Internal("a count had no response".into())),
     }
 }
 

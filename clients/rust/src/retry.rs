@@ -9,7 +9,8 @@
 use std::error::Error as _;
 use std::time::Duration;
 
-use proto::v1::{Failure, error_detail::Detail};
+use proto::failure::Retry;
+use proto::v1::{Failure, Reason, error_detail::Detail};
 use tonic::{Code, ConnectError, Status};
 
 use crate::error::Error;
@@ -113,8 +114,8 @@ impl AttemptHistory {
         self.ambiguous += u32::from(failure.is_ambiguous());
         if let AttemptFailure::Rejected(rejection) = failure {
             match rejection.reason() {
-                Some(Detail::NotLeader(_) | Detail::WrongEpoch(_)) => self.redirects += 1,
-                Some(Detail::UnknownTable(_)) => self.unknown_table += 1,
+                Reason::NotLeader | Reason::WrongEpoch => self.redirects += 1,
+                Reason::UnknownTable => self.unknown_table += 1,
                 _ => {}
             }
         }
@@ -150,7 +151,9 @@ impl AttemptFailure {
     pub fn is_without_result(&self) -> bool {
         match self {
             Self::NotSent(_) | Self::NoResponse(_) => true,
-            Self::Rejected(_) => self.verdict() == Verdict::Ambiguous,
+            Self::Rejected(failure) => {
+                self.verdict() == Verdict::Ambiguous || failure.reason() == Reason::DeadlineExceeded
+            }
         }
     }
 
@@ -162,34 +165,9 @@ impl AttemptFailure {
             Self::Rejected(failure) if failure.failed_operation().is_some() => return Verdict::Invalid,
             Self::Rejected(failure) => failure,
         };
-        match failure.reason() {
-            Some(Detail::NotLeader(hint))
-                if hint.leader_address.is_empty() && hint.leader_node.is_empty() =>
-            {
-                Verdict::Retryable(Delay::Backoff)
-            }
-            Some(Detail::NotLeader(_) | Detail::WrongEpoch(_)) => Verdict::Retryable(Delay::None),
-            Some(Detail::RetryAfter(after)) => {
-                Verdict::Retryable(Delay::AtLeast(Duration::from_millis(after.milliseconds)))
-            }
-            Some(Detail::OutcomeUnknown(_)) => Verdict::Ambiguous,
-            Some(Detail::UnknownTable(_)) => Verdict::UnknownTable,
-            Some(
-                Detail::CrossSlot(_) | Detail::BadCursor(_) | Detail::BadToken(_) | Detail::Compacted(_),
-            ) => Verdict::Invalid,
-            Some(
-                Detail::OverLimit(_)
-                | Detail::AlreadyExists(_)
-                | Detail::WrongCluster(_)
-                | Detail::Unsuitable(_)
-                | Detail::ConditionNotMet(_)
-                | Detail::UniqueViolation(_)
-                | Detail::IndexNotReady(_)
-                | Detail::SnapshotExpired(_)
-                | Detail::UnknownIndex(_)
-                | Detail::SequenceReused(_),
-            ) => Verdict::Rejected,
-            None => match Code::from(failure.code) {
+        if failure.reason() == Reason::Unspecified {
+            // The status is from a proxy, from the gRPC library or from a newer node.
+            return match Code::from(failure.code) {
                 Code::InvalidArgument
                 | Code::OutOfRange
                 | Code::Unimplemented
@@ -203,14 +181,32 @@ impl AttemptFailure {
                     Verdict::Ambiguous
                 }
                 Code::Ok | Code::Unknown | Code::Internal | Code::DataLoss => Verdict::Failed,
-            },
+            };
+        }
+        match failure.row().retry {
+            Retry::Never => Verdict::Invalid,
+            Retry::AfterChange | Retry::AfterJoin(_) => Verdict::Rejected,
+            Retry::FewTimes => Verdict::UnknownTable,
+            Retry::Redirect => Verdict::Retryable(match failure.details() {
+                Some(Detail::NotLeader(hint))
+                    if hint.leader_address.is_empty() && hint.leader_node.is_empty() =>
+                {
+                    Delay::Backoff
+                }
+                _ => Delay::None,
+            }),
+            Retry::Soon(_) | Retry::Later(_) => {
+                Verdict::Retryable(failure.retry_delay().map_or(Delay::Backoff, Delay::AtLeast))
+            }
+            Retry::IfRepeatable => Verdict::Ambiguous,
+            Retry::IfSequenced => Verdict::Failed,
         }
     }
 
     /// The error for the caller if there are no other attempts.
     pub(crate) fn error(&self) -> Error {
         match self {
-            Self::NotSent(why) | Self::NoResponse(why) => Error::Unavailable(why.clone()),
+            Self::NotSent(why) | Self::NoResponse(why) => Error::Unavailable(why.clone().into()),
             Self::Rejected(failure) => Error::from_failure(failure),
         }
     }
@@ -218,7 +214,7 @@ impl AttemptFailure {
     fn message(&self) -> &str {
         match self {
             Self::NotSent(why) | Self::NoResponse(why) => why,
-            Self::Rejected(failure) => match failure.reason() {
+            Self::Rejected(failure) => match failure.details() {
                 Some(Detail::OutcomeUnknown(unknown)) if !unknown.why.is_empty() => &unknown.why,
                 _ => &failure.message,
             },
@@ -272,10 +268,10 @@ pub fn final_error(effect: Effect, history: &AttemptHistory, failure: &AttemptFa
         return Error::OutcomeUnknown(failure.message().to_owned());
     }
     match failure {
-        AttemptFailure::NoResponse(why) => Error::DeadlineExceeded(why.clone()),
+        AttemptFailure::NoResponse(why) => Error::DeadlineExceeded(why.clone().into()),
         // An operation without side effects has no unknown outcome.
         AttemptFailure::Rejected(_) => match failure.error() {
-            Error::OutcomeUnknown(why) => Error::Unavailable(why),
+            Error::OutcomeUnknown(why) => Error::Unavailable(why.into()),
             error => error,
         },
         AttemptFailure::NotSent(_) => failure.error(),

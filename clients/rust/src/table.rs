@@ -218,7 +218,7 @@ impl Table {
 
     async fn delete_prefix_bytes(&self, prefix: Bytes) -> Result<u64, Error> {
         if prefix.is_empty() {
-            return Err(Error::InvalidArgument("the prefix must not be empty".to_owned()));
+            return Err(Error::InvalidArgument("the prefix must not be empty".into()));
         }
         let mut scan = self.scan(ScanOptions { prefix, keys_only: true, ..ScanOptions::default() });
         let mut deleted = 0;

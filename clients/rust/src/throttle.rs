@@ -4,16 +4,11 @@
 //! writes. After a rejection, the client repeats it for further calls, without sending them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::RwLock;
-use proto::v1::Failure;
-use proto::v1::error_detail::Detail;
+use proto::v1::{Failure, Reason};
 use tokio::time::Instant;
-use tonic::Code;
 
-/// A node that is unavailable for at least this long is overloaded.
-const MIN_OVERLOAD_DELAY: Duration = Duration::from_secs(1);
 /// The node still gets this many calls at a time. It accepts twice as many.
 const MAX_CALLS_IN_OVERLOAD: usize = 8;
 
@@ -40,17 +35,12 @@ impl Throttle {
 
     /// Records a failure that the node has sent.
     pub(crate) fn record(&self, failure: &Failure) {
-        if let Some(until) = overload_delay(failure).and_then(|delay| Instant::now().checked_add(delay)) {
+        if failure.reason() == Reason::Overloaded
+            && let Some(until) = failure.retry_delay().and_then(|delay| Instant::now().checked_add(delay))
+        {
             *self.rejection.write() = Some((failure.clone(), until));
         }
     }
-}
-
-/// The retry delay, if a failure says that its node is overloaded.
-pub(crate) fn overload_delay(failure: &Failure) -> Option<Duration> {
-    let Some(Detail::RetryAfter(after)) = failure.reason() else { return None };
-    let delay = Duration::from_millis(after.milliseconds);
-    (Code::from(failure.code) == Code::Unavailable && delay >= MIN_OVERLOAD_DELAY).then_some(delay)
 }
 
 #[cfg(test)]
@@ -64,10 +54,11 @@ mod tests {
         let throttle = Throttle::default();
         let admitted = || (0..100).map_while(|_| throttle.admit().ok()).collect::<Vec<_>>().len();
         throttle.record(&failure::write_queue_full());
+        throttle.record(&failure::too_many_snapshots(1));
         assert_eq!(admitted(), 100);
-        throttle.record(&failure::retry_after("overloaded", 1_000));
+        throttle.record(&failure::overloaded());
         assert_eq!([admitted(), admitted()], [MAX_CALLS_IN_OVERLOAD; 2]);
-        tokio::time::sleep(MIN_OVERLOAD_DELAY).await;
+        tokio::time::sleep(failure::overloaded().retry_delay().unwrap()).await;
         assert_eq!(admitted(), 100);
     }
 }

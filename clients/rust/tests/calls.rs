@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use proto::Code;
-use proto::v1::error_detail::Detail;
-use proto::v1::{CreateTableRequest, Failure, PartitionEntry, RetryAfter, UnknownTable, WrongEpoch};
+use proto::failure;
+use proto::v1::{CreateTableRequest, PartitionEntry, Reason, WrongEpoch};
 use scripted::{Cluster, Step, eventually, quick};
 use tokio::time::Instant;
 use trilith_client::{Client, Error, Options, PutOptions};
@@ -69,9 +68,9 @@ async fn a_definite_failure_never_becomes_unknown() {
     let error = table.put("k", "v", plain()).await.unwrap_err();
     assert!(matches!(error, Error::Unavailable(_)), "{error}");
     assert!(cluster.nodes[0].received().len() > 2, "it was retried");
-    cluster.nodes[0].always(Step::Reject(Failure::new(Code::FailedPrecondition, "disk nearly full", None)));
+    cluster.nodes[0].always(Step::refuse(Reason::StorageQuota));
     let error = table.put("k", "v", plain()).await.unwrap_err();
-    assert_eq!(error, Error::FailedPrecondition("disk nearly full".into()));
+    assert_eq!(error.reason(), Some(Reason::StorageQuota));
 }
 
 #[tokio::test]
@@ -90,8 +89,7 @@ async fn a_rejection_after_a_lost_response_stays_unknown() {
 async fn a_retry_waits_as_long_as_the_node_asks() {
     scripted::slow_clock();
     let cluster = Cluster::of(1).await;
-    let busy = RetryAfter { milliseconds: 150 };
-    cluster.nodes[0].script([Step::refuse(Code::ResourceExhausted, Detail::RetryAfter(busy))]);
+    cluster.nodes[0].script([Step::refuse_for(Reason::RateLimit, Duration::from_millis(150))]);
     let table = cluster.simple_client(LONG_DEADLINE).await.table("");
     let started = Instant::now();
     table.put("k", "v", plain()).await.unwrap();
@@ -103,7 +101,7 @@ async fn a_retry_waits_as_long_as_the_node_asks() {
 async fn an_unknown_table_is_retried_for_a_while() {
     scripted::slow_clock();
     let cluster = Cluster::of(1).await;
-    let unknown = || Step::refuse(Code::NotFound, Detail::UnknownTable(UnknownTable { table: "new".into() }));
+    let unknown = || Step::Reject(failure::unknown_table("new"));
     cluster.nodes[0].script([unknown(), unknown()]);
     let table = cluster.simple_client(LONG_DEADLINE).await.table("new");
     table.put("k", "v", plain()).await.unwrap();
@@ -172,7 +170,7 @@ async fn keys_go_to_the_leader_that_the_map_names() {
         ..PartitionEntry::default()
     };
     let update = WrongEpoch { partitions: vec![entry], map_revision: 3 };
-    cluster.nodes[0].script([Step::refuse(Code::FailedPrecondition, Detail::WrongEpoch(update))]);
+    cluster.nodes[0].script([Step::Reject(failure::wrong_epoch(update))]);
     let before = (cluster.nodes[0].received().len(), bar.received().len());
     table.get("foo").await.unwrap();
     table.get("foo").await.unwrap();

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use proto::v1::Failure;
-use proto::{Code, OperationKind};
+use proto::OperationKind;
+use proto::v1::Reason;
 use scripted::{Cluster, Step, eventually};
 use tokio::time::Instant;
 use trilith_client::{Error, LockOptions, Table};
@@ -79,10 +79,10 @@ async fn a_dropped_lock_is_released() {
 #[tokio::test]
 async fn a_transient_error_ends_a_try_but_not_a_wait() {
     let (cluster, table) = start().await;
-    let overload = || [Step::Reject(Failure::new(Code::ResourceExhausted, "overloaded", None))];
-    cluster.nodes[0].script(overload());
+    let full = || [Step::refuse(Reason::StorageQuota)];
+    cluster.nodes[0].script(full());
     let tried = table.try_lock("l", options()).await;
     assert!(matches!(tried, Err(Error::ResourceExhausted(_))), "{tried:?}");
-    cluster.nodes[0].script(overload());
+    cluster.nodes[0].script(full());
     assert!(table.lock("l", options()).await.unwrap().is_held());
 }

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use proto::v1::error_detail::Detail;
-use proto::v1::{Failure, OverLimit};
-use proto::{Code, OperationKind};
+use proto::v1::{Limit, Reason};
+use proto::{OperationKind, failure};
 use scripted::{Cluster, Step, quick};
 use trilith_client::{
     Client, Compare, Error, Operation, OperationResult, Options, PutOptions, ScanOptions, Txn,
@@ -57,8 +56,7 @@ async fn a_batch_of_any_length_keeps_its_order() {
 async fn a_failed_batch_has_an_error_for_each_operation() {
     scripted::slow_clock();
     let cluster = Cluster::of(1).await;
-    let over = OverLimit { what: "key".into(), limit: 4096, actual: 5000 };
-    let failure = Failure::new(Code::InvalidArgument, "too large", Some(Detail::OverLimit(over)));
+    let failure = failure::over_limit(Limit::KeyBytes, 4096, 5000);
     cluster.nodes[0].script([Step::Reject(failure)]);
     let table = cluster.simple_client(LONG_DEADLINE).await.table("");
     let outcome = table.batch(vec![put("a".into()), put("b".into())]).await;
@@ -183,7 +181,7 @@ async fn a_pipeline_follows_redirects_and_reports_failures_alone() {
     scripted::slow_clock();
     let cluster = Cluster::of(2).await;
     let moved = Step::not_leader(Some(&cluster.nodes[1]));
-    let wrong = Failure::new(Code::InvalidArgument, "no", None);
+    let wrong = failure::invalid("no");
     cluster.nodes[0].script([moved, Step::Reject(wrong), Step::Run]);
     let pipeline = cluster.simple_client(LONG_DEADLINE).await.pipeline("");
     let first = pipeline.submit(put("a".into())).await.unwrap();
@@ -191,7 +189,7 @@ async fn a_pipeline_follows_redirects_and_reports_failures_alone() {
     let third = pipeline.submit(put("c".into())).await.unwrap();
     let (first, second, third) = futures::join!(first, second, third);
     assert!(first.is_ok() && third.is_ok(), "{first:?} {third:?}");
-    assert_eq!(second, Err(Error::InvalidArgument("no".into())));
+    assert_eq!(second.unwrap_err().reason(), Some(Reason::InvalidRequest));
     assert_eq!(cluster.nodes[1].received().len(), 1);
 }
 

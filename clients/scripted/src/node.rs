@@ -11,8 +11,8 @@ use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use proto::v1::error_detail::Detail;
 use proto::v1::kv_server::{Kv, KvServer};
-use proto::v1::{self, Failure, NotLeader, Retry, ScanResponse, StreamResponse};
-use proto::{Code, OperationKind, TypedOperation};
+use proto::v1::{self, Failure, NotLeader, Reason, Retry, ScanResponse, StreamResponse};
+use proto::{OperationKind, TypedOperation};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::{TcpListenerStream, WatchStream};
 use tonic::{Request, Response, Status, Streaming};
@@ -38,17 +38,20 @@ pub enum Step {
 
 impl Step {
     /// Rejects the request for this reason.
-    pub fn refuse(code: Code, detail: Detail) -> Self {
-        Self::Reject(Failure::new(code, "scripted", Some(detail)))
+    pub fn refuse(reason: Reason) -> Self {
+        Self::Reject(Failure::new(reason, "scripted"))
+    }
+
+    /// Rejects the request, and asks for a retry after this time.
+    pub fn refuse_for(reason: Reason, delay: Duration) -> Self {
+        Self::Reject(Failure::new(reason, "scripted").with_retry_delay(delay))
     }
 
     /// Rejects the request because another node, if it is known, is the leader.
     pub fn not_leader(leader: Option<&Node>) -> Self {
         let leader_address = leader.map(Node::address).unwrap_or_default();
-        Self::refuse(
-            Code::Unavailable,
-            Detail::NotLeader(NotLeader { leader_address, ..NotLeader::default() }),
-        )
+        let detail = Detail::NotLeader(NotLeader { leader_address, ..NotLeader::default() });
+        Self::Reject(Failure::new(Reason::NotLeader, "scripted").with_detail(detail))
     }
 }
 

@@ -5,7 +5,6 @@ import type { Method, RetryMessage } from './messages.js';
 import type { CallOptions } from './options.js';
 import { REFRESH_TIMEOUT_MS } from './partition-map.js';
 import { AttemptFailure, AttemptHistory, type Effect, backoffMs, decide, finalError } from './retry.js';
-import { overloadDelayMs } from './throttle.js';
 
 /**
  * A write is not retried after this time. Nodes store responses for ten minutes by their own clocks, and the
@@ -161,11 +160,11 @@ export class Attempts {
     // The machine may have disappeared, and a load balancer may lead to another one.
     if (failure.cause === 'no_response' && connection) connections.close(connection);
     // Another node would forward the call to an overloaded one, which costs both of them more.
-    this.isBusy = failure.reason === 'retry_after' && overloadDelayMs(failure) === undefined;
+    this.isBusy = failure.isBusy && failure.reason !== 'OVERLOADED';
     if (typeof failure.cause === 'string' || settings.isLocalOnly) return;
     const leader = failure.cause.detail?.not_leader?.leader_address;
     if (leader && !connections.isSuspect(leader)) this.redirect = leader;
-    if (leader || failure.reason === 'wrong_epoch') map.expire();
+    if (leader || failure.reason === 'WRONG_EPOCH') map.expire();
   }
 
   private throwIfCancelled() {

@@ -14,8 +14,6 @@ import { AttemptFailure, finalError } from './retry.js';
 const MAX_OPERATIONS = 1_000;
 /** The maximum size of one request. A larger value gets a request of its own. */
 const MAX_BYTES = 4 * 1024 * 1024;
-/** The limit that nodes report if a value was left out only because the other values filled the response. */
-const VALUES_READ = 'values read by a batch or transaction';
 
 type Result = ResultOf<Operation> | TrilithError;
 
@@ -37,7 +35,7 @@ export async function runBatch(
     const written = new Set(part.filter(isWrite).map(idOf));
     const missing = part.flatMap((operation, index) => {
       const result = results[index];
-      const didNotFit = result instanceof OverLimitError && result.what === VALUES_READ;
+      const didNotFit = result instanceof OverLimitError && result.what === 'READ_BYTES';
       return didNotFit && !written.has(idOf(operation)) ? [index] : [];
     });
     if (missing.length > 0 && missing.length < part.length) {

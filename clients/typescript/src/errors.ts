@@ -1,7 +1,11 @@
+import type { Limit, Reason } from './reasons.js';
+
 /** An error of a call. Results such as "no such key" are values, not errors. */
 export abstract class TrilithError extends Error {
   /** The name of the error, which is the same in all clients. */
   abstract readonly code: string;
+  /** The cause. It is absent if the error is not from a node, or this client does not know its reason. */
+  declare reason?: Reason;
   /** The operation at which a transaction was rolled back: `then[1]`, or `otherwise[0]` for `else`. */
   declare operation?: string;
 
@@ -20,12 +24,13 @@ export class OverLimitError extends TrilithError {
   readonly code = 'OverLimit';
 
   constructor(
+    message: string,
     /** What exceeds its limit. */
-    readonly what: string,
+    readonly what: Limit,
     readonly limit: number,
     readonly actual: number,
   ) {
-    super(`the ${what} is ${actual}; the limit is ${limit}`);
+    super(message);
   }
 }
 
@@ -103,7 +108,7 @@ export class FailedPreconditionError extends TrilithError {
   readonly code = 'FailedPrecondition';
 }
 
-/** The cluster is overloaded or out of space. Nothing was done. */
+/** A quota or the capacity of the cluster is reached. Nothing was done. */
 export class ResourceExhaustedError extends TrilithError {
   readonly code = 'ResourceExhausted';
 }
@@ -167,6 +172,7 @@ export class DeadlineExceededError extends TrilithError {
  */
 export class OutcomeUnknownError extends TrilithError {
   readonly code = 'OutcomeUnknown';
+  override reason: Reason = 'OUTCOME_UNKNOWN';
 }
 
 /** An unexpected error of the node. */

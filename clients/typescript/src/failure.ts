@@ -26,57 +26,66 @@ import {
   type TrilithError,
 } from './errors.js';
 import type { Failure } from './messages.js';
+import { type Limit, ROWS, type Reason } from './reasons.js';
+
+/** The errors that have only a message. */
+const PLAIN_ERRORS = {
+  AlreadyExists: AlreadyExistsError,
+  BadCursor: BadCursorError,
+  BadToken: BadTokenError,
+  ConditionNotMet: ConditionNotMetError,
+  DeadlineExceeded: DeadlineExceededError,
+  FailedPrecondition: FailedPreconditionError,
+  Internal: InternalError,
+  InvalidArgument: InvalidArgumentError,
+  NotFound: NotFoundError,
+  PermissionDenied: PermissionDeniedError,
+  ResourceExhausted: ResourceExhaustedError,
+  SequenceReused: SequenceReusedError,
+  SnapshotExpired: SnapshotExpiredError,
+  Unavailable: UnavailableError,
+  Unsuitable: UnsuitableError,
+  WrongType: WrongTypeError,
+};
+
+/** Returns nothing if the failure is not from a node, or has a newer reason. */
+export function reasonOf({ detail }: Failure): Reason | undefined {
+  const name = String(detail?.reason).replace(/^REASON_/, '');
+  return name in ROWS ? (name as Reason) : undefined;
+}
 
 /** Converts a failure, without the history of the call. */
 export function errorOf(failure: Failure): TrilithError {
-  const error = errorOfReason(failure);
+  const reason = reasonOf(failure);
+  const error = reason
+    ? Object.assign(errorOfReason(reason, failure), { reason })
+    : errorOfCode(failure.code, failure.message);
   const operation = failure.detail?.failed_operation;
   return operation ? Object.assign(error, { operation, message: failure.message }) : error;
 }
 
-function errorOfReason({ code, message, detail }: Failure): TrilithError {
-  switch (detail?.detail) {
-    case 'over_limit': {
-      const { what, limit, actual } = detail.over_limit!;
-      return new OverLimitError(what, Number(limit), Number(actual));
+function errorOfReason(reason: Reason, { message, detail }: Failure): TrilithError {
+  const { error } = ROWS[reason];
+  switch (error) {
+    case 'OverLimit': {
+      const { what, limit, actual } = detail!.over_limit!;
+      const name = typeof what === 'string' ? (what.replace(/^LIMIT_/, '') as Limit) : 'UNSPECIFIED';
+      return new OverLimitError(message, name, Number(limit), Number(actual));
     }
-    case 'unknown_table':
-      return new UnknownTableError(detail.unknown_table!.table);
-    case 'cross_slot':
+    case 'UnknownTable':
+      return new UnknownTableError(detail!.unknown_table!.table);
+    case 'CrossSlot':
       return new CrossSlotError();
-    case 'bad_cursor':
-      return new BadCursorError(`the cursor cannot be used: ${detail.bad_cursor!.why}`);
-    case 'bad_token':
-      return new BadTokenError(`the resume token cannot be used: ${detail.bad_token!.why}`);
-    case 'snapshot_expired':
-      return new SnapshotExpiredError(message);
-    case 'compacted': {
-      const { partition, requested, oldest } = detail.compacted!;
+    case 'Compacted': {
+      const { partition, requested, oldest } = detail!.compacted!;
       return new CompactedError(Number(partition), BigInt(requested), BigInt(oldest));
     }
-    case 'already_exists':
-      return new AlreadyExistsError(message);
-    case 'outcome_unknown':
-      return new OutcomeUnknownError(detail.outcome_unknown!.why);
-    case 'not_leader':
-    case 'wrong_epoch':
-    case 'retry_after':
-      return new UnavailableError(message);
-    case 'condition_not_met':
-      return new ConditionNotMetError(message);
-    case 'unsuitable':
-      return new (detail.unsuitable!.why === 'WRONG_TYPE' ? WrongTypeError : UnsuitableError)(message);
-    case 'index_not_ready':
-    case 'wrong_cluster':
-      return new FailedPreconditionError(message);
-    case 'unique_violation':
-      return new UniqueViolationError(detail.unique_violation!.index, detail.unique_violation!.key);
-    case 'unknown_index':
-      return new NotFoundError(message);
-    case 'sequence_reused':
-      return new SequenceReusedError(message);
+    case 'OutcomeUnknown':
+      return new OutcomeUnknownError(detail!.outcome_unknown!.why);
+    case 'UniqueViolation':
+      return new UniqueViolationError(detail!.unique_violation!.index, detail!.unique_violation!.key);
     default:
-      return errorOfCode(code, message);
+      return new PLAIN_ERRORS[error](message);
   }
 }
 

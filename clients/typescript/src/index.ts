@@ -16,6 +16,7 @@ export { Client, type TableOptions, connect } from './client.js';
 export type { Argument, Reply } from './command.js';
 export type { Election, Leader } from './election.js';
 export * from './errors.js';
+export type { Limit, Reason } from './reasons.js';
 export type { Collection, Content, Item } from './item.js';
 export type { Lock, LockOptions, TryLockOptions } from './lock.js';
 export type {

@@ -324,18 +324,15 @@ export interface Failure {
   detail: ErrorDetail | null;
 }
 
-/** `detail` is the name of the only other field that is set. */
+/** The value of an enum is a number if this client does not know it. */
 export interface ErrorDetail {
-  detail?: string;
+  reason: string | number;
+  retry_after_ms: number;
   failed_operation?: string;
   not_leader?: { leader_node: Buffer; leader_address: string };
-  over_limit?: { what: string; limit: Long; actual: Long };
-  retry_after?: { milliseconds: Long };
+  over_limit?: { what: string | number; limit: Long; actual: Long };
   outcome_unknown?: { why: string };
-  unsuitable?: { why: string };
   unknown_table?: { table: string };
-  bad_cursor?: { why: string };
-  bad_token?: { why: string };
   compacted?: { partition: Long; requested: Long; oldest: Long };
   unique_violation?: { index: string; key: Buffer };
 }

@@ -6,8 +6,9 @@
 import { status } from '@grpc/grpc-js';
 
 import { DeadlineExceededError, OutcomeUnknownError, type TrilithError, UnavailableError } from './errors.js';
-import { errorOf } from './failure.js';
+import { errorOf, reasonOf } from './failure.js';
 import type { Failure } from './messages.js';
+import { ROWS, type Reason } from './reasons.js';
 
 /** The minimum and maximum delay between attempts in milliseconds, before jitter. */
 const BACKOFF_MS = [20, 1_000] as const;
@@ -40,9 +41,18 @@ export class AttemptFailure {
     return new AttemptFailure(failure, failure.detail?.outcome_unknown?.why || failure.message);
   }
 
-  /** The name of the typed reason, if a node returned one. */
-  get reason(): string | undefined {
-    return typeof this.cause === 'string' ? undefined : this.cause.detail?.detail;
+  /** The reason, if a node returned one that this client knows. */
+  get reason(): Reason | undefined {
+    return typeof this.cause === 'string' ? undefined : reasonOf(this.cause);
+  }
+
+  get retryDelayMs(): number {
+    return typeof this.cause === 'string' ? 0 : (this.cause.detail?.retry_after_ms ?? 0);
+  }
+
+  /** Whether a node has asked for a later retry. */
+  get isBusy(): boolean {
+    return this.reason !== undefined && ROWS[this.reason].verdict === 'busy';
   }
 
   /** Whether the attempt may have been applied. */
@@ -52,7 +62,8 @@ export class AttemptFailure {
 
   /** Whether the node did not get a result in time, so that another node should be tried. */
   get isWithoutResult(): boolean {
-    return this.cause === 'not_sent' || verdictOf(this).kind === 'ambiguous';
+    const isLate = this.reason === 'DEADLINE_EXCEEDED';
+    return this.cause === 'not_sent' || isLate || verdictOf(this).kind === 'ambiguous';
   }
 
   get error(): TrilithError {
@@ -72,8 +83,8 @@ export class AttemptHistory {
   record(failure: AttemptFailure) {
     this.failed += 1;
     this.ambiguous += failure.isAmbiguous ? 1 : 0;
-    this.redirects += ['not_leader', 'wrong_epoch'].includes(failure.reason ?? '') ? 1 : 0;
-    this.unknownTable += failure.reason === 'unknown_table' ? 1 : 0;
+    this.redirects += failure.reason === 'NOT_LEADER' || failure.reason === 'WRONG_EPOCH' ? 1 : 0;
+    this.unknownTable += failure.reason === 'UNKNOWN_TABLE' ? 1 : 0;
   }
 }
 
@@ -103,34 +114,19 @@ type Verdict =
    */
   | { kind: 'failed' };
 
-function verdictOf({ cause }: AttemptFailure): Verdict {
+function verdictOf({ cause, reason, retryDelayMs }: AttemptFailure): Verdict {
   if (cause === 'not_sent') return { kind: 'retryable', delay: 'backoff' };
   if (cause === 'no_response') return { kind: 'ambiguous' };
   const { code, detail } = cause;
   // The partition gives this answer to every attempt.
   if (detail?.failed_operation) return { kind: 'invalid' };
-  switch (detail?.detail) {
-    case undefined:
-      break;
-    case 'not_leader': {
-      const { leader_node, leader_address } = detail.not_leader!;
-      return { kind: 'retryable', delay: leader_node.length || leader_address ? 'immediately' : 'backoff' };
-    }
-    case 'wrong_epoch':
-      return { kind: 'retryable', delay: 'immediately' };
-    case 'retry_after':
-      return { kind: 'retryable', delay: Number(detail.retry_after!.milliseconds) };
-    case 'outcome_unknown':
-      return { kind: 'ambiguous' };
-    case 'unknown_table':
-      return { kind: 'unknown_table' };
-    case 'cross_slot':
-    case 'bad_cursor':
-    case 'bad_token':
-    case 'compacted':
-      return { kind: 'invalid' };
-    default:
-      return { kind: 'rejected' };
+  if (reason) {
+    const { verdict } = ROWS[reason];
+    if (verdict === 'busy') return { kind: 'retryable', delay: retryDelayMs || 'backoff' };
+    if (verdict !== 'redirected') return { kind: verdict };
+    const hint = detail?.not_leader;
+    const hasTarget = !hint || hint.leader_node.length || hint.leader_address;
+    return { kind: 'retryable', delay: hasTarget ? 'immediately' : 'backoff' };
   }
   switch (code) {
     case status.UNAVAILABLE:

@@ -1,9 +1,5 @@
-import { status } from '@grpc/grpc-js';
-
 import type { AttemptFailure } from './retry.js';
 
-/** A node that is unavailable for at least this long is overloaded. */
-const MIN_OVERLOAD_DELAY_MS = 1_000;
 /** The node still gets this many calls at a time. It accepts twice as many. */
 const MAX_CALLS_IN_OVERLOAD = 8;
 
@@ -29,14 +25,8 @@ export class Throttle {
 
   /** Records a failure that the node has sent. */
   record(failure: AttemptFailure) {
-    const delayMs = overloadDelayMs(failure);
-    if (delayMs !== undefined) [this.rejection, this.rejectsUntil] = [failure, performance.now() + delayMs];
+    if (failure.reason !== 'OVERLOADED') return;
+    this.rejection = failure;
+    this.rejectsUntil = performance.now() + failure.retryDelayMs;
   }
-}
-
-/** The retry delay, if a failure says that its node is overloaded. */
-export function overloadDelayMs({ cause }: AttemptFailure): number | undefined {
-  if (typeof cause === 'string' || cause.code !== status.UNAVAILABLE) return undefined;
-  const delayMs = Number(cause.detail?.retry_after?.milliseconds ?? 0);
-  return delayMs >= MIN_OVERLOAD_DELAY_MS ? delayMs : undefined;
 }

@@ -52,12 +52,12 @@ impl RedisPort {
         let is_sent =
             self.0.lock().as_ref().is_some_and(|calls| calls.unbounded_send((request, sender)).is_ok());
         if !is_sent {
-            return Err(Error::Unavailable("the node is down".to_owned()));
+            return Err(Error::Unavailable("the node is down".into()));
         }
         match response.await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(failure)) if failure.is_unknown() => Err(Error::OutcomeUnknown(failure.message)),
-            Ok(Err(failure)) => Err(Error::Unavailable(failure.message)),
+            Ok(Err(failure)) => Err(Error::Unavailable(failure.message.into())),
             Err(oneshot::Canceled) => Err(Error::OutcomeUnknown("the node has stopped".to_owned())),
         }
     }

@@ -137,13 +137,13 @@ async fn invalid_patches_are_rejected(cluster: &Cluster) -> anyhow::Result<()> {
     for (key, media, patch, status, kind) in [
         ("text", merging, "{}", 409, "value-not-json"),
         ("absent", listed, "[]", 404, "no-such-key"),
-        ("json", listed, r#"[{"op":"test","path":"/a","value":2}]"#, 409, "patch-failed"),
+        ("json", listed, r#"[{"op":"test","path":"/a","value":2}]"#, 409, "patch-test-failed"),
         (
             "json",
             listed,
             r#"[{"op":"add","path":"/b","value":1},{"op":"remove","path":"/c"}]"#,
             409,
-            "patch-failed",
+            "no-such-path",
         ),
         ("json", listed, r#"[{"op":"add","path":"a","value":1}]"#, 400, "invalid-request"),
         ("json", listed, "{}", 400, "invalid-request"),
@@ -250,7 +250,7 @@ async fn count(table: Table, key: &str, client: u64, counted: Arc<AtomicU64>) ->
                 counted.fetch_add(1, Ordering::AcqRel);
             }
             // Another client has changed the number in between.
-            Err(Error::Unsuitable(why)) if why.contains("the value is different") => {}
+            Err(Error::Unsuitable(why)) if why.message.contains("the value is different") => {}
             Err(Error::Unavailable(_)) => {}
             Err(Error::OutcomeUnknown(_) | Error::DeadlineExceeded(_)) => unknown += 1,
             Err(error) => return Err(error.into()),
@@ -413,7 +413,7 @@ async fn a_table_enforces_its_constraint(cluster: &Cluster) -> anyhow::Result<()
     // The partitions receive the constraint through their logs, with a short delay.
     until("the table rejects values that are not JSON", async || {
         match table.put("probe", "text", PutOptions::default()).await {
-            Err(Error::Unsuitable(why)) if why.contains("the value is not JSON") => Ok(()),
+            Err(Error::Unsuitable(why)) if why.message.contains("the value is not JSON") => Ok(()),
             other => anyhow::bail!("{other:?}"),
         }
     })
@@ -426,12 +426,12 @@ async fn a_table_enforces_its_constraint(cluster: &Cluster) -> anyhow::Result<()
         (r#"{"name":"Ann","age":-1}"#, "at /age"),
     ] {
         match put(value).await {
-            Err(Error::Unsuitable(why)) if why.contains(says) => {}
+            Err(Error::Unsuitable(why)) if why.message.contains(says) => {}
             other => anyhow::bail!("{value}: {other:?}, not {says}"),
         }
     }
     match table.patch("ann", merge(r#"{"name":null}"#), Some(Condition::Exists)).await {
-        Err(Error::Unsuitable(why)) if why.contains("required") => {}
+        Err(Error::Unsuitable(why)) if why.message.contains("required") => {}
         other => anyhow::bail!("{other:?}"),
     }
     ensure!(text(&table, "ann").await? == r#"{"name":"Ann","age":42}"#, "a rejected patch changed the value");

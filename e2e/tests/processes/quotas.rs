@@ -8,7 +8,7 @@ use bytes::Bytes;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, until};
 use futures::future::try_join_all;
 use proto::v1::problem::Kind;
-use proto::v1::{AlterTableRequest, TableOptions};
+use proto::v1::{AlterTableRequest, Reason, TableOptions};
 use rand::RngExt as _;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -51,8 +51,11 @@ async fn a_full_table_takes_writes_again_after_deletes_or_with_a_higher_quota() 
         let is_full = || {
             until("the table is full", async || {
                 let error = try_join_all(keys.iter().map(put)).await.err().context("writes are accepted")?;
-                let is_clear = matches!(&error, Error::ResourceExhausted(why) if why.contains(name) && why.contains("quota is 1"));
-                ensure!(is_clear, "unexpected error: {error}");
+                let is_clear = matches!(&error, Error::ResourceExhausted(why) if why.message.contains(name) && why.message.contains("quota is 1"));
+                ensure!(
+                    is_clear && error.reason() == Some(Reason::StorageQuota),
+                    "unexpected error: {error}"
+                );
                 ensure!(
                     has_problem(&cluster, Kind::StorageQuotaExceeded).await?,
                     "the status has no problem"

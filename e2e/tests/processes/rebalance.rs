@@ -11,7 +11,7 @@ use e2e::workload::Load;
 use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT, limit, replicas, until};
 use proto::v1::{
     AlterTableRequest, ListMovesRequest, Move, MoveStage, PlanRebalanceRequest, PlanRebalanceResponse,
-    RemoveNodeRequest, StartMovesRequest, StatusRequest,
+    Reason, RemoveNodeRequest, StartMovesRequest, StatusRequest,
 };
 use rand::RngExt as _;
 use trilith_client::Admin;
@@ -150,6 +150,25 @@ fn manual(partitions: u32) -> ClusterOptions {
         arguments: vec!["--rebalance=manual".to_owned()],
         ..ClusterOptions::default()
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_moves_of_a_stale_plan_are_rejected_with_a_definite_error() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("stale plan")?;
+    let mut cluster = Cluster::form(manual(4)).await?;
+    cluster.add_node().await?;
+    let admin = cluster.client()?.admin().with_deadline(TIMEOUT);
+    let moves = until("moves to the new node are planned", async || {
+        let plan = admin.plan_rebalance(PlanRebalanceRequest {}).await?;
+        ensure!(!plan.moves.is_empty(), "there are none");
+        Ok(plan.moves)
+    })
+    .await?;
+    // The partitions were created after the first revision.
+    let started = admin.start_moves(StartMovesRequest { moves, map_revision: 1 }).await;
+    let error = started.err().context("the moves were started")?;
+    ensure!(error.is_definite() && error.reason() == Some(Reason::Conflict), "{error:?}");
+    cluster.finish()
 }
 
 /// Restarts a removed node: first with its old identity, then as a new node.

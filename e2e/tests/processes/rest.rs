@@ -371,14 +371,15 @@ async fn invalid_requests(one: &HttpApi) -> anyhow::Result<()> {
     curl_with(&from_input, deep.as_bytes()).await?.problem(400, "json-too-deep")?;
     curl_with(&from_input, b"{\"value\":\"\xff\"}").await?.problem(400, "invalid-json")?;
     let huge = format!("{{\"value\":\"{}\"}}", "x".repeat((8 << 20) + 1));
-    let refused = curl_with(&from_input, huge.as_bytes()).await?.problem(413, "value-too-large")?;
+    let refused = curl_with(&from_input, huge.as_bytes()).await?.problem(413, "over-limit")?;
+    same(&refused, "what", "VALUE_BYTES")?;
     same(&refused, "limit", 8 << 20)?;
     let text = ["-H", "Content-Type: text/plain"];
     one.bare("PUT", "/api/v1/kv/bad", &[&text[..], &["-d", "x"]].concat())
         .await?
         .problem(415, "unsupported-media-type")?;
     let long = format!("/api/v1/kv/{}", "k".repeat(5000));
-    one.get(&long).await?.problem(413, "key-too-long")?;
+    same(&one.get(&long).await?.problem(413, "over-limit")?, "what", "KEY_BYTES")?;
     one.get("/api/v1/kv/%zz").await?.problem(400, "invalid-request")?;
     one.get("/api/v1/kv?kee=1").await?.problem(400, "invalid-request")?;
     one.get("/api/v1/tables/nope/kv/k").await?.problem(404, "no-such-table")?;

@@ -169,7 +169,7 @@ async fn delete(backup: &KVBackup, context: &Context, key: &NamespacedName) -> k
 
 async fn member(context: &Context, key: &NamespacedName) -> Result<Member, ClientError> {
     let connection = context.connections.get(key);
-    let no_address = || ClientError::Unavailable("the cluster has no address yet".to_owned());
+    let no_address = || ClientError::Unavailable("the cluster has no address yet".into());
     connection.ok_or_else(no_address)?.member().await
 }
 

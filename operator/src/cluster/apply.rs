@@ -291,7 +291,9 @@ impl Executor<'_> {
             Step::StartMoves { orders, revision, .. } => {
                 match self.connection()?.start_moves(orders, *revision).await {
                     // Rejected because the partition map has changed.
-                    Err(trilith_client::Error::Unavailable(why)) => Err(conflict(why)),
+                    Err(error) if error.reason() == Some(trilith_client::Reason::Conflict) => {
+                        Err(conflict(error.to_string()))
+                    }
                     done => done.map_err(data_plane),
                 }
             }

@@ -125,7 +125,7 @@ impl Connection {
                 Err(_) => {}
             }
         }
-        Err(last_error.unwrap_or_else(|| Error::Unavailable("no pod has an address yet".to_owned())))
+        Err(last_error.unwrap_or_else(|| Error::Unavailable("no pod has an address yet".into())))
     }
 
     /// Reads the identity of the node at an address.
@@ -449,7 +449,9 @@ pub(super) fn cluster_id(bytes: &[u8]) -> Result<ClusterId, Error> {
 
 /// The error for a response that this operator does not understand.
 fn unreadable(what: &str) -> Error {
-    Error::Internal(format!("the node returned {what}: the versions of node and operator are incompatible"))
+    Error::Internal(
+        format!("the node returned {what}: the versions of node and operator are incompatible").into(),
+    )
 }
 
 #[cfg(test)]

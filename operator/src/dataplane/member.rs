@@ -30,7 +30,7 @@ impl Member {
         let status =
             admin.clone().with_deadline(IDENTITY_TIMEOUT).status(v1::StatusRequest::default()).await?;
         if status.cluster.is_empty() {
-            return Err(Error::Unavailable("it belongs to no cluster yet".to_owned()));
+            return Err(Error::Unavailable("it belongs to no cluster yet".into()));
         }
         let found = cluster_id(&status.cluster)?;
         if found != cluster {

@@ -57,7 +57,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
             // The message has the numbers.
-            Error::ResourceExhausted(message) => Self { reason: Reason::Blocked, message },
+            Error::ResourceExhausted(cause) => Self { reason: Reason::Blocked, message: cause.message },
             // The step may have been executed.
             other if other.is_unreachable() => {
                 Self { reason: Reason::Unreachable, message: stable_message(&other) }

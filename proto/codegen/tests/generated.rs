@@ -45,6 +45,10 @@ fn trilith() -> Result {
         .bytes(".trilith.v1")
         // It is much larger than the other operations, which are moved many times.
         .boxed(".trilith.v1.Operation.operation.execute")
+        // Results are moved many times too, and few of them are failures.
+        .boxed(".trilith.v1.Failure.detail")
+        // Other crates must use `Failure::new`, which takes a reason.
+        .type_attribute(".trilith.v1.Failure", "#[non_exhaustive]")
         // Its hashes must not be logged.
         .skip_debug([".trilith.v1.Credential"])
         .type_attribute(".trilith.v1.IndexPosition", "#[derive(PartialOrd, Ord)]")

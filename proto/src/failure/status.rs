@@ -50,7 +50,8 @@ impl Failure {
         let detail = RpcStatus::decode(status.details())
             .ok()
             .and_then(|wire| wire.details.into_iter().find(|any| any.type_url == TYPE_URL))
-            .and_then(|any| ErrorDetail::decode(any.value.as_slice()).ok());
+            .and_then(|any| ErrorDetail::decode(any.value.as_slice()).ok())
+            .map(Box::new);
         Self { code: status.code() as i32, message: status.message().to_owned(), detail }
     }
 }
@@ -58,15 +59,11 @@ impl Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::v1::{RetryAfter, error_detail::Detail};
+    use crate::v1::Reason;
 
     #[test]
     fn a_typed_reason_survives_the_status() {
-        let failure = Failure::new(
-            crate::Code::Unavailable,
-            "too many writes are queued",
-            Some(Detail::RetryAfter(RetryAfter { milliseconds: 40 })),
-        );
+        let failure = crate::failure::write_queue_full();
         let status = failure.clone().into_status();
         assert_eq!(status.code(), Code::Unavailable);
         assert_eq!(Failure::from_status(&status), failure);
@@ -74,10 +71,9 @@ mod tests {
 
     #[test]
     fn a_long_message_is_truncated_between_two_characters() {
-        let (message, detail) = ("é".repeat(MAX_MESSAGE_BYTES), Detail::RetryAfter(RetryAfter::default()));
+        let message = "é".repeat(MAX_MESSAGE_BYTES);
         for (before, kept) in [("", MAX_MESSAGE_BYTES), ("x", MAX_MESSAGE_BYTES - 1)] {
-            let failure =
-                Failure::new(crate::Code::Aborted, format!("{before}{message}"), Some(detail.clone()));
+            let failure = Failure::new(Reason::NoLeader, format!("{before}{message}"));
             let status = failure.clone().into_status();
             assert_eq!(status.message().len(), kept);
             assert!(failure.message.starts_with(status.message()));
@@ -88,8 +84,9 @@ mod tests {
 
     #[test]
     fn a_plain_status_has_no_reason() {
-        let failure = Failure::from_status(&Status::internal("no"));
+        let failure = Failure::from_status(&Status::unavailable("no"));
         assert_eq!(failure.message, "no");
-        assert!(failure.reason().is_none());
+        assert_eq!(failure.reason(), Reason::Unspecified);
+        assert!(failure.is_unknown() && !failure.is_transient());
     }
 }

@@ -1225,30 +1225,39 @@ pub struct StreamResponse {
     pub results: ::prost::alloc::vec::Vec<Result>,
 }
 /// The error of an operation. Unary calls have the same information in the status details.
+#[non_exhaustive]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Failure {
-    /// A gRPC status code.
+    /// The gRPC status code of the reason. Use it if you do not know the reason.
     #[prost(int32, tag = "1")]
     pub code: i32,
+    /// For people. It may change in any release.
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
-    #[prost(message, optional, tag = "3")]
-    pub detail: ::core::option::Option<ErrorDetail>,
+    #[prost(message, optional, boxed, tag = "3")]
+    pub detail: ::core::option::Option<::prost::alloc::boxed::Box<ErrorDetail>>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ErrorDetail {
+    #[prost(enumeration = "Reason", tag = "14")]
+    pub reason: i32,
+    /// The minimum delay before a retry. Only the reason says whether to retry.
+    #[prost(uint32, tag = "15")]
+    pub retry_after_ms: u32,
     /// The operation at which a transaction was rolled back, such as `then\[1\]` or `otherwise\[0\]`. This
     /// is final: no other attempt with the same `Retry` was applied or will be.
     #[prost(string, tag = "30")]
     pub failed_operation: ::prost::alloc::string::String,
+    /// More about the reason of the same name.
     #[prost(
         oneof = "error_detail::Detail",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 20, 21, 22, 25, 26, 27"
+        tags = "1, 2, 3, 5, 7, 8, 9, 10, 12, 13, 20, 21, 22, 25"
     )]
     pub detail: ::core::option::Option<error_detail::Detail>,
 }
 /// Nested message and enum types in `ErrorDetail`.
 pub mod error_detail {
+    /// More about the reason of the same name.
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Detail {
         #[prost(message, tag = "1")]
@@ -1257,12 +1266,8 @@ pub mod error_detail {
         WrongEpoch(super::WrongEpoch),
         #[prost(message, tag = "3")]
         OverLimit(super::OverLimit),
-        #[prost(message, tag = "4")]
-        RetryAfter(super::RetryAfter),
         #[prost(message, tag = "5")]
         OutcomeUnknown(super::OutcomeUnknown),
-        #[prost(message, tag = "6")]
-        CrossSlot(super::CrossSlot),
         #[prost(message, tag = "7")]
         UnknownTable(super::UnknownTable),
         #[prost(message, tag = "8")]
@@ -1271,8 +1276,6 @@ pub mod error_detail {
         AlreadyExists(super::AlreadyExists),
         #[prost(message, tag = "10")]
         WrongCluster(super::WrongCluster),
-        #[prost(message, tag = "11")]
-        Unsuitable(super::Unsuitable),
         #[prost(message, tag = "12")]
         Compacted(super::Compacted),
         #[prost(message, tag = "13")]
@@ -1285,20 +1288,8 @@ pub mod error_detail {
         UnknownIndex(super::UnknownIndex),
         #[prost(message, tag = "25")]
         SnapshotExpired(super::SnapshotExpired),
-        #[prost(message, tag = "26")]
-        SequenceReused(super::SequenceReused),
-        #[prost(message, tag = "27")]
-        ConditionNotMet(super::ConditionNotMet),
     }
 }
-/// The condition of an operation in a transaction does not hold. Nothing was done.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ConditionNotMet {}
-/// Another write with the same client id and sequence number was applied, for example because two
-/// processes share a client. This request was not applied. If an earlier attempt had no response,
-/// that attempt may have been applied.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SequenceReused {}
 /// Another key with the same `{tag}` already has this value. Nothing was done.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UniqueViolation {
@@ -1349,91 +1340,6 @@ pub struct Compacted {
     #[prost(uint64, tag = "3")]
     pub oldest: u64,
 }
-/// The change cannot be applied to the current value. Nothing was done.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Unsuitable {
-    #[prost(enumeration = "unsuitable::Why", tag = "1")]
-    pub why: i32,
-}
-/// Nested message and enum types in `Unsuitable`.
-pub mod unsuitable {
-    #[derive(
-        Clone,
-        Copy,
-        Debug,
-        PartialEq,
-        Eq,
-        Hash,
-        PartialOrd,
-        Ord,
-        ::prost::Enumeration
-    )]
-    #[repr(i32)]
-    pub enum Why {
-        Unspecified = 0,
-        NotAnInteger = 1,
-        NotANumber = 2,
-        Overflow = 3,
-        NotFinite = 4,
-        TooLong = 5,
-        NotJson = 6,
-        NoSuchKey = 7,
-        /// A path of a patch does not exist.
-        NoSuchPath = 8,
-        /// A `test` of a patch failed.
-        TestFailed = 9,
-        TooDeep = 10,
-        TooMuchWork = 11,
-        /// The new value would violate the table's constraints.
-        ViolatesConstraint = 12,
-        /// The key holds a collection.
-        WrongType = 13,
-    }
-    impl Why {
-        /// String value of the enum field names used in the ProtoBuf definition.
-        ///
-        /// The values are not transformed in any way and thus are considered stable
-        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-        pub fn as_str_name(&self) -> &'static str {
-            match self {
-                Self::Unspecified => "UNSPECIFIED",
-                Self::NotAnInteger => "NOT_AN_INTEGER",
-                Self::NotANumber => "NOT_A_NUMBER",
-                Self::Overflow => "OVERFLOW",
-                Self::NotFinite => "NOT_FINITE",
-                Self::TooLong => "TOO_LONG",
-                Self::NotJson => "NOT_JSON",
-                Self::NoSuchKey => "NO_SUCH_KEY",
-                Self::NoSuchPath => "NO_SUCH_PATH",
-                Self::TestFailed => "TEST_FAILED",
-                Self::TooDeep => "TOO_DEEP",
-                Self::TooMuchWork => "TOO_MUCH_WORK",
-                Self::ViolatesConstraint => "VIOLATES_CONSTRAINT",
-                Self::WrongType => "WRONG_TYPE",
-            }
-        }
-        /// Creates an enum from field names used in the ProtoBuf definition.
-        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-            match value {
-                "UNSPECIFIED" => Some(Self::Unspecified),
-                "NOT_AN_INTEGER" => Some(Self::NotAnInteger),
-                "NOT_A_NUMBER" => Some(Self::NotANumber),
-                "OVERFLOW" => Some(Self::Overflow),
-                "NOT_FINITE" => Some(Self::NotFinite),
-                "TOO_LONG" => Some(Self::TooLong),
-                "NOT_JSON" => Some(Self::NotJson),
-                "NO_SUCH_KEY" => Some(Self::NoSuchKey),
-                "NO_SUCH_PATH" => Some(Self::NoSuchPath),
-                "TEST_FAILED" => Some(Self::TestFailed),
-                "TOO_DEEP" => Some(Self::TooDeep),
-                "TOO_MUCH_WORK" => Some(Self::TooMuchWork),
-                "VIOLATES_CONSTRAINT" => Some(Self::ViolatesConstraint),
-                "WRONG_TYPE" => Some(Self::WrongType),
-                _ => None,
-            }
-        }
-    }
-}
 /// This node is not the leader of the partition. Nothing was done.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NotLeader {
@@ -1454,21 +1360,14 @@ pub struct WrongEpoch {
     #[prost(uint64, tag = "2")]
     pub map_revision: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OverLimit {
-    /// The limit, such as `length of the key in bytes`. Clients recognise limits by this text.
-    #[prost(string, tag = "1")]
-    pub what: ::prost::alloc::string::String,
+    #[prost(enumeration = "Limit", tag = "1")]
+    pub what: i32,
     #[prost(uint64, tag = "2")]
     pub limit: u64,
     #[prost(uint64, tag = "3")]
     pub actual: u64,
-}
-/// The request was rejected and nothing was done. It can be retried after this time.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RetryAfter {
-    #[prost(uint64, tag = "1")]
-    pub milliseconds: u64,
 }
 /// It is unknown whether the write was applied. It may still be applied later.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1479,8 +1378,6 @@ pub struct OutcomeUnknown {
     #[prost(bool, tag = "2")]
     pub is_final: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CrossSlot {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnknownTable {
     #[prost(string, tag = "1")]
@@ -1636,6 +1533,341 @@ impl ContentKind {
             "SET" => Some(Self::Set),
             "SORTED_SET" => Some(Self::SortedSet),
             "STREAM" => Some(Self::Stream),
+            _ => None,
+        }
+    }
+}
+/// The cause of an error. docs/reference/errors.md says for each one what it means, whether anything
+/// was done, and whether to retry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Reason {
+    /// No node sends this.
+    Unspecified = 0,
+    InvalidRequest = 1,
+    OverLimit = 2,
+    CrossSlot = 3,
+    BadCursor = 4,
+    BadToken = 5,
+    NotSupported = 6,
+    SequenceReused = 7,
+    Unauthenticated = 8,
+    PermissionDenied = 9,
+    UnknownTable = 10,
+    UnknownIndex = 11,
+    NotFound = 12,
+    AlreadyExists = 13,
+    FailedPrecondition = 14,
+    Conflict = 15,
+    WrongCluster = 16,
+    IndexNotReady = 17,
+    SnapshotExpired = 18,
+    Compacted = 19,
+    ConditionNotMet = 20,
+    UniqueViolation = 21,
+    ViolatesConstraint = 22,
+    WrongType = 23,
+    NoSuchKey = 24,
+    NotAnInteger = 25,
+    NotANumber = 26,
+    Overflow = 27,
+    NotFinite = 28,
+    NotJson = 29,
+    NoSuchPath = 30,
+    PatchTestFailed = 31,
+    PatchTooExpensive = 32,
+    ResultTooLarge = 33,
+    ResultTooDeep = 34,
+    DiskFull = 35,
+    StorageQuota = 36,
+    NoRoomForReplicas = 37,
+    RateLimit = 38,
+    RateQuota = 39,
+    Overloaded = 40,
+    WriteQueueFull = 41,
+    ForwardQueueFull = 42,
+    MemoryLimit = 43,
+    WriteDeferred = 44,
+    ReadDeferred = 45,
+    TooManySnapshots = 46,
+    TooManyLogins = 47,
+    NotLeader = 48,
+    WrongEpoch = 49,
+    NoLeader = 50,
+    NoMetadataLeader = 51,
+    NodeUnreachable = 52,
+    NodeNotReady = 53,
+    ShuttingDown = 54,
+    NoCluster = 55,
+    DeadlineExceeded = 56,
+    Interrupted = 57,
+    BackupNotReady = 58,
+    EarlierRequestFailed = 59,
+    DataDamaged = 60,
+    ExecutionFailed = 61,
+    OutcomeUnknown = 62,
+    Incomplete = 63,
+    Internal = 64,
+    TableNotReady = 65,
+}
+impl Reason {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "REASON_UNSPECIFIED",
+            Self::InvalidRequest => "REASON_INVALID_REQUEST",
+            Self::OverLimit => "REASON_OVER_LIMIT",
+            Self::CrossSlot => "REASON_CROSS_SLOT",
+            Self::BadCursor => "REASON_BAD_CURSOR",
+            Self::BadToken => "REASON_BAD_TOKEN",
+            Self::NotSupported => "REASON_NOT_SUPPORTED",
+            Self::SequenceReused => "REASON_SEQUENCE_REUSED",
+            Self::Unauthenticated => "REASON_UNAUTHENTICATED",
+            Self::PermissionDenied => "REASON_PERMISSION_DENIED",
+            Self::UnknownTable => "REASON_UNKNOWN_TABLE",
+            Self::UnknownIndex => "REASON_UNKNOWN_INDEX",
+            Self::NotFound => "REASON_NOT_FOUND",
+            Self::AlreadyExists => "REASON_ALREADY_EXISTS",
+            Self::FailedPrecondition => "REASON_FAILED_PRECONDITION",
+            Self::Conflict => "REASON_CONFLICT",
+            Self::WrongCluster => "REASON_WRONG_CLUSTER",
+            Self::IndexNotReady => "REASON_INDEX_NOT_READY",
+            Self::SnapshotExpired => "REASON_SNAPSHOT_EXPIRED",
+            Self::Compacted => "REASON_COMPACTED",
+            Self::ConditionNotMet => "REASON_CONDITION_NOT_MET",
+            Self::UniqueViolation => "REASON_UNIQUE_VIOLATION",
+            Self::ViolatesConstraint => "REASON_VIOLATES_CONSTRAINT",
+            Self::WrongType => "REASON_WRONG_TYPE",
+            Self::NoSuchKey => "REASON_NO_SUCH_KEY",
+            Self::NotAnInteger => "REASON_NOT_AN_INTEGER",
+            Self::NotANumber => "REASON_NOT_A_NUMBER",
+            Self::Overflow => "REASON_OVERFLOW",
+            Self::NotFinite => "REASON_NOT_FINITE",
+            Self::NotJson => "REASON_NOT_JSON",
+            Self::NoSuchPath => "REASON_NO_SUCH_PATH",
+            Self::PatchTestFailed => "REASON_PATCH_TEST_FAILED",
+            Self::PatchTooExpensive => "REASON_PATCH_TOO_EXPENSIVE",
+            Self::ResultTooLarge => "REASON_RESULT_TOO_LARGE",
+            Self::ResultTooDeep => "REASON_RESULT_TOO_DEEP",
+            Self::DiskFull => "REASON_DISK_FULL",
+            Self::StorageQuota => "REASON_STORAGE_QUOTA",
+            Self::NoRoomForReplicas => "REASON_NO_ROOM_FOR_REPLICAS",
+            Self::RateLimit => "REASON_RATE_LIMIT",
+            Self::RateQuota => "REASON_RATE_QUOTA",
+            Self::Overloaded => "REASON_OVERLOADED",
+            Self::WriteQueueFull => "REASON_WRITE_QUEUE_FULL",
+            Self::ForwardQueueFull => "REASON_FORWARD_QUEUE_FULL",
+            Self::MemoryLimit => "REASON_MEMORY_LIMIT",
+            Self::WriteDeferred => "REASON_WRITE_DEFERRED",
+            Self::ReadDeferred => "REASON_READ_DEFERRED",
+            Self::TooManySnapshots => "REASON_TOO_MANY_SNAPSHOTS",
+            Self::TooManyLogins => "REASON_TOO_MANY_LOGINS",
+            Self::NotLeader => "REASON_NOT_LEADER",
+            Self::WrongEpoch => "REASON_WRONG_EPOCH",
+            Self::NoLeader => "REASON_NO_LEADER",
+            Self::NoMetadataLeader => "REASON_NO_METADATA_LEADER",
+            Self::NodeUnreachable => "REASON_NODE_UNREACHABLE",
+            Self::NodeNotReady => "REASON_NODE_NOT_READY",
+            Self::ShuttingDown => "REASON_SHUTTING_DOWN",
+            Self::NoCluster => "REASON_NO_CLUSTER",
+            Self::DeadlineExceeded => "REASON_DEADLINE_EXCEEDED",
+            Self::Interrupted => "REASON_INTERRUPTED",
+            Self::BackupNotReady => "REASON_BACKUP_NOT_READY",
+            Self::EarlierRequestFailed => "REASON_EARLIER_REQUEST_FAILED",
+            Self::DataDamaged => "REASON_DATA_DAMAGED",
+            Self::ExecutionFailed => "REASON_EXECUTION_FAILED",
+            Self::OutcomeUnknown => "REASON_OUTCOME_UNKNOWN",
+            Self::Incomplete => "REASON_INCOMPLETE",
+            Self::Internal => "REASON_INTERNAL",
+            Self::TableNotReady => "REASON_TABLE_NOT_READY",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REASON_UNSPECIFIED" => Some(Self::Unspecified),
+            "REASON_INVALID_REQUEST" => Some(Self::InvalidRequest),
+            "REASON_OVER_LIMIT" => Some(Self::OverLimit),
+            "REASON_CROSS_SLOT" => Some(Self::CrossSlot),
+            "REASON_BAD_CURSOR" => Some(Self::BadCursor),
+            "REASON_BAD_TOKEN" => Some(Self::BadToken),
+            "REASON_NOT_SUPPORTED" => Some(Self::NotSupported),
+            "REASON_SEQUENCE_REUSED" => Some(Self::SequenceReused),
+            "REASON_UNAUTHENTICATED" => Some(Self::Unauthenticated),
+            "REASON_PERMISSION_DENIED" => Some(Self::PermissionDenied),
+            "REASON_UNKNOWN_TABLE" => Some(Self::UnknownTable),
+            "REASON_UNKNOWN_INDEX" => Some(Self::UnknownIndex),
+            "REASON_NOT_FOUND" => Some(Self::NotFound),
+            "REASON_ALREADY_EXISTS" => Some(Self::AlreadyExists),
+            "REASON_FAILED_PRECONDITION" => Some(Self::FailedPrecondition),
+            "REASON_CONFLICT" => Some(Self::Conflict),
+            "REASON_WRONG_CLUSTER" => Some(Self::WrongCluster),
+            "REASON_INDEX_NOT_READY" => Some(Self::IndexNotReady),
+            "REASON_SNAPSHOT_EXPIRED" => Some(Self::SnapshotExpired),
+            "REASON_COMPACTED" => Some(Self::Compacted),
+            "REASON_CONDITION_NOT_MET" => Some(Self::ConditionNotMet),
+            "REASON_UNIQUE_VIOLATION" => Some(Self::UniqueViolation),
+            "REASON_VIOLATES_CONSTRAINT" => Some(Self::ViolatesConstraint),
+            "REASON_WRONG_TYPE" => Some(Self::WrongType),
+            "REASON_NO_SUCH_KEY" => Some(Self::NoSuchKey),
+            "REASON_NOT_AN_INTEGER" => Some(Self::NotAnInteger),
+            "REASON_NOT_A_NUMBER" => Some(Self::NotANumber),
+            "REASON_OVERFLOW" => Some(Self::Overflow),
+            "REASON_NOT_FINITE" => Some(Self::NotFinite),
+            "REASON_NOT_JSON" => Some(Self::NotJson),
+            "REASON_NO_SUCH_PATH" => Some(Self::NoSuchPath),
+            "REASON_PATCH_TEST_FAILED" => Some(Self::PatchTestFailed),
+            "REASON_PATCH_TOO_EXPENSIVE" => Some(Self::PatchTooExpensive),
+            "REASON_RESULT_TOO_LARGE" => Some(Self::ResultTooLarge),
+            "REASON_RESULT_TOO_DEEP" => Some(Self::ResultTooDeep),
+            "REASON_DISK_FULL" => Some(Self::DiskFull),
+            "REASON_STORAGE_QUOTA" => Some(Self::StorageQuota),
+            "REASON_NO_ROOM_FOR_REPLICAS" => Some(Self::NoRoomForReplicas),
+            "REASON_RATE_LIMIT" => Some(Self::RateLimit),
+            "REASON_RATE_QUOTA" => Some(Self::RateQuota),
+            "REASON_OVERLOADED" => Some(Self::Overloaded),
+            "REASON_WRITE_QUEUE_FULL" => Some(Self::WriteQueueFull),
+            "REASON_FORWARD_QUEUE_FULL" => Some(Self::ForwardQueueFull),
+            "REASON_MEMORY_LIMIT" => Some(Self::MemoryLimit),
+            "REASON_WRITE_DEFERRED" => Some(Self::WriteDeferred),
+            "REASON_READ_DEFERRED" => Some(Self::ReadDeferred),
+            "REASON_TOO_MANY_SNAPSHOTS" => Some(Self::TooManySnapshots),
+            "REASON_TOO_MANY_LOGINS" => Some(Self::TooManyLogins),
+            "REASON_NOT_LEADER" => Some(Self::NotLeader),
+            "REASON_WRONG_EPOCH" => Some(Self::WrongEpoch),
+            "REASON_NO_LEADER" => Some(Self::NoLeader),
+            "REASON_NO_METADATA_LEADER" => Some(Self::NoMetadataLeader),
+            "REASON_NODE_UNREACHABLE" => Some(Self::NodeUnreachable),
+            "REASON_NODE_NOT_READY" => Some(Self::NodeNotReady),
+            "REASON_SHUTTING_DOWN" => Some(Self::ShuttingDown),
+            "REASON_NO_CLUSTER" => Some(Self::NoCluster),
+            "REASON_DEADLINE_EXCEEDED" => Some(Self::DeadlineExceeded),
+            "REASON_INTERRUPTED" => Some(Self::Interrupted),
+            "REASON_BACKUP_NOT_READY" => Some(Self::BackupNotReady),
+            "REASON_EARLIER_REQUEST_FAILED" => Some(Self::EarlierRequestFailed),
+            "REASON_DATA_DAMAGED" => Some(Self::DataDamaged),
+            "REASON_EXECUTION_FAILED" => Some(Self::ExecutionFailed),
+            "REASON_OUTCOME_UNKNOWN" => Some(Self::OutcomeUnknown),
+            "REASON_INCOMPLETE" => Some(Self::Incomplete),
+            "REASON_INTERNAL" => Some(Self::Internal),
+            "REASON_TABLE_NOT_READY" => Some(Self::TableNotReady),
+            _ => None,
+        }
+    }
+}
+/// A limit that a request can exceed. docs/reference/errors.md describes each one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Limit {
+    Unspecified = 0,
+    KeyBytes = 1,
+    ValueBytes = 2,
+    BatchOperations = 3,
+    BatchBytes = 4,
+    ReadBytes = 5,
+    RewrittenBytes = 6,
+    RequestBytes = 7,
+    DecodedRequestBytes = 8,
+    CommandBytes = 9,
+    MessageBytes = 10,
+    ChannelBytes = 11,
+    SnapshotTtl = 12,
+    WatchInterests = 13,
+    IndexValues = 14,
+    Indexes = 15,
+    Tables = 16,
+    Partitions = 17,
+    ActiveMoves = 18,
+    AllocatedIds = 19,
+    Settings = 20,
+    SettingNameBytes = 21,
+    SettingValueBytes = 22,
+    AuthorBytes = 23,
+    Users = 24,
+    OwnerBytes = 25,
+    Grants = 26,
+    GrantBytes = 27,
+    Identities = 28,
+    IdentityBytes = 29,
+    TokenIssuerBytes = 30,
+}
+impl Limit {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "LIMIT_UNSPECIFIED",
+            Self::KeyBytes => "LIMIT_KEY_BYTES",
+            Self::ValueBytes => "LIMIT_VALUE_BYTES",
+            Self::BatchOperations => "LIMIT_BATCH_OPERATIONS",
+            Self::BatchBytes => "LIMIT_BATCH_BYTES",
+            Self::ReadBytes => "LIMIT_READ_BYTES",
+            Self::RewrittenBytes => "LIMIT_REWRITTEN_BYTES",
+            Self::RequestBytes => "LIMIT_REQUEST_BYTES",
+            Self::DecodedRequestBytes => "LIMIT_DECODED_REQUEST_BYTES",
+            Self::CommandBytes => "LIMIT_COMMAND_BYTES",
+            Self::MessageBytes => "LIMIT_MESSAGE_BYTES",
+            Self::ChannelBytes => "LIMIT_CHANNEL_BYTES",
+            Self::SnapshotTtl => "LIMIT_SNAPSHOT_TTL",
+            Self::WatchInterests => "LIMIT_WATCH_INTERESTS",
+            Self::IndexValues => "LIMIT_INDEX_VALUES",
+            Self::Indexes => "LIMIT_INDEXES",
+            Self::Tables => "LIMIT_TABLES",
+            Self::Partitions => "LIMIT_PARTITIONS",
+            Self::ActiveMoves => "LIMIT_ACTIVE_MOVES",
+            Self::AllocatedIds => "LIMIT_ALLOCATED_IDS",
+            Self::Settings => "LIMIT_SETTINGS",
+            Self::SettingNameBytes => "LIMIT_SETTING_NAME_BYTES",
+            Self::SettingValueBytes => "LIMIT_SETTING_VALUE_BYTES",
+            Self::AuthorBytes => "LIMIT_AUTHOR_BYTES",
+            Self::Users => "LIMIT_USERS",
+            Self::OwnerBytes => "LIMIT_OWNER_BYTES",
+            Self::Grants => "LIMIT_GRANTS",
+            Self::GrantBytes => "LIMIT_GRANT_BYTES",
+            Self::Identities => "LIMIT_IDENTITIES",
+            Self::IdentityBytes => "LIMIT_IDENTITY_BYTES",
+            Self::TokenIssuerBytes => "LIMIT_TOKEN_ISSUER_BYTES",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "LIMIT_UNSPECIFIED" => Some(Self::Unspecified),
+            "LIMIT_KEY_BYTES" => Some(Self::KeyBytes),
+            "LIMIT_VALUE_BYTES" => Some(Self::ValueBytes),
+            "LIMIT_BATCH_OPERATIONS" => Some(Self::BatchOperations),
+            "LIMIT_BATCH_BYTES" => Some(Self::BatchBytes),
+            "LIMIT_READ_BYTES" => Some(Self::ReadBytes),
+            "LIMIT_REWRITTEN_BYTES" => Some(Self::RewrittenBytes),
+            "LIMIT_REQUEST_BYTES" => Some(Self::RequestBytes),
+            "LIMIT_DECODED_REQUEST_BYTES" => Some(Self::DecodedRequestBytes),
+            "LIMIT_COMMAND_BYTES" => Some(Self::CommandBytes),
+            "LIMIT_MESSAGE_BYTES" => Some(Self::MessageBytes),
+            "LIMIT_CHANNEL_BYTES" => Some(Self::ChannelBytes),
+            "LIMIT_SNAPSHOT_TTL" => Some(Self::SnapshotTtl),
+            "LIMIT_WATCH_INTERESTS" => Some(Self::WatchInterests),
+            "LIMIT_INDEX_VALUES" => Some(Self::IndexValues),
+            "LIMIT_INDEXES" => Some(Self::Indexes),
+            "LIMIT_TABLES" => Some(Self::Tables),
+            "LIMIT_PARTITIONS" => Some(Self::Partitions),
+            "LIMIT_ACTIVE_MOVES" => Some(Self::ActiveMoves),
+            "LIMIT_ALLOCATED_IDS" => Some(Self::AllocatedIds),
+            "LIMIT_SETTINGS" => Some(Self::Settings),
+            "LIMIT_SETTING_NAME_BYTES" => Some(Self::SettingNameBytes),
+            "LIMIT_SETTING_VALUE_BYTES" => Some(Self::SettingValueBytes),
+            "LIMIT_AUTHOR_BYTES" => Some(Self::AuthorBytes),
+            "LIMIT_USERS" => Some(Self::Users),
+            "LIMIT_OWNER_BYTES" => Some(Self::OwnerBytes),
+            "LIMIT_GRANTS" => Some(Self::Grants),
+            "LIMIT_GRANT_BYTES" => Some(Self::GrantBytes),
+            "LIMIT_IDENTITIES" => Some(Self::Identities),
+            "LIMIT_IDENTITY_BYTES" => Some(Self::IdentityBytes),
+            "LIMIT_TOKEN_ISSUER_BYTES" => Some(Self::TokenIssuerBytes),
             _ => None,
         }
     }
@@ -1932,7 +2164,9 @@ pub mod kv_client {
             self.inner.server_streaming(req, path, codec).await
         }
         /// Pipelines operations for high throughput. Results arrive in the order of the operations. A
-        /// failed operation does not end the stream.
+        /// failed operation does not end the stream. After a transient failure or an unknown outcome, the
+        /// later operations of the same message that use one of its keys are not executed. The status that
+        /// ends a stream says nothing about the operations that have no result yet.
         pub async fn stream(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::StreamRequest>,
@@ -2095,7 +2329,9 @@ pub mod kv_server {
             + std::marker::Send
             + 'static;
         /// Pipelines operations for high throughput. Results arrive in the order of the operations. A
-        /// failed operation does not end the stream.
+        /// failed operation does not end the stream. After a transient failure or an unknown outcome, the
+        /// later operations of the same message that use one of its keys are not executed. The status that
+        /// ends a stream says nothing about the operations that have no result yet.
         async fn stream(
             &self,
             request: tonic::Request<tonic::Streaming<super::StreamRequest>>,

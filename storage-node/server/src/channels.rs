@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use placement::TableName;
-use proto::v1::{Failure, PubSubChannel, PublishedMessage};
+use proto::v1::{Failure, Limit, PubSubChannel, PublishedMessage};
 use proto::{Right, failure};
 use storage_node::node::Member;
 use storage_node::security::access::Action;
@@ -28,7 +28,7 @@ pub async fn publish(
     operations.node().access.check(operations.protocol(), operations.caller(), action)?;
     let (limit, actual) = (operations.node().config.max_value_bytes as u64, payload.len() as u64);
     if actual > limit {
-        return Err(failure::over_limit("length of the message in bytes", limit, actual));
+        return Err(failure::over_limit(Limit::MessageBytes, limit, actual));
     }
     Ok(member.broadcast.publish(PublishedMessage { channel: Some(channel), payload }).await)
 }
@@ -50,8 +50,7 @@ pub async fn admit(operations: &Operations, names: &[Bytes]) -> Result<Arc<Membe
     let limit = node.config.max_key_bytes + CHANNEL_OVERHEAD_BYTES;
     let longest = names.iter().map(Bytes::len).max().unwrap_or(0);
     if longest > limit {
-        let what = "length of the channel or pattern in bytes";
-        return Err(failure::over_limit(what, limit as u64, longest as u64));
+        return Err(failure::over_limit(Limit::ChannelBytes, limit as u64, longest as u64));
     }
     let (member, deadline) = (operations.member()?, operations.context(STARTUP_TIMEOUT).deadline);
     node.access.wait_for_rights_of(operations.caller(), deadline).await?;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use commands::Spec;
 use commands::spec::{Access, Keys};
 use placement::{Slot, TableName};
-use proto::v1::{CommandLine, CommandRequest, ExecuteRequest, Failure};
+use proto::v1::{CommandLine, CommandRequest, ExecuteRequest, Failure, Limit};
 use proto::{Reply, failure};
 use storage_node::router::Context;
 use storage_node::security::access::Caller;
@@ -40,11 +40,7 @@ pub async fn run(
     check(operations, table, &spec, &words)?;
     let size = size_of_words(&words);
     if size > MAX_REQUEST_BYTES {
-        return Err(failure::over_limit(
-            "size of the command in bytes",
-            MAX_REQUEST_BYTES as u64,
-            size as u64,
-        ));
+        return Err(failure::over_limit(Limit::CommandBytes, MAX_REQUEST_BYTES as u64, size as u64));
     }
     if Slot::are_several(spec.keys.of(&words)) {
         require_any_keys(operations, context, table).await?;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::{NodeId, NodeState};
-use proto::Code;
 use proto::convert;
 use proto::failure;
 use proto::v1::meta_command::Command;
@@ -38,7 +37,7 @@ impl Nodes {
     /// Registers a node that joins the cluster, or updates its addresses.
     pub async fn register(&self, request: RegisterRequest) -> Result<RegisterResponse, Failure> {
         if request.protocol_version != u32::from(PROTOCOL_VERSION) {
-            return Err(Failure::new(Code::FailedPrecondition, other_protocol_error(), None));
+            return Err(failure::rejected(other_protocol_error()));
         }
         let state = match self.meta.state().await {
             Ok(state) => state,

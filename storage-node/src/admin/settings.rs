@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use placement::{NodeId, NodeState};
-use proto::Code;
 use proto::failure;
 use proto::settings::Scope;
 use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
     ChangeSettings, ChangeSettingsRequest, ChangeSettingsResponse, ClusterSetting, Failure,
-    ListSettingsRequest, ListSettingsResponse, SettingStatus, SettingUpdate, SettingsHistoryRequest,
+    ListSettingsRequest, ListSettingsResponse, Reason, SettingStatus, SettingUpdate, SettingsHistoryRequest,
     SettingsHistoryResponse, SettingsReport,
 };
 use state_machine::access::SecurityMode;
@@ -112,7 +111,7 @@ impl Settings {
                      precedence: change it there",
                     setting.name
                 );
-                return Err(Failure::new(Code::FailedPrecondition, message, None));
+                return Err(failure::rejected(message));
             }
         }
         Ok(())
@@ -144,7 +143,7 @@ impl Settings {
              security",
             names.join(", ")
         );
-        Err(Failure::new(Code::FailedPrecondition, message, None))
+        Err(failure::rejected(message))
     }
 
     /// The settings reports of all nodes that are alive.
@@ -201,7 +200,7 @@ fn to_failure(errors: &[ClusterSettingError]) -> Failure {
     let message = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
     if errors.iter().all(|error| matches!(error, ClusterSettingError::Unknown(_))) {
         let message = format!("{message}: `trilith config list` lists all settings");
-        return Failure::new(Code::NotFound, message, None);
+        return Failure::new(Reason::NotFound, message);
     }
     failure::invalid(message)
 }

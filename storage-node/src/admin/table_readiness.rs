@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use proto::v1::error_detail::Detail;
-use proto::v1::{DescribeTableResponse, Failure, index_status};
-use proto::{convert, failure};
+use proto::convert;
+use proto::v1::{DescribeTableResponse, Failure, Reason, index_status};
 use tokio::time::Instant;
 
 use crate::seams::clock;
@@ -27,16 +26,18 @@ pub async fn wait_until_ready<F: Future<Output = Result<DescribeTableResponse, F
             Ok(Some(current)) => obstacle = current,
             Ok(None) => return Ok(()),
             // The table has been dropped since.
-            Err(failure) if matches!(failure.reason(), Some(Detail::UnknownTable(_))) => return Ok(()),
+            Err(failure) if failure.reason() == Reason::UnknownTable => return Ok(()),
             Err(_) => {}
         }
         let interval = (began.elapsed() / 8).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL);
         tokio::time::sleep_until(deadline.min(clock::now() + interval)).await;
     }
-    // With `DeadlineExceeded`, clients would report an unknown outcome.
-    Err(failure::rejected(format!(
-        "table {table} was created, but {obstacle}: `trilith table describe {table}` shows when it is ready"
-    )))
+    Err(Failure::new(
+        Reason::TableNotReady,
+        format!(
+            "table {table} was created, but {obstacle}: `trilith table describe {table}` shows when it is ready"
+        ),
+    ))
 }
 
 /// Why a table is not ready. None: it is ready.
@@ -65,10 +66,6 @@ mod tests {
         let failure = wait_until_ready("orders", deadline, || async { Err(not_leader()) }).await.unwrap_err();
         assert!(!is_not_leader(&failure), "{failure:?}");
         assert!(failure.message.starts_with("table orders was created, but"), "{failure:?}");
-        assert_eq!(
-            failure.status_code(),
-            proto::Code::FailedPrecondition,
-            "clients report an unknown outcome"
-        );
+        assert_eq!(failure.reason(), Reason::TableNotReady);
     }
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use placement::{BucketCount, TableName};
-use proto::Code;
 use proto::failure;
 use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
@@ -150,7 +149,7 @@ impl Tables {
             "index {index} of table {name} is being built ({} %): wait until it is ready, or drop it",
             status.percent
         );
-        Err(Failure::new(Code::FailedPrecondition, message, None))
+        Err(failure::rejected(message))
     }
 }
 

@@ -7,15 +7,16 @@ use backup_store::{BackupError, Catalog, IncrementLog, Inventory, Store, StoreUr
 use futures::StreamExt as _;
 use futures::future::join_all;
 use placement::{ClusterId, TableName};
+use proto::failure;
 use proto::restore::LATEST;
 use proto::v1::meta_command::Command;
 use proto::v1::{
     BackupJob, BackupManifest, BackupSource, BackupSummary, BackupTableSummary, CheckBackupStoreRequest,
     CheckBackupStoreResponse, DeleteBackupRequest, DeleteBackupResponse, Failure, GetJobRequest, JobStatus,
-    ListBackupsRequest, ListBackupsResponse, MarkBackupRequest, MarkBackupResponse, StartBackupRequest,
-    StartBackupResponse, StartJob, TableEntry, VerifyBackupRequest, VerifyBackupResponse, backup_job,
+    ListBackupsRequest, ListBackupsResponse, MarkBackupRequest, MarkBackupResponse, Reason,
+    StartBackupRequest, StartBackupResponse, StartJob, TableEntry, VerifyBackupRequest, VerifyBackupResponse,
+    backup_job,
 };
-use proto::{Code, failure};
 use state_machine::meta::{MetaState, status};
 
 use super::Backups;
@@ -41,7 +42,7 @@ impl Backups {
         let mut jobs = state.job().into_iter().chain(&replaced).chain(state.restore_tests());
         let job = jobs.find(|job| job.id == request.id).cloned().ok_or_else(|| {
             let message = format!("job {:?} is neither running nor the last one", request.id);
-            Failure::new(Code::NotFound, message, None)
+            Failure::new(Reason::NotFound, message)
         })?;
         Ok(self.progress.of(job))
     }
@@ -389,16 +390,16 @@ pub fn invalid(error: impl std::error::Error) -> Failure {
 }
 
 pub fn to_failure(error: BackupError) -> Failure {
-    let code = match error {
-        BackupError::NotFound(_) => Code::NotFound,
-        BackupError::Exists(_) => Code::AlreadyExists,
+    let reason = match error {
+        BackupError::NotFound(_) => Reason::NotFound,
+        BackupError::Exists(_) => Reason::AlreadyExists,
         BackupError::Damaged { .. }
         | BackupError::Plain(_)
         | BackupError::Store { .. }
         | BackupError::Options(_)
         | BackupError::Newer { .. }
         | BackupError::NotRestorable(_)
-        | BackupError::Key(_) => Code::FailedPrecondition,
+        | BackupError::Key(_) => Reason::FailedPrecondition,
     };
-    Failure::new(code, error.to_string(), None)
+    Failure::new(reason, error.to_string())
 }

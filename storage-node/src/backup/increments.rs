@@ -16,8 +16,8 @@ use backup_store::increments::{self, is_continuous};
 use backup_store::{BackupError, Catalog, IncrementLog, Store, StoreUrl};
 use bytes::Bytes;
 use futures::future::join_all;
-use proto::v1::{BackupIncrement, BackupMark, BucketRun, Failure, SaveChangesRequest, TableEntry};
-use proto::{Code, failure};
+use proto::failure;
+use proto::v1::{BackupIncrement, BackupMark, BucketRun, Failure, Reason, SaveChangesRequest, TableEntry};
 use state_machine::meta::MetaState;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -238,7 +238,7 @@ impl Increments {
         };
         if let Some(table) = tables(&state).iter().find(|table| saved_in(&backup, table).is_none()) {
             let why = format!("a mark needs a backup of table {}, which is not complete yet", table.name);
-            return Err(failure::retry_after(why, 500));
+            return Err(Failure::new(Reason::BackupNotReady, why));
         }
         for _ in 0..MARK_ATTEMPTS {
             let state = self.meta.state().await?;
@@ -253,9 +253,12 @@ impl Increments {
                     let mark = BackupMark { name: name.to_owned(), increment, started_ms };
                     return added.catalog.add_mark(&mark).await.map_err(|error| match error {
                         BackupError::Exists(_) => {
-                            Failure::new(Code::AlreadyExists, format!("the mark {name} already exists"), None)
+                            Failure::new(Reason::AlreadyExists, format!("the mark {name} already exists"))
                         }
-                        error => failed(error.into()),
+                        error => Failure::new(
+                            Reason::Incomplete,
+                            format!("the mark may not have been stored: {error}"),
+                        ),
                     });
                 }
             }

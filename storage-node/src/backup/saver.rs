@@ -24,7 +24,7 @@ use placement::{Bucket, PartitionId, TableId};
 use proto::failure;
 use proto::v1::{
     BackupSource, BucketRun, CheckBackupStoreRequest, CheckBackupStoreResponse, Failure, HoldWritesRequest,
-    HoldWritesResponse, PinStateRequest, PinStateResponse, SaveBucketsRequest, SaveBucketsResponse,
+    HoldWritesResponse, PinStateRequest, PinStateResponse, Reason, SaveBucketsRequest, SaveBucketsResponse,
 };
 use state_machine::engine::{PinnedState, StateError, StateResult};
 use state_machine::partition::Descriptor;
@@ -130,7 +130,7 @@ impl Saver {
         let runs = runs.map(|owned| partition::bucket_run(owned.table, owned.buckets)).collect();
         let mut state = self.state.lock();
         if state.moment != request.moment {
-            return Err(failure::retry_after("writes are now held for another moment", 0));
+            return Err(Failure::new(Reason::BackupNotReady, "writes are now held for another moment"));
         }
         state.held = held;
         Ok(HoldWritesResponse { held: runs })

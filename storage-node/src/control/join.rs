@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use placement::{ClusterId, NodeId};
-use proto::Code;
 use proto::failure;
 use proto::v1::admin_client::AdminClient;
 use proto::v1::{
-    Failure, MapRequest, NodeEntry, RegisterRequest, RegisterResponse, WrongCluster, error_detail::Detail,
+    Failure, MapRequest, NodeEntry, Reason, RegisterRequest, RegisterResponse, WrongCluster,
+    error_detail::Detail,
 };
 use tokio::time::Instant;
 
@@ -31,11 +31,11 @@ pub struct ClusterInfo {
 pub async fn discover(address: &str) -> Result<ClusterInfo, Failure> {
     let unreachable = |why: String| {
         // Nothing has changed yet, and a node that is starting will respond soon.
-        failure::retry_after(
+        Failure::new(
+            Reason::NodeUnreachable,
             format!(
                 "no node responds at {address} ({why}): check that the node is running and that this is its gRPC address (port 7400), or its peer address (port 7401) if the cluster requires TLS"
             ),
-            200,
         )
     };
     let channel =
@@ -48,13 +48,13 @@ pub async fn discover(address: &str) -> Result<ClusterInfo, Failure> {
             tonic::Code::Unauthenticated => failure::rejected(format!(
                 "the cluster at {address} requires security: join through a peer address (port 7401)"
             )),
-            _ => Failure::from_status(&status),
+            _ => failure_of(&status, Reason::NodeUnreachable),
         })?
         .into_inner();
-    let first = maps.message().await.map_err(|status| Failure::from_status(&status))?;
+    let first = maps.message().await.map_err(|status| failure_of(&status, Reason::NodeUnreachable))?;
     let map = first.ok_or_else(|| unreachable("it sent no map".to_owned()))?;
-    let cluster = ClusterId::from_bytes(&map.cluster)
-        .ok_or_else(|| Failure::new(Code::FailedPrecondition, not_in_a_cluster(address), None))?;
+    let cluster =
+        ClusterId::from_bytes(&map.cluster).ok_or_else(|| failure::rejected(not_in_a_cluster(address)))?;
     let peers = map.nodes.into_iter().filter_map(|node| node.addresses).map(|addresses| addresses.peer);
     Ok(ClusterInfo { cluster, peers: peers.collect() })
 }
@@ -92,13 +92,13 @@ pub async fn register(
     loop {
         let left = deadline.saturating_duration_since(clock::now());
         if left.is_zero() {
-            return Err(failure::retry_after(
+            return Err(Failure::new(
+                Reason::Incomplete,
                 format!("the metadata leader did not respond in time: {last}"),
-                500,
             ));
         }
         let address = likely.take().or_else(|| peers.get(turn % peers.len().max(1)).cloned());
-        let Some(address) = address else { return Err(failure::retry_after(last, 500)) };
+        let Some(address) = address else { return Err(Failure::new(Reason::NodeUnreachable, last)) };
         match register_at(&address, request.clone(), left.min(Duration::from_secs(3))).await {
             Ok(response) if response.not_leader => {
                 last = format!("{address} is not the metadata leader");
@@ -109,8 +109,8 @@ pub async fn register(
             // The map may still list a former owner of this node's address. The node then asks
             // itself.
             Err(error)
-                if error.code == Code::Unavailable as i32
-                    || error.code == Code::DeadlineExceeded as i32
+                if error.is_transient()
+                    || error.reason() == Reason::Incomplete
                     || own == Some(address.as_str()) =>
             {
                 last = error.message;
@@ -128,13 +128,21 @@ async fn register_at(
     timeout: Duration,
 ) -> Result<RegisterResponse, Failure> {
     let channel = rpc::connect(address, CONNECT_TIMEOUT).await.map_err(|error| {
-        Failure::new(Code::Unavailable, format!("{address}: {}", with_causes(&error)), None)
+        Failure::new(Reason::NodeUnreachable, format!("{address}: {}", with_causes(&error)))
     })?;
     let mut request = tonic::Request::new(request);
     request.set_timeout(timeout);
-    let answer =
-        rpc::client(channel).register(request).await.map_err(|status| Failure::from_status(&status))?;
+    let answer = rpc::client(channel)
+        .register(request)
+        .await
+        .map_err(|status| failure_of(&status, Reason::Incomplete))?;
     Ok(answer.into_inner())
+}
+
+/// The failure that the other node has sent. An error of the connection gets the reason `otherwise`.
+fn failure_of(status: &tonic::Status, otherwise: Reason) -> Failure {
+    let failure = Failure::from_status(status);
+    if failure.reason() == Reason::Unspecified { Failure::new(otherwise, failure.message) } else { failure }
 }
 
 /// The error for a node that belongs to another cluster.
@@ -147,5 +155,5 @@ pub fn wrong_cluster(expected: ClusterId, actual: ClusterId, node: Option<NodeId
         expected: expected.to_bytes().to_vec().into(),
         actual: actual.to_bytes().to_vec().into(),
     };
-    Failure::new(Code::FailedPrecondition, message, Some(Detail::WrongCluster(detail)))
+    Failure::new(Reason::WrongCluster, message).with_detail(Detail::WrongCluster(detail))
 }

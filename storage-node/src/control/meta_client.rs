@@ -13,13 +13,13 @@ use proto::admin::Effect;
 use proto::failure;
 use proto::v1::{
     ChangeReplicasRequest, ChangeReplicasResponse, Failure, GroupReport, GroupStatusRequest, MetaCallRequest,
-    MetaCallResponse,
+    MetaCallResponse, Reason,
 };
 use state_machine::meta::{MapCache, MetaState};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Channel;
-use tonic::{Code, ConnectError, Status};
+use tonic::{ConnectError, Status};
 
 use super::meta_leader::not_leader;
 use crate::observability::causes::with_causes;
@@ -225,7 +225,7 @@ impl MetaClient {
             if left.is_zero() {
                 return Err(match may_be_executed && *effect != Effect::ReadOnly {
                     true => failure::outcome_unknown(&last),
-                    false => failure::retry_after(format!("{last}; nothing was changed"), 500),
+                    false => Failure::new(Reason::NoMetadataLeader, format!("{last}; nothing was changed")),
                 });
             }
             if self.is_leader() {
@@ -233,9 +233,9 @@ impl MetaClient {
             }
             let candidates = self.candidates();
             let Some(address) = candidates.get(attempt % candidates.len().max(1)).cloned() else {
-                return Err(failure::retry_after(
+                return Err(Failure::new(
+                    Reason::NoMetadataLeader,
                     "this node does not know any other node of its cluster yet",
-                    500,
                 ));
             };
             let timeout = if matches!(effect, Effect::NotIdempotent(_)) {
@@ -244,7 +244,15 @@ impl MetaClient {
                 left.min(Duration::from_secs(3))
             };
             match self.call_at(&address, method, request.clone(), timeout).await {
-                Ok(MetaCallResponse { failure: Some(failure), .. }) => return Err(failure),
+                Ok(MetaCallResponse { failure: Some(failure), .. }) => {
+                    // Such a rejection says nothing about an earlier attempt.
+                    let is_unknown = failure.is_transient() && may_be_executed && *effect != Effect::ReadOnly;
+                    return Err(if is_unknown {
+                        failure::outcome_unknown(&failure.message)
+                    } else {
+                        failure
+                    });
+                }
                 Ok(response) if response.not_leader => {
                     self.forget_leader(&address);
                     self.note_leader(&response.meta_leader_address);
@@ -264,7 +272,7 @@ impl MetaClient {
                     self.forget_leader(&address);
                     // Only an error from the other node itself can guarantee that nothing was
                     // changed.
-                    let is_rejection = status.code() == Code::Unavailable && status.source().is_none();
+                    let is_rejection = Failure::from_status(&status).is_transient();
                     may_be_executed |= !is_rejection;
                     if matches!(effect, Effect::NotIdempotent(_)) && !is_rejection {
                         return Err(failure::outcome_unknown(&format!(
@@ -298,7 +306,7 @@ pub enum CallError {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use placement::ReplicaId;
     use proto::v1::ReportRequest;
 
@@ -309,7 +317,7 @@ mod tests {
     use crate::raft::tests::replica_node::members;
     use crate::raft::tests::{DEADLINE, eventually};
 
-    fn client_of(host: &Host, known: Vec<String>) -> Arc<MetaClient> {
+    pub fn client_of(host: &Host, known: Vec<String>) -> Arc<MetaClient> {
         let map = watch::Sender::new(Arc::default()).subscribe();
         MetaClient::new(
             ClusterId::from_bytes(&[1; 16]).unwrap(),

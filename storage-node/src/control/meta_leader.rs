@@ -10,7 +10,7 @@ use prost::Message;
 use proto::failure;
 use proto::v1::status_response::Health;
 use proto::v1::{
-    ClusterEvent, DamageReport, Failure, LeaderHint, MetaCommand, MetaResult, Problem, QuotaUsage,
+    ClusterEvent, DamageReport, Failure, LeaderHint, MetaCommand, MetaResult, Problem, QuotaUsage, Reason,
     ReportRequest, ReportResponse, command, meta_result::Outcome,
 };
 use state_machine::meta::events::{self, EventLog};
@@ -440,5 +440,5 @@ fn group_failure(error: &GroupError) -> Failure {
 
 /// Whether a failure only means that another node is the metadata leader.
 pub fn is_not_leader(failure: &Failure) -> bool {
-    matches!(failure.reason(), Some(proto::v1::error_detail::Detail::NotLeader(_)))
+    failure.reason() == Reason::NotLeader
 }

@@ -6,7 +6,7 @@ use placement::{
     BucketCount, Leaders, NodeId, NodeState, PartitionMap, TableName, Transactions, place_table,
 };
 use proto::v1::{self, CreateTable, CreateTableRequest, Failure, NodeList};
-use proto::{Code, convert, failure};
+use proto::{convert, failure};
 use state_machine::meta::MetaState;
 use state_machine::meta::disks::nodes_without_room;
 
@@ -52,7 +52,7 @@ pub fn new_table(
         .map_err(|_| failure::invalid(format!("{replicas} replicas are not supported: use 1, 3, 5 or 7")))
         .and_then(|replicas| {
             place_table(&map, partitions as u16, replicas)
-                .map_err(|error| Failure::new(Code::FailedPrecondition, error.to_string(), None))
+                .map_err(|error| failure::rejected(error.to_string()))
         })?;
     let places = balance_leaders(places, &meta.leaders());
     let list = |nodes: Vec<NodeId>| NodeList { nodes: nodes.into_iter().map(convert::node_bytes).collect() };

@@ -8,9 +8,9 @@ use futures::future::BoxFuture;
 use placement::NodeId;
 use prost::Message;
 use proto::failure;
-use proto::v1::Failure;
+use proto::v1::{Failure, Reason};
 
-use super::meta_client::MetaClient;
+use super::meta_client::{CallError, MetaClient};
 
 /// A request to a single node. Only the table in `node/calls.rs` implements it, together with its handler.
 pub trait NodeCall: Message {
@@ -37,8 +37,7 @@ pub struct NodeCalls {
 }
 
 impl NodeCalls {
-    /// Sends a request to a node, and waits for its response. Any failure can mean that the node has
-    /// executed the request.
+    /// Sends a request to a node, and waits for its response. Without one, the outcome is unknown.
     pub async fn call<C: NodeCall>(
         &self,
         node: NodeId,
@@ -57,16 +56,22 @@ impl NodeCalls {
     ) -> Result<Bytes, Failure> {
         if node == self.node {
             let call = self.local.dispatch(name, request).ok_or_else(|| unknown_call(name))?;
-            let is_late = |_| failure::retry_after("this node did not respond in time", 500);
+            let is_late = |_| Failure::new(Reason::Incomplete, "this node did not respond in time");
             return tokio::time::timeout(timeout, call).await.map_err(is_late)?;
         }
         let unreachable = |why: &dyn std::fmt::Debug| {
-            failure::retry_after(format!("node {node} does not respond: {why:?}"), 500)
+            Failure::new(Reason::NodeUnreachable, format!("node {node} does not respond: {why:?}"))
         };
         let address = self.meta_client.peer_address(node);
         let address = address.ok_or_else(|| unreachable(&"its address is unknown"))?;
         let call = self.meta_client.call_at(&address, name, request, timeout).await;
-        let response = call.map_err(|error| unreachable(&error))?;
+        let response = call.map_err(|error| match error {
+            CallError::NotSent(why) => unreachable(&why),
+            CallError::Status(status) => Failure::new(
+                Reason::Incomplete,
+                format!("node {node} does not respond: {}", status.message()),
+            ),
+        })?;
         response.failure.map_or(Ok(response.response), Err)
     }
 }
@@ -90,5 +95,33 @@ pub fn decode<A: Message + Default>(name: &str, response: Bytes) -> Result<A, Fa
 
 pub fn unknown_call(name: &str) -> Failure {
     let message = format!("this node runs an older release that does not support the call {name}");
-    Failure::new(proto::Code::Unimplemented, message, None)
+    Failure::new(Reason::NotSupported, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::meta_client::tests::client_of;
+    use crate::raft::tests::host::Host;
+
+    struct HangingNode;
+
+    impl Dispatch for HangingNode {
+        fn dispatch(&self, _: &str, _: Bytes) -> Option<RunningCall<'_>> {
+            Some(Box::pin(std::future::pending()))
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_call_that_was_not_sent_has_certainly_done_nothing() {
+        let host = Host::start(1, &Arc::default()).await;
+        let meta_client = client_of(&host, Vec::new());
+        let calls = NodeCalls { node: host.node.id, meta_client, local: Arc::new(HangingNode) };
+        let late = calls.send(host.node.id, "Call", Bytes::new(), Duration::ZERO).await.unwrap_err();
+        assert!(late.is_unknown(), "{late:?}");
+        let stranger = NodeId::from_bytes(&[9; 16]).unwrap();
+        let not_sent = calls.send(stranger, "Call", Bytes::new(), Duration::ZERO).await.unwrap_err();
+        assert!(not_sent.is_transient(), "{not_sent:?}");
+        host.stop().await;
+    }
 }

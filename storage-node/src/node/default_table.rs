@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use placement::{NodeState, PartitionId, PartitionMap, Revision, TableName};
-use proto::Code;
 use proto::failure;
 use proto::v1::r#move::Kind;
-use proto::v1::{AlterTableRequest, CreateTableRequest, Failure, PlanRebalanceRequest, StartMovesRequest};
+use proto::v1::{
+    AlterTableRequest, CreateTableRequest, Failure, PlanRebalanceRequest, Reason, StartMovesRequest,
+};
 
 use super::{Member, Node, ReceivedCall};
 use crate::control::identity::{DefaultTable, FolderError};
@@ -114,7 +115,7 @@ impl Node {
             ..CreateTableRequest::default()
         };
         match call(self, request).await {
-            Err(failure) if failure.status_code() != Code::AlreadyExists => return Err(failure),
+            Err(failure) if failure.reason() != Reason::AlreadyExists => return Err(failure),
             _ => {}
         }
         self.store_default_table(Some(DefaultTable::SingleReplica))

@@ -50,7 +50,7 @@ impl Node {
     /// Fails if this node belongs to a cluster, but cannot use its data.
     pub fn check_data(&self) -> Result<(), Failure> {
         let Some(cause) = self.unusable_data.lock().clone() else { return Ok(()) };
-        Err(failure::retry_after(format!("this node cannot use its data, so use another node: {cause}"), 500))
+        Err(failure::not_ready(format!("this node cannot use its data, so use another node: {cause}")))
     }
 
     /// Returns whether the node is a member now.

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use placement::{ClusterId, NodeId, PartitionId};
 use proto::failure::{self, rejected};
 use proto::v1::{
-    BecomeOnlyVoterRequest, Failure, GroupStatusRequest, GroupStatusResponse, RecoverMetadataRequest,
+    BecomeOnlyVoterRequest, Failure, GroupStatusRequest, GroupStatusResponse, Reason, RecoverMetadataRequest,
     RecoverMetadataResponse,
 };
 use state_machine::meta::MetaState;
@@ -76,9 +76,10 @@ impl MetaRecovery<'_> {
         let recovered = self.router.groups().become_only_voter(request).await?;
         match recovered.group {
             Some(group) if group.is_leader => Ok(RecoverMetadataResponse {}),
-            _ => {
-                Err(failure::retry_after("this node is not the metadata leader yet: repeat the command", 500))
-            }
+            _ => Err(Failure::new(
+                Reason::Incomplete,
+                "this node is not the metadata leader yet: repeat the command",
+            )),
         }
     }
 

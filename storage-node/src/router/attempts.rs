@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use placement::{Bucket, NodeId, Partition, PartitionId, Revision};
 use prost::Message;
-use proto::v1::{Failure, ForwardRequest, Operation, Result as OperationResult};
+use proto::v1::{Failure, ForwardRequest, Operation, Reason, Result as OperationResult};
 use proto::{OperationKind, ResultKind, failure};
 
 use super::context::Context;
@@ -293,7 +293,9 @@ impl Router {
             Ok(response) => {
                 match OperationResult::decode(response.result).ok().and_then(|done| done.result) {
                     // The other node has dropped the response.
-                    Some(ResultKind::Failure(failure)) if !writes && failure.is_unknown() => {
+                    Some(ResultKind::Failure(failure))
+                        if !writes && failure.reason() == Reason::OutcomeUnknown =>
+                    {
                         Attempt::Retry(None)
                     }
                     Some(ResultKind::Failure(failure)) => from_local(Err(failure.into())),

@@ -50,9 +50,8 @@ impl Router {
         let Err(failure) = space else { return Ok(RejectedOperations::new()) };
         if let OperationKind::Execute(execute) = kind
             && let Some(environment) = &mut execute.environment
+            && let failure::Redis::Error(code) = failure.row().redis
         {
-            // Redis has the first code at its `maxmemory`, and the second when it cannot write to its disk.
-            let code = if failure.reason().is_none() { "OOM" } else { "MISCONF" };
             environment.no_space = format!("{code} {}", failure.message);
             return Ok(RejectedOperations::new());
         }

@@ -4,8 +4,8 @@ use prost::Message;
 use proto::OperationKind;
 use proto::failure;
 use proto::v1::{
-    BatchRequest, ContentKind, Failure, ModifyRequest, Operation, PutRequest, Renew, Replace, TxnRequest,
-    compare::That, lifetime::Lasts, modify_request::Change,
+    BatchRequest, ContentKind, Failure, Limit, ModifyRequest, Operation, PutRequest, Renew, Replace,
+    TxnRequest, compare::That, lifetime::Lasts, modify_request::Change,
 };
 use state_machine::json::filter::Filter;
 use state_machine::partition::{parts, patching};
@@ -49,11 +49,7 @@ impl Limits {
             return Err(failure::invalid("a key must not be empty"));
         }
         if key.len() > self.key_bytes {
-            return Err(failure::over_limit(
-                "length of the key in bytes",
-                self.key_bytes as u64,
-                key.len() as u64,
-            ));
+            return Err(failure::over_limit(Limit::KeyBytes, self.key_bytes as u64, key.len() as u64));
         }
         Ok(())
     }
@@ -106,7 +102,7 @@ impl Limits {
     fn check_value(&self, value: &[u8]) -> Result<(), Failure> {
         if value.len() > self.value_bytes {
             let (limit, actual) = (self.value_bytes as u64, value.len() as u64);
-            return Err(failure::over_limit("length of the value in bytes", limit, actual));
+            return Err(failure::over_limit(Limit::ValueBytes, limit, actual));
         }
         Ok(())
     }
@@ -147,14 +143,10 @@ impl Limits {
     fn check_size(&self, count: usize, bytes: usize) -> Result<(), Failure> {
         if count > self.batch_operations {
             let (limit, actual) = (self.batch_operations as u64, count as u64);
-            return Err(failure::over_limit("number of operations", limit, actual));
+            return Err(failure::over_limit(Limit::BatchOperations, limit, actual));
         }
         if bytes > self.batch_bytes {
-            return Err(failure::over_limit(
-                "size of the batch in bytes",
-                self.batch_bytes as u64,
-                bytes as u64,
-            ));
+            return Err(failure::over_limit(Limit::BatchBytes, self.batch_bytes as u64, bytes as u64));
         }
         Ok(())
     }
@@ -173,11 +165,11 @@ impl Limits {
                         "this node does not support the type of operation {at}"
                     )));
                 }
-                Some(kind) => self.check_inner(kind, may_contain).map_err(|failure| match name {
-                    Some(name) => {
-                        Failure { message: format!("{name}[{at}]: {}", failure.message), ..failure }
+                Some(kind) => self.check_inner(kind, may_contain).map_err(|mut failure| {
+                    if let Some(name) = name {
+                        failure.message = format!("{name}[{at}]: {}", failure.message);
                     }
-                    None => failure,
+                    failure
                 })?,
             }
         }
@@ -263,7 +255,7 @@ mod tests {
 
     #[test]
     fn an_exceeded_limit_is_named_in_the_error() {
-        let over = |kind| match limits().check(&kind).unwrap_err().reason() {
+        let over = |kind| match limits().check(&kind).unwrap_err().details() {
             Some(Detail::OverLimit(over)) => (over.limit, over.actual),
             other => panic!("{other:?}"),
         };

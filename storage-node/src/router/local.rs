@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use placement::NodeId;
 use prost::Message;
 use proto::failure;
-use proto::v1::{Failure, Operation, command::Command, error_detail::Detail};
-use proto::{Code, OperationKind, ResultKind};
+use proto::v1::{Failure, Operation, Reason, command::Command, error_detail::Detail};
+use proto::{OperationKind, ResultKind};
 use state_machine::engine::StateError;
 use state_machine::partition::CommandResult;
 use tokio::time::Instant;
@@ -46,7 +46,7 @@ impl LocalError {
 
     /// Lets another replica serve a read that has met a damaged file. This one then transfers leadership.
     pub(super) fn or_other_replica(self, group: &Group) -> Self {
-        let is_damage = matches!(&self, Self::Failed(failure) if failure.status_code() == Code::DataLoss);
+        let is_damage = matches!(&self, Self::Failed(failure) if failure.reason() == Reason::DataDamaged);
         if is_damage && group.nodes().len() > 1 { Self::NoLeader } else { self }
     }
 
@@ -55,10 +55,10 @@ impl LocalError {
             GroupError::NotLeader(leader) => Self::NotLeader(leader),
             GroupError::Unavailable => Self::NoLeader,
             GroupError::Unknown(why) => Self::Failed(failure::outcome_unknown(why)),
-            GroupError::Rejected(why) => Self::Failed(failure::internal(why)),
+            GroupError::Rejected(why) => Self::Failed(Failure::new(Reason::ExecutionFailed, why)),
             GroupError::State(error) if matches!(*error, StateError::WouldBlock) => Self::NoLeader,
             GroupError::State(error) => Self::Failed(match error.is_damage() {
-                true => Failure::new(Code::DataLoss, error.to_string(), None),
+                true => Failure::new(Reason::DataDamaged, error.to_string()),
                 false => crate::seams::fatal::stop("the state cannot be read", &error),
             }),
         }
@@ -68,7 +68,7 @@ impl LocalError {
 /// The error of another replica, or of the state machine.
 impl From<Failure> for LocalError {
     fn from(failure: Failure) -> Self {
-        match failure.reason() {
+        match failure.details() {
             Some(Detail::NotLeader(other)) => Self::NotLeader(NodeId::from_bytes(&other.leader_node)),
             Some(Detail::WrongEpoch(_)) => Self::WrongEpoch,
             _ => Self::Failed(failure),

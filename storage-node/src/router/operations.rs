@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -10,10 +11,10 @@ use parking_lot::Mutex;
 use placement::{ClusterId, NodeId, PartitionId, Table};
 use proto::failure;
 use proto::v1::{
-    ExecuteEnvironment, ExecuteRequest, ExecuteResponse, Failure, Result as OperationResult, TableSettings,
-    error_detail::Detail,
+    ExecuteEnvironment, ExecuteRequest, ExecuteResponse, Failure, Reason, Result as OperationResult,
+    TableSettings,
 };
-use proto::{Code, OperationKind, ResultKind, TypedOperation};
+use proto::{OperationKind, ResultKind, TypedOperation};
 use state_machine::meta::MapCache;
 use state_machine::partition::execution;
 use tokio::sync::watch;
@@ -385,7 +386,7 @@ impl Router {
         self.parts.limits.check(&kind)?;
         let table = match self.find_table(kind.table()) {
             Ok(table) => table,
-            Err(failure) if matches!(failure.reason(), Some(Detail::UnknownTable(_))) => {
+            Err(failure) if failure.reason() == Reason::UnknownTable => {
                 return Err(PrepareError::UnknownTable(kind));
             }
             Err(failure) => return Err(failure.into()),
@@ -413,11 +414,11 @@ impl Router {
         }
         self.parts.metrics.writes_rejected_overload.inc();
         let delay_ms = runtime::random_between(OVERLOAD_RETRY_DELAY_MS, 2 * OVERLOAD_RETRY_DELAY_MS);
-        Err(failure::retry_after("this node is overloaded; nothing was done", delay_ms))
+        Err(failure::overloaded().with_retry_delay(Duration::from_millis(delay_ms)))
     }
 }
 
-/// The error for a deadline that has passed.
+/// The error of a read whose deadline has passed. The outcome of a write would be unknown.
 pub fn deadline_exceeded() -> Failure {
-    Failure::new(Code::DeadlineExceeded, "the deadline passed before there was a response", None)
+    Failure::new(Reason::DeadlineExceeded, "the deadline passed before there was a response")
 }

@@ -134,7 +134,7 @@ impl Router {
         let metrics = RequestMetrics::page(self, read, context);
         let child = metrics.child_context(context);
         let page = match self.in_flight.is_closed() {
-            true => Err(failure::retry_after("this node is shutting down: use another node", 50)),
+            true => Err(failure::shutting_down()),
             false => self.read_consistent_page(&child, read).await,
         };
         metrics.end_page(page.as_ref().err());

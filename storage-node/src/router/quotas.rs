@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use placement::{NodeState, Table, TableId};
-use proto::v1::{Failure, QuotaDemand, QuotaUsage};
-use proto::{Code, failure};
+use proto::failure;
+use proto::v1::{Failure, QuotaDemand, QuotaUsage, Reason};
 use state_machine::meta::MapCache;
 use tokio::time::Instant;
 use units::show_bytes;
@@ -122,8 +122,7 @@ impl Quotas {
             show_bytes(bytes),
             show_bytes(max_bytes),
         );
-        // It has no retry delay, because a retry does not help.
-        Err(Failure::new(Code::ResourceExhausted, message, None))
+        Err(Failure::new(Reason::StorageQuota, message))
     }
 
     /// Measures the demand for a report, and forgets the tables that have no quota any more.

@@ -21,7 +21,9 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use placement::{Bucket, BucketRange, NodeId, PartitionId, TableId};
 use proto::failure;
-use proto::v1::{Failure, ReadSnapshotRef, ScanPageRequest, error_detail::Detail, read_snapshot_ref::Action};
+use proto::v1::{
+    Failure, Limit, ReadSnapshotRef, Reason, ScanPageRequest, error_detail::Detail, read_snapshot_ref::Action,
+};
 use state_machine::engine::PinnedState;
 use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::read::Clocks;
@@ -180,14 +182,14 @@ pub(super) fn request_ttl_ms(context: &Context) -> u64 {
 
 /// Whether no replica holds the read snapshot any more, as after a crash or a move.
 pub(super) fn is_lost(failure: &Failure) -> bool {
-    matches!(failure.reason(), Some(Detail::SnapshotExpired(_)))
+    failure.reason() == Reason::SnapshotExpired
 }
 
 /// Rejects a lifetime above the maximum.
 pub(super) fn check_snapshot_ttl(ttl_ms: u64) -> Result<(), Failure> {
     let max_ttl_ms = u64::try_from(MAX_SNAPSHOT_TTL.as_millis()).unwrap_or(u64::MAX);
     if ttl_ms > max_ttl_ms {
-        return Err(failure::over_limit("snapshot TTL in milliseconds", max_ttl_ms, ttl_ms));
+        return Err(failure::over_limit(Limit::SnapshotTtl, max_ttl_ms, ttl_ms));
     }
     Ok(())
 }
@@ -228,7 +230,7 @@ impl Router {
                 };
                 match result {
                     Ok(page) => return Ok(page),
-                    Err(LocalError::Failed(failure)) => match failure.reason() {
+                    Err(LocalError::Failed(failure)) => match failure.details() {
                         Some(Detail::SnapshotExpired(expired)) => {
                             covered_up_to = covered_up_to.or(expired.covered_up_to);
                         }

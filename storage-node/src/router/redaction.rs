@@ -33,7 +33,7 @@ impl Redaction {
     pub fn apply(&self, result: &mut ResultKind) {
         match result {
             ResultKind::Failure(error) => {
-                if let Some(Detail::UniqueViolation(violation)) = error.reason()
+                if let Some(Detail::UniqueViolation(violation)) = error.details()
                     && !self.policy.may_read(&self.caller, &self.table, &violation.key)
                 {
                     let redacted = failure::unique_violation(&violation.index, Bytes::new());

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use placement::NodeId;
-use proto::v1::{Failure, TraceContext, error_detail::Detail};
-use proto::{OperationKind, ResultKind};
+use proto::v1::{Failure, Reason, TraceContext};
+use proto::{Code, OperationKind, ResultKind};
 use tokio::time::Instant;
-use tonic::Code;
 
 use super::context::Context;
 use super::local::reads::awaited_key;
@@ -217,9 +216,9 @@ fn reply_label(reply: &[u8]) -> OutcomeLabel {
 }
 
 pub(super) fn failure_label(failure: &Failure) -> OutcomeLabel {
-    match (failure.reason(), Code::from(failure.code)) {
-        (Some(Detail::OutcomeUnknown(_)), _) => OutcomeLabel::Unknown,
-        (Some(Detail::NotLeader(_) | Detail::WrongEpoch(_)), _) => OutcomeLabel::Redirected,
+    match (failure.reason(), failure.row().grpc) {
+        (Reason::OutcomeUnknown, _) => OutcomeLabel::Unknown,
+        (Reason::NotLeader | Reason::WrongEpoch, _) => OutcomeLabel::Redirected,
         (_, Code::Internal | Code::Unavailable | Code::DeadlineExceeded) => OutcomeLabel::Failed,
         _ => OutcomeLabel::Rejected,
     }

@@ -86,7 +86,7 @@ pub(super) fn is_repeatable(kind: &OperationKind) -> bool {
 
 /// Whether the outcome is unknown, and a retry may tell it.
 pub(super) fn may_tell(failure: &Failure) -> bool {
-    matches!(failure.reason(), Some(Detail::OutcomeUnknown(unknown)) if !unknown.is_final)
+    matches!(failure.details(), Some(Detail::OutcomeUnknown(unknown)) if !unknown.is_final)
 }
 
 /// The result of a write that had an attempt with an unknown outcome. A failure says nothing about that attempt,

@@ -19,10 +19,11 @@ use parking_lot::Mutex;
 use placement::{PartitionId, Table};
 use prost::Message as _;
 use proto::failure;
-use proto::v1::{BatchRequest, BatchResponse, Failure, GetResponse, Operation, Result as OperationResult};
+use proto::v1::{
+    BatchRequest, BatchResponse, Failure, GetResponse, Operation, Reason, Result as OperationResult,
+};
 use proto::{OperationKind, ResultKind};
 use state_machine::partition::operations::{MAX_OPERATION_READ_BYTES, read_limit_failure};
-use state_machine::partition::rewrites;
 use tokio::sync::Semaphore;
 
 use super::context::Context;
@@ -282,7 +283,7 @@ fn can_continue(results: &[OperationResult]) -> bool {
 }
 
 fn is_deferred(result: &OperationResult) -> bool {
-    matches!(&result.result, Some(ResultKind::Failure(failure)) if rewrites::is_deferred(failure))
+    matches!(&result.result, Some(ResultKind::Failure(failure)) if failure.reason() == Reason::WriteDeferred)
 }
 
 fn refuse_all(places: Vec<usize>, failure: &Failure) -> Vec<(usize, OperationResult)> {

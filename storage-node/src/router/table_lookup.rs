@@ -6,7 +6,7 @@ use placement::{Partition, PartitionId, Revision, Table, TableName};
 use proto::Right;
 use proto::convert;
 use proto::failure;
-use proto::v1::{Failure, WrongEpoch, error_detail::Detail};
+use proto::v1::{Failure, Reason, WrongEpoch};
 
 use super::context::Context;
 use super::operations::{Prepared, Router};
@@ -54,7 +54,7 @@ impl Router {
     /// As [`Self::find_table`], after a refresh if the map cache does not have the table.
     pub async fn find_table_or_refresh(&self, context: &Context, name: &str) -> Result<Table, Failure> {
         match self.find_table(name) {
-            Err(failure) if matches!(failure.reason(), Some(Detail::UnknownTable(_))) => {}
+            Err(failure) if failure.reason() == Reason::UnknownTable => {}
             result => return result,
         }
         let refreshed = tokio::time::timeout_at(context.deadline, self.parts.map_refresh.wait()).await;

@@ -8,7 +8,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use placement::{Bucket, BucketRange, PartitionId};
 use proto::Right;
 use proto::failure;
-use proto::v1::{ClearRequest, Failure, KeyCount, KeyCounting, ScanPage, ScanPageRequest};
+use proto::v1::{ClearRequest, Failure, KeyCount, KeyCounting, Reason, ScanPage, ScanPageRequest};
 
 use super::context::Context;
 use super::operations::{Router, deadline_exceeded};
@@ -186,6 +186,18 @@ impl Router {
     /// Removes all items of a table, partition by partition. [`Self::run`] checks the rights.
     pub async fn clear(self: &Arc<Self>, context: &Context, table: &str) -> Result<(), Failure> {
         let mut some_cleared = false;
+        match self.clear_partitions(context, table, &mut some_cleared).await {
+            Err(failure) if some_cleared && !failure.is_unknown() => Err(failure::partly_cleared(table)),
+            result => result,
+        }
+    }
+
+    async fn clear_partitions(
+        self: &Arc<Self>,
+        context: &Context,
+        table: &str,
+        some_cleared: &mut bool,
+    ) -> Result<(), Failure> {
         loop {
             let id = self.find_table_or_refresh(context, table).await?.id;
             let map = self.map();
@@ -201,7 +213,7 @@ impl Router {
             });
             let cleared: Vec<Result<_, Failure>> =
                 stream::iter(clears).buffer_unordered(MAX_CONCURRENT_PARTITIONS).collect().await;
-            some_cleared |= cleared.iter().any(Result::is_ok);
+            *some_cleared |= cleared.iter().any(Result::is_ok);
             let mut failures: Vec<Failure> = cleared.into_iter().filter_map(Result::err).collect();
             if failures.is_empty() {
                 return Ok(());
@@ -211,11 +223,8 @@ impl Router {
                 pause(context).await?;
                 continue;
             }
-            return Err(match failures.iter().position(Failure::is_unknown) {
-                Some(at) => failures.swap_remove(at),
-                None if some_cleared => failure::partly_cleared(table),
-                None => failures.swap_remove(0),
-            });
+            let worst = failures.iter().position(Failure::is_unknown).unwrap_or(0);
+            return Err(failures.swap_remove(worst));
         }
     }
 }
@@ -240,7 +249,10 @@ impl FromKey {
 /// Waits before a read begins again.
 pub(super) async fn pause(context: &Context) -> Result<(), Failure> {
     if context.remaining().is_zero() {
-        return Err(failure::retry_after("the partition map changed during the operation: retry it", 50));
+        return Err(Failure::new(
+            Reason::Interrupted,
+            "the partition map changed during the operation: retry it",
+        ));
     }
     tokio::time::sleep(Duration::from_millis(runtime::random_between(5, 20))).await;
     Ok(())

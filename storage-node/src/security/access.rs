@@ -12,8 +12,8 @@ use std::time::Duration;
 use argon2::{Argon2, PasswordHash, PasswordVerifier};
 use parking_lot::{Mutex, RwLock};
 use proto::v1::credential::Kind;
-use proto::v1::{Credential, Failure, TokenIssuer};
-use proto::{Code, OperationKind, failure};
+use proto::v1::{Credential, Failure, Reason, TokenIssuer};
+use proto::{OperationKind, failure};
 use sha2::{Digest, Sha256};
 use state_machine::access::{AccessPolicy, Login, SecurityMode};
 use subtle::ConstantTimeEq;
@@ -399,7 +399,7 @@ impl AccessControl {
             });
             let taken = self.logins.take(network, MAX_LOGIN_RATE, 1, clock::now());
             let message = "too many logins from this address: try again later";
-            taken.map_err(|_| failure::retry_after(message, 1_000))?;
+            taken.map_err(|_| Failure::new(Reason::TooManyLogins, message))?;
         }
         for (credential, hash, key) in passwords {
             if self.check_password(key, secret, hash).await? {
@@ -411,7 +411,7 @@ impl AccessControl {
 
     /// Any number of tokens may be checked, because that takes less time than a TLS handshake.
     fn log_in_with_token(&self, transport: &Transport, name: &str, token: &str) -> Result<Caller, Failure> {
-        let rejected = |message: String| Failure::new(Code::Unauthenticated, message, None);
+        let rejected = |message: String| Failure::new(Reason::Unauthenticated, message);
         let token = self.tokens.verify(token, self.wall_clock.now_ms());
         let token = token.map_err(|error| rejected(error.to_string()))?;
         let credential = Credential { kind: Some(Kind::ServiceAccount(token.subject.clone())) };
@@ -443,7 +443,8 @@ impl AccessControl {
     }
 
     async fn verify_password(&self, password: &str, hash: &str) -> Result<bool, Failure> {
-        let busy = |_| failure::retry_after("too many passwords are being checked: try again later", 500);
+        let busy =
+            |_| Failure::new(Reason::TooManyLogins, "too many passwords are being checked: try again later");
         let _place = self.password_queue.try_acquire().map_err(busy)?;
         let Ok(permit) = Arc::clone(&self.password_checks).acquire_owned().await else { return Ok(false) };
         let (password, hash) = (password.to_owned(), hash.to_owned());
@@ -464,7 +465,7 @@ impl AccessControl {
 }
 
 fn users_not_received() -> Failure {
-    failure::retry_after("this node has not received the users of its cluster yet: use another node", 50)
+    failure::not_ready("this node has not received the users of its cluster yet: use another node")
 }
 
 #[cfg(test)]

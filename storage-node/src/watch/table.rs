@@ -8,10 +8,10 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use placement::{PartitionId, Table};
 use prost::Message as _;
+use proto::Right;
 use proto::failure;
 use proto::v1::interest::Which;
-use proto::v1::{BeginWatch, Event, Failure, Interest as Wire, WatchResponse};
-use proto::{Code, Right};
+use proto::v1::{BeginWatch, Event, Failure, Interest as Wire, Limit, Reason, WatchResponse};
 use state_machine::access::{AccessPolicy, common_prefix};
 use state_machine::meta::MapCache;
 use state_machine::partition::history::configured_retention;
@@ -273,7 +273,7 @@ impl Watch {
         self.router.access().check(self.protocol, &self.caller, read_of(&self.table, &wire))?;
         if self.interests.len() >= MAX_INTERESTS {
             let (limit, actual) = (MAX_INTERESTS as u64, self.interests.len() as u64 + 1);
-            return Err(failure::over_limit("number of interests of a watch", limit, actual));
+            return Err(failure::over_limit(Limit::WatchInterests, limit, actual));
         }
         if wire.before && !self.keeps_before {
             let message = format!(
@@ -282,7 +282,7 @@ impl Watch {
                 self.table.name.as_str(),
                 self.table.name
             );
-            return Err(Failure::new(Code::FailedPrecondition, message, None));
+            return Err(failure::rejected(message));
         }
         let wanted = WatchedInterest::parse(&wire, self.router.limits().key_bytes)?;
         if self.interests.contains_key(&wire.id) {
@@ -370,7 +370,7 @@ impl Watch {
                 ready = self.signal.take() => self.ready.extend(ready.difference(&self.delayed)),
                 changed = self.map.changed() => {
                     if changed.is_err() {
-                        return Err(shutting_down());
+                        return Err(failure::shutting_down());
                     }
                     self.apply_map()?;
                 }
@@ -534,11 +534,7 @@ fn has_partial_items(items: &BTreeMap<PartitionId, PendingItems>, partition: Par
 fn restart_needed() -> Failure {
     let message =
         "the partitions or the interests changed before all initial items were sent: restart the watch";
-    failure::retry_after(message, 50)
-}
-
-fn shutting_down() -> Failure {
-    failure::retry_after("this node is shutting down: use another node", 50)
+    Failure::new(Reason::Interrupted, message)
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub mod query;
 pub mod read;
 pub mod removals;
 pub mod restore;
-pub mod rewrites;
+mod rewrites;
 pub mod selection;
 pub mod sessions;
 pub mod split;

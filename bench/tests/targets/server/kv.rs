@@ -10,10 +10,10 @@ use placement::BucketCount;
 use proto::v1::{
     BatchRequest, BatchResponse, CopyRequest, CopyResponse, DeleteRequest, DeleteResponse, ExistsRequest,
     ExistsResponse, Failure, GetRequest, GetResponse, Item, ModifyRequest, ModifyResponse, PutRequest,
-    PutResponse, Result as OperationResult, ScanRequest, ScanResponse, StreamRequest, StreamResponse,
+    PutResponse, Reason, Result as OperationResult, ScanRequest, ScanResponse, StreamRequest, StreamResponse,
     TxnRequest, TxnResponse, WatchRequest, WatchResponse, kv_server,
 };
-use proto::{Code, OperationKind, TypedOperation};
+use proto::{OperationKind, TypedOperation};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::State;
@@ -27,7 +27,7 @@ impl State {
     fn execute(&self, operation: OperationKind) -> OperationResult {
         let number = self.served.fetch_add(1, Ordering::Relaxed) + 1;
         if self.behaviour.fail_every.is_some_and(|every| number.is_multiple_of(every)) {
-            return Failure::new(Code::Unavailable, "refused on purpose", None).into();
+            return Failure::new(Reason::NoLeader, "refused on purpose").into();
         }
         match operation {
             OperationKind::Put(PutRequest { key, value, .. }) => {
@@ -41,9 +41,7 @@ impl State {
                 let item = value.map(|value| Item { key, value, ..Item::default() });
                 GetResponse { item }.into()
             }
-            _ => {
-                Failure::new(Code::Unimplemented, "the load generator sends only puts and gets", None).into()
-            }
+            _ => Failure::new(Reason::NotSupported, "the load generator sends only puts and gets").into(),
         }
     }
 

@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use proto::v1::{ChangeSettingsRequest, ListSettingsRequest, ListSettingsResponse, SettingUpdate};
+use proto::v1::{ChangeSettingsRequest, ListSettingsRequest, ListSettingsResponse, Reason, SettingUpdate};
 use serde_json::json;
 use serde_yaml::Value;
 use trilith_client::{Admin, Error};
 
-use super::{Difference, differences_text, has_changed_since, update, user};
+use super::{Difference, differences_text, update, user};
 use crate::exit::Exit;
 use crate::output::{Output, note};
 
@@ -87,9 +87,9 @@ impl Apply {
             let mut errors = conflicts;
             match checked {
                 Ok(_) => {}
-                Err(Error::FailedPrecondition(why)) if why.contains(&IMPOSSIBLE_VERSION.to_string()) => {}
+                Err(error) if error.reason() == Some(Reason::Conflict) => {}
                 Err(Error::InvalidArgument(why) | Error::NotFound(why) | Error::FailedPrecondition(why)) => {
-                    errors.push(why);
+                    errors.push(why.message);
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -101,7 +101,7 @@ impl Apply {
         if !self.dry_run && !changes.is_empty() {
             match admin.change_settings(request(declared, version)).await {
                 Ok(answer) => version = answer.settings.map_or(version, |settings| settings.version),
-                Err(Error::FailedPrecondition(why)) if has_changed_since(admin, Some(version)).await? => {
+                Err(why) if why.reason() == Some(Reason::Conflict) => {
                     note(format_args!("nothing was changed: {why}"));
                     return Ok(Exit::NotMet);
                 }

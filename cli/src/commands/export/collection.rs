@@ -23,7 +23,7 @@ pub async fn read_elements(table: &Table, key: Bytes, cursor: Bytes) -> anyhow::
         Ok(Reply::Null) => Ok(None),
         Ok(reply) => parse(reply).context("the node sent an invalid reply").with_context(failed).map(Some),
         // The client cannot know that the command only reads.
-        Err(Error::OutcomeUnknown(why)) => Err(Error::DeadlineExceeded(why)).with_context(failed),
+        Err(Error::OutcomeUnknown(why)) => Err(Error::DeadlineExceeded(why.into())).with_context(failed),
         Err(error) => Err(error).with_context(failed),
     }
 }

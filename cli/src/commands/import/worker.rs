@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use placement::Slot;
+use proto::v1::Limit;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use trilith_client::{Error, Operation, OperationResult, Table};
 
@@ -150,7 +151,7 @@ impl Worker {
             for (operation, result) in operations.iter().zip(&mut results) {
                 if exceeds_batch_limit(result) {
                     let alone = self.table.batch(vec![operation.clone()]).await.results.pop();
-                    *result = alone.unwrap_or_else(|| Err(Error::Internal("no result".to_owned())));
+                    *result = alone.unwrap_or_else(|| Err(Error::Internal("no result".into())));
                 }
             }
         }
@@ -249,8 +250,10 @@ fn bytes_of(operation: &Operation) -> u64 {
 }
 
 fn exceeds_batch_limit(result: &Result<OperationResult, Error>) -> bool {
-    let limits = ["size of the batch in bytes", "number of operations"];
-    matches!(result, Err(Error::OverLimit { what, .. }) if limits.contains(&what.as_str()))
+    matches!(
+        result,
+        Err(Error::OverLimit { what: Limit::BatchBytes | Limit::BatchOperations | Limit::RequestBytes, .. })
+    )
 }
 
 /// Whether the item itself is invalid, so that a retry cannot succeed.

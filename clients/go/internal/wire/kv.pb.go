@@ -183,6 +183,377 @@ func (ContentKind) EnumDescriptor() ([]byte, []int) {
 	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{2}
 }
 
+type Reason int32
+
+const (
+	Reason_REASON_UNSPECIFIED            Reason = 0
+	Reason_REASON_INVALID_REQUEST        Reason = 1
+	Reason_REASON_OVER_LIMIT             Reason = 2
+	Reason_REASON_CROSS_SLOT             Reason = 3
+	Reason_REASON_BAD_CURSOR             Reason = 4
+	Reason_REASON_BAD_TOKEN              Reason = 5
+	Reason_REASON_NOT_SUPPORTED          Reason = 6
+	Reason_REASON_SEQUENCE_REUSED        Reason = 7
+	Reason_REASON_UNAUTHENTICATED        Reason = 8
+	Reason_REASON_PERMISSION_DENIED      Reason = 9
+	Reason_REASON_UNKNOWN_TABLE          Reason = 10
+	Reason_REASON_UNKNOWN_INDEX          Reason = 11
+	Reason_REASON_NOT_FOUND              Reason = 12
+	Reason_REASON_ALREADY_EXISTS         Reason = 13
+	Reason_REASON_FAILED_PRECONDITION    Reason = 14
+	Reason_REASON_CONFLICT               Reason = 15
+	Reason_REASON_WRONG_CLUSTER          Reason = 16
+	Reason_REASON_INDEX_NOT_READY        Reason = 17
+	Reason_REASON_SNAPSHOT_EXPIRED       Reason = 18
+	Reason_REASON_COMPACTED              Reason = 19
+	Reason_REASON_CONDITION_NOT_MET      Reason = 20
+	Reason_REASON_UNIQUE_VIOLATION       Reason = 21
+	Reason_REASON_VIOLATES_CONSTRAINT    Reason = 22
+	Reason_REASON_WRONG_TYPE             Reason = 23
+	Reason_REASON_NO_SUCH_KEY            Reason = 24
+	Reason_REASON_NOT_AN_INTEGER         Reason = 25
+	Reason_REASON_NOT_A_NUMBER           Reason = 26
+	Reason_REASON_OVERFLOW               Reason = 27
+	Reason_REASON_NOT_FINITE             Reason = 28
+	Reason_REASON_NOT_JSON               Reason = 29
+	Reason_REASON_NO_SUCH_PATH           Reason = 30
+	Reason_REASON_PATCH_TEST_FAILED      Reason = 31
+	Reason_REASON_PATCH_TOO_EXPENSIVE    Reason = 32
+	Reason_REASON_RESULT_TOO_LARGE       Reason = 33
+	Reason_REASON_RESULT_TOO_DEEP        Reason = 34
+	Reason_REASON_DISK_FULL              Reason = 35
+	Reason_REASON_STORAGE_QUOTA          Reason = 36
+	Reason_REASON_NO_ROOM_FOR_REPLICAS   Reason = 37
+	Reason_REASON_RATE_LIMIT             Reason = 38
+	Reason_REASON_RATE_QUOTA             Reason = 39
+	Reason_REASON_OVERLOADED             Reason = 40
+	Reason_REASON_WRITE_QUEUE_FULL       Reason = 41
+	Reason_REASON_FORWARD_QUEUE_FULL     Reason = 42
+	Reason_REASON_MEMORY_LIMIT           Reason = 43
+	Reason_REASON_WRITE_DEFERRED         Reason = 44
+	Reason_REASON_READ_DEFERRED          Reason = 45
+	Reason_REASON_TOO_MANY_SNAPSHOTS     Reason = 46
+	Reason_REASON_TOO_MANY_LOGINS        Reason = 47
+	Reason_REASON_NOT_LEADER             Reason = 48
+	Reason_REASON_WRONG_EPOCH            Reason = 49
+	Reason_REASON_NO_LEADER              Reason = 50
+	Reason_REASON_NO_METADATA_LEADER     Reason = 51
+	Reason_REASON_NODE_UNREACHABLE       Reason = 52
+	Reason_REASON_NODE_NOT_READY         Reason = 53
+	Reason_REASON_SHUTTING_DOWN          Reason = 54
+	Reason_REASON_NO_CLUSTER             Reason = 55
+	Reason_REASON_DEADLINE_EXCEEDED      Reason = 56
+	Reason_REASON_INTERRUPTED            Reason = 57
+	Reason_REASON_BACKUP_NOT_READY       Reason = 58
+	Reason_REASON_EARLIER_REQUEST_FAILED Reason = 59
+	Reason_REASON_DATA_DAMAGED           Reason = 60
+	Reason_REASON_EXECUTION_FAILED       Reason = 61
+	Reason_REASON_OUTCOME_UNKNOWN        Reason = 62
+	Reason_REASON_INCOMPLETE             Reason = 63
+	Reason_REASON_INTERNAL               Reason = 64
+	Reason_REASON_TABLE_NOT_READY        Reason = 65
+)
+
+// Enum value maps for Reason.
+var (
+	Reason_name = map[int32]string{
+		0:  "REASON_UNSPECIFIED",
+		1:  "REASON_INVALID_REQUEST",
+		2:  "REASON_OVER_LIMIT",
+		3:  "REASON_CROSS_SLOT",
+		4:  "REASON_BAD_CURSOR",
+		5:  "REASON_BAD_TOKEN",
+		6:  "REASON_NOT_SUPPORTED",
+		7:  "REASON_SEQUENCE_REUSED",
+		8:  "REASON_UNAUTHENTICATED",
+		9:  "REASON_PERMISSION_DENIED",
+		10: "REASON_UNKNOWN_TABLE",
+		11: "REASON_UNKNOWN_INDEX",
+		12: "REASON_NOT_FOUND",
+		13: "REASON_ALREADY_EXISTS",
+		14: "REASON_FAILED_PRECONDITION",
+		15: "REASON_CONFLICT",
+		16: "REASON_WRONG_CLUSTER",
+		17: "REASON_INDEX_NOT_READY",
+		18: "REASON_SNAPSHOT_EXPIRED",
+		19: "REASON_COMPACTED",
+		20: "REASON_CONDITION_NOT_MET",
+		21: "REASON_UNIQUE_VIOLATION",
+		22: "REASON_VIOLATES_CONSTRAINT",
+		23: "REASON_WRONG_TYPE",
+		24: "REASON_NO_SUCH_KEY",
+		25: "REASON_NOT_AN_INTEGER",
+		26: "REASON_NOT_A_NUMBER",
+		27: "REASON_OVERFLOW",
+		28: "REASON_NOT_FINITE",
+		29: "REASON_NOT_JSON",
+		30: "REASON_NO_SUCH_PATH",
+		31: "REASON_PATCH_TEST_FAILED",
+		32: "REASON_PATCH_TOO_EXPENSIVE",
+		33: "REASON_RESULT_TOO_LARGE",
+		34: "REASON_RESULT_TOO_DEEP",
+		35: "REASON_DISK_FULL",
+		36: "REASON_STORAGE_QUOTA",
+		37: "REASON_NO_ROOM_FOR_REPLICAS",
+		38: "REASON_RATE_LIMIT",
+		39: "REASON_RATE_QUOTA",
+		40: "REASON_OVERLOADED",
+		41: "REASON_WRITE_QUEUE_FULL",
+		42: "REASON_FORWARD_QUEUE_FULL",
+		43: "REASON_MEMORY_LIMIT",
+		44: "REASON_WRITE_DEFERRED",
+		45: "REASON_READ_DEFERRED",
+		46: "REASON_TOO_MANY_SNAPSHOTS",
+		47: "REASON_TOO_MANY_LOGINS",
+		48: "REASON_NOT_LEADER",
+		49: "REASON_WRONG_EPOCH",
+		50: "REASON_NO_LEADER",
+		51: "REASON_NO_METADATA_LEADER",
+		52: "REASON_NODE_UNREACHABLE",
+		53: "REASON_NODE_NOT_READY",
+		54: "REASON_SHUTTING_DOWN",
+		55: "REASON_NO_CLUSTER",
+		56: "REASON_DEADLINE_EXCEEDED",
+		57: "REASON_INTERRUPTED",
+		58: "REASON_BACKUP_NOT_READY",
+		59: "REASON_EARLIER_REQUEST_FAILED",
+		60: "REASON_DATA_DAMAGED",
+		61: "REASON_EXECUTION_FAILED",
+		62: "REASON_OUTCOME_UNKNOWN",
+		63: "REASON_INCOMPLETE",
+		64: "REASON_INTERNAL",
+		65: "REASON_TABLE_NOT_READY",
+	}
+	Reason_value = map[string]int32{
+		"REASON_UNSPECIFIED":            0,
+		"REASON_INVALID_REQUEST":        1,
+		"REASON_OVER_LIMIT":             2,
+		"REASON_CROSS_SLOT":             3,
+		"REASON_BAD_CURSOR":             4,
+		"REASON_BAD_TOKEN":              5,
+		"REASON_NOT_SUPPORTED":          6,
+		"REASON_SEQUENCE_REUSED":        7,
+		"REASON_UNAUTHENTICATED":        8,
+		"REASON_PERMISSION_DENIED":      9,
+		"REASON_UNKNOWN_TABLE":          10,
+		"REASON_UNKNOWN_INDEX":          11,
+		"REASON_NOT_FOUND":              12,
+		"REASON_ALREADY_EXISTS":         13,
+		"REASON_FAILED_PRECONDITION":    14,
+		"REASON_CONFLICT":               15,
+		"REASON_WRONG_CLUSTER":          16,
+		"REASON_INDEX_NOT_READY":        17,
+		"REASON_SNAPSHOT_EXPIRED":       18,
+		"REASON_COMPACTED":              19,
+		"REASON_CONDITION_NOT_MET":      20,
+		"REASON_UNIQUE_VIOLATION":       21,
+		"REASON_VIOLATES_CONSTRAINT":    22,
+		"REASON_WRONG_TYPE":             23,
+		"REASON_NO_SUCH_KEY":            24,
+		"REASON_NOT_AN_INTEGER":         25,
+		"REASON_NOT_A_NUMBER":           26,
+		"REASON_OVERFLOW":               27,
+		"REASON_NOT_FINITE":             28,
+		"REASON_NOT_JSON":               29,
+		"REASON_NO_SUCH_PATH":           30,
+		"REASON_PATCH_TEST_FAILED":      31,
+		"REASON_PATCH_TOO_EXPENSIVE":    32,
+		"REASON_RESULT_TOO_LARGE":       33,
+		"REASON_RESULT_TOO_DEEP":        34,
+		"REASON_DISK_FULL":              35,
+		"REASON_STORAGE_QUOTA":          36,
+		"REASON_NO_ROOM_FOR_REPLICAS":   37,
+		"REASON_RATE_LIMIT":             38,
+		"REASON_RATE_QUOTA":             39,
+		"REASON_OVERLOADED":             40,
+		"REASON_WRITE_QUEUE_FULL":       41,
+		"REASON_FORWARD_QUEUE_FULL":     42,
+		"REASON_MEMORY_LIMIT":           43,
+		"REASON_WRITE_DEFERRED":         44,
+		"REASON_READ_DEFERRED":          45,
+		"REASON_TOO_MANY_SNAPSHOTS":     46,
+		"REASON_TOO_MANY_LOGINS":        47,
+		"REASON_NOT_LEADER":             48,
+		"REASON_WRONG_EPOCH":            49,
+		"REASON_NO_LEADER":              50,
+		"REASON_NO_METADATA_LEADER":     51,
+		"REASON_NODE_UNREACHABLE":       52,
+		"REASON_NODE_NOT_READY":         53,
+		"REASON_SHUTTING_DOWN":          54,
+		"REASON_NO_CLUSTER":             55,
+		"REASON_DEADLINE_EXCEEDED":      56,
+		"REASON_INTERRUPTED":            57,
+		"REASON_BACKUP_NOT_READY":       58,
+		"REASON_EARLIER_REQUEST_FAILED": 59,
+		"REASON_DATA_DAMAGED":           60,
+		"REASON_EXECUTION_FAILED":       61,
+		"REASON_OUTCOME_UNKNOWN":        62,
+		"REASON_INCOMPLETE":             63,
+		"REASON_INTERNAL":               64,
+		"REASON_TABLE_NOT_READY":        65,
+	}
+)
+
+func (x Reason) Enum() *Reason {
+	p := new(Reason)
+	*p = x
+	return p
+}
+
+func (x Reason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Reason) Descriptor() protoreflect.EnumDescriptor {
+	return file_trilith_v1_kv_proto_enumTypes[3].Descriptor()
+}
+
+func (Reason) Type() protoreflect.EnumType {
+	return &file_trilith_v1_kv_proto_enumTypes[3]
+}
+
+func (x Reason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Reason.Descriptor instead.
+func (Reason) EnumDescriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{3}
+}
+
+type Limit int32
+
+const (
+	Limit_LIMIT_UNSPECIFIED           Limit = 0
+	Limit_LIMIT_KEY_BYTES             Limit = 1
+	Limit_LIMIT_VALUE_BYTES           Limit = 2
+	Limit_LIMIT_BATCH_OPERATIONS      Limit = 3
+	Limit_LIMIT_BATCH_BYTES           Limit = 4
+	Limit_LIMIT_READ_BYTES            Limit = 5
+	Limit_LIMIT_REWRITTEN_BYTES       Limit = 6
+	Limit_LIMIT_REQUEST_BYTES         Limit = 7
+	Limit_LIMIT_DECODED_REQUEST_BYTES Limit = 8
+	Limit_LIMIT_COMMAND_BYTES         Limit = 9
+	Limit_LIMIT_MESSAGE_BYTES         Limit = 10
+	Limit_LIMIT_CHANNEL_BYTES         Limit = 11
+	Limit_LIMIT_SNAPSHOT_TTL          Limit = 12
+	Limit_LIMIT_WATCH_INTERESTS       Limit = 13
+	Limit_LIMIT_INDEX_VALUES          Limit = 14
+	Limit_LIMIT_INDEXES               Limit = 15
+	Limit_LIMIT_TABLES                Limit = 16
+	Limit_LIMIT_PARTITIONS            Limit = 17
+	Limit_LIMIT_ACTIVE_MOVES          Limit = 18
+	Limit_LIMIT_ALLOCATED_IDS         Limit = 19
+	Limit_LIMIT_SETTINGS              Limit = 20
+	Limit_LIMIT_SETTING_NAME_BYTES    Limit = 21
+	Limit_LIMIT_SETTING_VALUE_BYTES   Limit = 22
+	Limit_LIMIT_AUTHOR_BYTES          Limit = 23
+	Limit_LIMIT_USERS                 Limit = 24
+	Limit_LIMIT_OWNER_BYTES           Limit = 25
+	Limit_LIMIT_GRANTS                Limit = 26
+	Limit_LIMIT_GRANT_BYTES           Limit = 27
+	Limit_LIMIT_IDENTITIES            Limit = 28
+	Limit_LIMIT_IDENTITY_BYTES        Limit = 29
+	Limit_LIMIT_TOKEN_ISSUER_BYTES    Limit = 30
+)
+
+// Enum value maps for Limit.
+var (
+	Limit_name = map[int32]string{
+		0:  "LIMIT_UNSPECIFIED",
+		1:  "LIMIT_KEY_BYTES",
+		2:  "LIMIT_VALUE_BYTES",
+		3:  "LIMIT_BATCH_OPERATIONS",
+		4:  "LIMIT_BATCH_BYTES",
+		5:  "LIMIT_READ_BYTES",
+		6:  "LIMIT_REWRITTEN_BYTES",
+		7:  "LIMIT_REQUEST_BYTES",
+		8:  "LIMIT_DECODED_REQUEST_BYTES",
+		9:  "LIMIT_COMMAND_BYTES",
+		10: "LIMIT_MESSAGE_BYTES",
+		11: "LIMIT_CHANNEL_BYTES",
+		12: "LIMIT_SNAPSHOT_TTL",
+		13: "LIMIT_WATCH_INTERESTS",
+		14: "LIMIT_INDEX_VALUES",
+		15: "LIMIT_INDEXES",
+		16: "LIMIT_TABLES",
+		17: "LIMIT_PARTITIONS",
+		18: "LIMIT_ACTIVE_MOVES",
+		19: "LIMIT_ALLOCATED_IDS",
+		20: "LIMIT_SETTINGS",
+		21: "LIMIT_SETTING_NAME_BYTES",
+		22: "LIMIT_SETTING_VALUE_BYTES",
+		23: "LIMIT_AUTHOR_BYTES",
+		24: "LIMIT_USERS",
+		25: "LIMIT_OWNER_BYTES",
+		26: "LIMIT_GRANTS",
+		27: "LIMIT_GRANT_BYTES",
+		28: "LIMIT_IDENTITIES",
+		29: "LIMIT_IDENTITY_BYTES",
+		30: "LIMIT_TOKEN_ISSUER_BYTES",
+	}
+	Limit_value = map[string]int32{
+		"LIMIT_UNSPECIFIED":           0,
+		"LIMIT_KEY_BYTES":             1,
+		"LIMIT_VALUE_BYTES":           2,
+		"LIMIT_BATCH_OPERATIONS":      3,
+		"LIMIT_BATCH_BYTES":           4,
+		"LIMIT_READ_BYTES":            5,
+		"LIMIT_REWRITTEN_BYTES":       6,
+		"LIMIT_REQUEST_BYTES":         7,
+		"LIMIT_DECODED_REQUEST_BYTES": 8,
+		"LIMIT_COMMAND_BYTES":         9,
+		"LIMIT_MESSAGE_BYTES":         10,
+		"LIMIT_CHANNEL_BYTES":         11,
+		"LIMIT_SNAPSHOT_TTL":          12,
+		"LIMIT_WATCH_INTERESTS":       13,
+		"LIMIT_INDEX_VALUES":          14,
+		"LIMIT_INDEXES":               15,
+		"LIMIT_TABLES":                16,
+		"LIMIT_PARTITIONS":            17,
+		"LIMIT_ACTIVE_MOVES":          18,
+		"LIMIT_ALLOCATED_IDS":         19,
+		"LIMIT_SETTINGS":              20,
+		"LIMIT_SETTING_NAME_BYTES":    21,
+		"LIMIT_SETTING_VALUE_BYTES":   22,
+		"LIMIT_AUTHOR_BYTES":          23,
+		"LIMIT_USERS":                 24,
+		"LIMIT_OWNER_BYTES":           25,
+		"LIMIT_GRANTS":                26,
+		"LIMIT_GRANT_BYTES":           27,
+		"LIMIT_IDENTITIES":            28,
+		"LIMIT_IDENTITY_BYTES":        29,
+		"LIMIT_TOKEN_ISSUER_BYTES":    30,
+	}
+)
+
+func (x Limit) Enum() *Limit {
+	p := new(Limit)
+	*p = x
+	return p
+}
+
+func (x Limit) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Limit) Descriptor() protoreflect.EnumDescriptor {
+	return file_trilith_v1_kv_proto_enumTypes[4].Descriptor()
+}
+
+func (Limit) Type() protoreflect.EnumType {
+	return &file_trilith_v1_kv_proto_enumTypes[4]
+}
+
+func (x Limit) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Limit.Descriptor instead.
+func (Limit) EnumDescriptor() ([]byte, []int) {
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{4}
+}
+
 type ReplicaRole int32
 
 const (
@@ -213,11 +584,11 @@ func (x ReplicaRole) String() string {
 }
 
 func (ReplicaRole) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[3].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[5].Descriptor()
 }
 
 func (ReplicaRole) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[3]
+	return &file_trilith_v1_kv_proto_enumTypes[5]
 }
 
 func (x ReplicaRole) Number() protoreflect.EnumNumber {
@@ -226,7 +597,7 @@ func (x ReplicaRole) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaRole.Descriptor instead.
 func (ReplicaRole) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{3}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{5}
 }
 
 type ValueSettings_Constraint int32
@@ -259,11 +630,11 @@ func (x ValueSettings_Constraint) String() string {
 }
 
 func (ValueSettings_Constraint) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[4].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[6].Descriptor()
 }
 
 func (ValueSettings_Constraint) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[4]
+	return &file_trilith_v1_kv_proto_enumTypes[6]
 }
 
 func (x ValueSettings_Constraint) Number() protoreflect.EnumNumber {
@@ -308,11 +679,11 @@ func (x HistorySettings_Keep) String() string {
 }
 
 func (HistorySettings_Keep) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[5].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[7].Descriptor()
 }
 
 func (HistorySettings_Keep) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[5]
+	return &file_trilith_v1_kv_proto_enumTypes[7]
 }
 
 func (x HistorySettings_Keep) Number() protoreflect.EnumNumber {
@@ -366,11 +737,11 @@ func (x Renew_Only) String() string {
 }
 
 func (Renew_Only) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[6].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[8].Descriptor()
 }
 
 func (Renew_Only) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[6]
+	return &file_trilith_v1_kv_proto_enumTypes[8]
 }
 
 func (x Renew_Only) Number() protoreflect.EnumNumber {
@@ -421,11 +792,11 @@ func (x Event_Kind) String() string {
 }
 
 func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[7].Descriptor()
+	return file_trilith_v1_kv_proto_enumTypes[9].Descriptor()
 }
 
 func (Event_Kind) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[7]
+	return &file_trilith_v1_kv_proto_enumTypes[9]
 }
 
 func (x Event_Kind) Number() protoreflect.EnumNumber {
@@ -435,88 +806,6 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{56, 0}
-}
-
-type Unsuitable_Why int32
-
-const (
-	Unsuitable_UNSPECIFIED         Unsuitable_Why = 0
-	Unsuitable_NOT_AN_INTEGER      Unsuitable_Why = 1
-	Unsuitable_NOT_A_NUMBER        Unsuitable_Why = 2
-	Unsuitable_OVERFLOW            Unsuitable_Why = 3
-	Unsuitable_NOT_FINITE          Unsuitable_Why = 4
-	Unsuitable_TOO_LONG            Unsuitable_Why = 5
-	Unsuitable_NOT_JSON            Unsuitable_Why = 6
-	Unsuitable_NO_SUCH_KEY         Unsuitable_Why = 7
-	Unsuitable_NO_SUCH_PATH        Unsuitable_Why = 8
-	Unsuitable_TEST_FAILED         Unsuitable_Why = 9
-	Unsuitable_TOO_DEEP            Unsuitable_Why = 10
-	Unsuitable_TOO_MUCH_WORK       Unsuitable_Why = 11
-	Unsuitable_VIOLATES_CONSTRAINT Unsuitable_Why = 12
-	Unsuitable_WRONG_TYPE          Unsuitable_Why = 13
-)
-
-// Enum value maps for Unsuitable_Why.
-var (
-	Unsuitable_Why_name = map[int32]string{
-		0:  "UNSPECIFIED",
-		1:  "NOT_AN_INTEGER",
-		2:  "NOT_A_NUMBER",
-		3:  "OVERFLOW",
-		4:  "NOT_FINITE",
-		5:  "TOO_LONG",
-		6:  "NOT_JSON",
-		7:  "NO_SUCH_KEY",
-		8:  "NO_SUCH_PATH",
-		9:  "TEST_FAILED",
-		10: "TOO_DEEP",
-		11: "TOO_MUCH_WORK",
-		12: "VIOLATES_CONSTRAINT",
-		13: "WRONG_TYPE",
-	}
-	Unsuitable_Why_value = map[string]int32{
-		"UNSPECIFIED":         0,
-		"NOT_AN_INTEGER":      1,
-		"NOT_A_NUMBER":        2,
-		"OVERFLOW":            3,
-		"NOT_FINITE":          4,
-		"TOO_LONG":            5,
-		"NOT_JSON":            6,
-		"NO_SUCH_KEY":         7,
-		"NO_SUCH_PATH":        8,
-		"TEST_FAILED":         9,
-		"TOO_DEEP":            10,
-		"TOO_MUCH_WORK":       11,
-		"VIOLATES_CONSTRAINT": 12,
-		"WRONG_TYPE":          13,
-	}
-)
-
-func (x Unsuitable_Why) Enum() *Unsuitable_Why {
-	p := new(Unsuitable_Why)
-	*p = x
-	return p
-}
-
-func (x Unsuitable_Why) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (Unsuitable_Why) Descriptor() protoreflect.EnumDescriptor {
-	return file_trilith_v1_kv_proto_enumTypes[8].Descriptor()
-}
-
-func (Unsuitable_Why) Type() protoreflect.EnumType {
-	return &file_trilith_v1_kv_proto_enumTypes[8]
-}
-
-func (x Unsuitable_Why) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use Unsuitable_Why.Descriptor instead.
-func (Unsuitable_Why) EnumDescriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69, 0}
 }
 
 type TableSettings struct {
@@ -5636,28 +5925,25 @@ func (x *Failure) GetDetail() *ErrorDetail {
 }
 
 type ErrorDetail struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Reason       Reason                 `protobuf:"varint,14,opt,name=reason,proto3,enum=trilith.v1.Reason" json:"reason,omitempty"`
+	RetryAfterMs uint32                 `protobuf:"varint,15,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
 	// Types that are valid to be assigned to Detail:
 	//
 	//	*ErrorDetail_NotLeader
 	//	*ErrorDetail_WrongEpoch
 	//	*ErrorDetail_OverLimit
-	//	*ErrorDetail_RetryAfter
 	//	*ErrorDetail_OutcomeUnknown
-	//	*ErrorDetail_CrossSlot
 	//	*ErrorDetail_UnknownTable
 	//	*ErrorDetail_BadCursor
 	//	*ErrorDetail_AlreadyExists
 	//	*ErrorDetail_WrongCluster
-	//	*ErrorDetail_Unsuitable
 	//	*ErrorDetail_Compacted
 	//	*ErrorDetail_BadToken
 	//	*ErrorDetail_UniqueViolation
 	//	*ErrorDetail_IndexNotReady
 	//	*ErrorDetail_UnknownIndex
 	//	*ErrorDetail_SnapshotExpired
-	//	*ErrorDetail_SequenceReused
-	//	*ErrorDetail_ConditionNotMet
 	Detail          isErrorDetail_Detail `protobuf_oneof:"detail"`
 	FailedOperation string               `protobuf:"bytes,30,opt,name=failed_operation,json=failedOperation,proto3" json:"failed_operation,omitempty"`
 	unknownFields   protoimpl.UnknownFields
@@ -5694,6 +5980,20 @@ func (*ErrorDetail) Descriptor() ([]byte, []int) {
 	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{60}
 }
 
+func (x *ErrorDetail) GetReason() Reason {
+	if x != nil {
+		return x.Reason
+	}
+	return Reason_REASON_UNSPECIFIED
+}
+
+func (x *ErrorDetail) GetRetryAfterMs() uint32 {
+	if x != nil {
+		return x.RetryAfterMs
+	}
+	return 0
+}
+
 func (x *ErrorDetail) GetDetail() isErrorDetail_Detail {
 	if x != nil {
 		return x.Detail
@@ -5728,28 +6028,10 @@ func (x *ErrorDetail) GetOverLimit() *OverLimit {
 	return nil
 }
 
-func (x *ErrorDetail) GetRetryAfter() *RetryAfter {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_RetryAfter); ok {
-			return x.RetryAfter
-		}
-	}
-	return nil
-}
-
 func (x *ErrorDetail) GetOutcomeUnknown() *OutcomeUnknown {
 	if x != nil {
 		if x, ok := x.Detail.(*ErrorDetail_OutcomeUnknown); ok {
 			return x.OutcomeUnknown
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetCrossSlot() *CrossSlot {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_CrossSlot); ok {
-			return x.CrossSlot
 		}
 	}
 	return nil
@@ -5786,15 +6068,6 @@ func (x *ErrorDetail) GetWrongCluster() *WrongCluster {
 	if x != nil {
 		if x, ok := x.Detail.(*ErrorDetail_WrongCluster); ok {
 			return x.WrongCluster
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetUnsuitable() *Unsuitable {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_Unsuitable); ok {
-			return x.Unsuitable
 		}
 	}
 	return nil
@@ -5854,24 +6127,6 @@ func (x *ErrorDetail) GetSnapshotExpired() *SnapshotExpired {
 	return nil
 }
 
-func (x *ErrorDetail) GetSequenceReused() *SequenceReused {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_SequenceReused); ok {
-			return x.SequenceReused
-		}
-	}
-	return nil
-}
-
-func (x *ErrorDetail) GetConditionNotMet() *ConditionNotMet {
-	if x != nil {
-		if x, ok := x.Detail.(*ErrorDetail_ConditionNotMet); ok {
-			return x.ConditionNotMet
-		}
-	}
-	return nil
-}
-
 func (x *ErrorDetail) GetFailedOperation() string {
 	if x != nil {
 		return x.FailedOperation
@@ -5895,16 +6150,8 @@ type ErrorDetail_OverLimit struct {
 	OverLimit *OverLimit `protobuf:"bytes,3,opt,name=over_limit,json=overLimit,proto3,oneof"`
 }
 
-type ErrorDetail_RetryAfter struct {
-	RetryAfter *RetryAfter `protobuf:"bytes,4,opt,name=retry_after,json=retryAfter,proto3,oneof"`
-}
-
 type ErrorDetail_OutcomeUnknown struct {
 	OutcomeUnknown *OutcomeUnknown `protobuf:"bytes,5,opt,name=outcome_unknown,json=outcomeUnknown,proto3,oneof"`
-}
-
-type ErrorDetail_CrossSlot struct {
-	CrossSlot *CrossSlot `protobuf:"bytes,6,opt,name=cross_slot,json=crossSlot,proto3,oneof"`
 }
 
 type ErrorDetail_UnknownTable struct {
@@ -5921,10 +6168,6 @@ type ErrorDetail_AlreadyExists struct {
 
 type ErrorDetail_WrongCluster struct {
 	WrongCluster *WrongCluster `protobuf:"bytes,10,opt,name=wrong_cluster,json=wrongCluster,proto3,oneof"`
-}
-
-type ErrorDetail_Unsuitable struct {
-	Unsuitable *Unsuitable `protobuf:"bytes,11,opt,name=unsuitable,proto3,oneof"`
 }
 
 type ErrorDetail_Compacted struct {
@@ -5951,25 +6194,13 @@ type ErrorDetail_SnapshotExpired struct {
 	SnapshotExpired *SnapshotExpired `protobuf:"bytes,25,opt,name=snapshot_expired,json=snapshotExpired,proto3,oneof"`
 }
 
-type ErrorDetail_SequenceReused struct {
-	SequenceReused *SequenceReused `protobuf:"bytes,26,opt,name=sequence_reused,json=sequenceReused,proto3,oneof"`
-}
-
-type ErrorDetail_ConditionNotMet struct {
-	ConditionNotMet *ConditionNotMet `protobuf:"bytes,27,opt,name=condition_not_met,json=conditionNotMet,proto3,oneof"`
-}
-
 func (*ErrorDetail_NotLeader) isErrorDetail_Detail() {}
 
 func (*ErrorDetail_WrongEpoch) isErrorDetail_Detail() {}
 
 func (*ErrorDetail_OverLimit) isErrorDetail_Detail() {}
 
-func (*ErrorDetail_RetryAfter) isErrorDetail_Detail() {}
-
 func (*ErrorDetail_OutcomeUnknown) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_CrossSlot) isErrorDetail_Detail() {}
 
 func (*ErrorDetail_UnknownTable) isErrorDetail_Detail() {}
 
@@ -5978,8 +6209,6 @@ func (*ErrorDetail_BadCursor) isErrorDetail_Detail() {}
 func (*ErrorDetail_AlreadyExists) isErrorDetail_Detail() {}
 
 func (*ErrorDetail_WrongCluster) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_Unsuitable) isErrorDetail_Detail() {}
 
 func (*ErrorDetail_Compacted) isErrorDetail_Detail() {}
 
@@ -5993,82 +6222,6 @@ func (*ErrorDetail_UnknownIndex) isErrorDetail_Detail() {}
 
 func (*ErrorDetail_SnapshotExpired) isErrorDetail_Detail() {}
 
-func (*ErrorDetail_SequenceReused) isErrorDetail_Detail() {}
-
-func (*ErrorDetail_ConditionNotMet) isErrorDetail_Detail() {}
-
-type ConditionNotMet struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ConditionNotMet) Reset() {
-	*x = ConditionNotMet{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ConditionNotMet) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ConditionNotMet) ProtoMessage() {}
-
-func (x *ConditionNotMet) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[61]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ConditionNotMet.ProtoReflect.Descriptor instead.
-func (*ConditionNotMet) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
-}
-
-type SequenceReused struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SequenceReused) Reset() {
-	*x = SequenceReused{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SequenceReused) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SequenceReused) ProtoMessage() {}
-
-func (x *SequenceReused) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[62]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SequenceReused.ProtoReflect.Descriptor instead.
-func (*SequenceReused) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
-}
-
 type UniqueViolation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         string                 `protobuf:"bytes,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -6079,7 +6232,7 @@ type UniqueViolation struct {
 
 func (x *UniqueViolation) Reset() {
 	*x = UniqueViolation{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6091,7 +6244,7 @@ func (x *UniqueViolation) String() string {
 func (*UniqueViolation) ProtoMessage() {}
 
 func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[63]
+	mi := &file_trilith_v1_kv_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6104,7 +6257,7 @@ func (x *UniqueViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UniqueViolation.ProtoReflect.Descriptor instead.
 func (*UniqueViolation) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *UniqueViolation) GetIndex() string {
@@ -6132,7 +6285,7 @@ type IndexNotReady struct {
 
 func (x *IndexNotReady) Reset() {
 	*x = IndexNotReady{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6144,7 +6297,7 @@ func (x *IndexNotReady) String() string {
 func (*IndexNotReady) ProtoMessage() {}
 
 func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[64]
+	mi := &file_trilith_v1_kv_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6157,7 +6310,7 @@ func (x *IndexNotReady) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexNotReady.ProtoReflect.Descriptor instead.
 func (*IndexNotReady) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *IndexNotReady) GetIndex() string {
@@ -6190,7 +6343,7 @@ type UnknownIndex struct {
 
 func (x *UnknownIndex) Reset() {
 	*x = UnknownIndex{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6202,7 +6355,7 @@ func (x *UnknownIndex) String() string {
 func (*UnknownIndex) ProtoMessage() {}
 
 func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[65]
+	mi := &file_trilith_v1_kv_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6215,7 +6368,7 @@ func (x *UnknownIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownIndex.ProtoReflect.Descriptor instead.
 func (*UnknownIndex) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *UnknownIndex) GetIndex() string {
@@ -6234,7 +6387,7 @@ type SnapshotExpired struct {
 
 func (x *SnapshotExpired) Reset() {
 	*x = SnapshotExpired{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6246,7 +6399,7 @@ func (x *SnapshotExpired) String() string {
 func (*SnapshotExpired) ProtoMessage() {}
 
 func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[66]
+	mi := &file_trilith_v1_kv_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6259,7 +6412,7 @@ func (x *SnapshotExpired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExpired.ProtoReflect.Descriptor instead.
 func (*SnapshotExpired) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SnapshotExpired) GetCoveredUpTo() uint32 {
@@ -6278,7 +6431,7 @@ type BadToken struct {
 
 func (x *BadToken) Reset() {
 	*x = BadToken{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6290,7 +6443,7 @@ func (x *BadToken) String() string {
 func (*BadToken) ProtoMessage() {}
 
 func (x *BadToken) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[67]
+	mi := &file_trilith_v1_kv_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6303,7 +6456,7 @@ func (x *BadToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadToken.ProtoReflect.Descriptor instead.
 func (*BadToken) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *BadToken) GetWhy() string {
@@ -6324,7 +6477,7 @@ type Compacted struct {
 
 func (x *Compacted) Reset() {
 	*x = Compacted{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6336,7 +6489,7 @@ func (x *Compacted) String() string {
 func (*Compacted) ProtoMessage() {}
 
 func (x *Compacted) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[68]
+	mi := &file_trilith_v1_kv_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6349,7 +6502,7 @@ func (x *Compacted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compacted.ProtoReflect.Descriptor instead.
 func (*Compacted) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Compacted) GetPartition() uint64 {
@@ -6373,50 +6526,6 @@ func (x *Compacted) GetOldest() uint64 {
 	return 0
 }
 
-type Unsuitable struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Why           Unsuitable_Why         `protobuf:"varint,1,opt,name=why,proto3,enum=trilith.v1.Unsuitable_Why" json:"why,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Unsuitable) Reset() {
-	*x = Unsuitable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Unsuitable) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Unsuitable) ProtoMessage() {}
-
-func (x *Unsuitable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[69]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Unsuitable.ProtoReflect.Descriptor instead.
-func (*Unsuitable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
-}
-
-func (x *Unsuitable) GetWhy() Unsuitable_Why {
-	if x != nil {
-		return x.Why
-	}
-	return Unsuitable_UNSPECIFIED
-}
-
 type NotLeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Partition     uint64                 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
@@ -6428,7 +6537,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[70]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6440,7 +6549,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[70]
+	mi := &file_trilith_v1_kv_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6453,7 +6562,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{70}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *NotLeader) GetPartition() uint64 {
@@ -6487,7 +6596,7 @@ type WrongEpoch struct {
 
 func (x *WrongEpoch) Reset() {
 	*x = WrongEpoch{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[71]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6499,7 +6608,7 @@ func (x *WrongEpoch) String() string {
 func (*WrongEpoch) ProtoMessage() {}
 
 func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[71]
+	mi := &file_trilith_v1_kv_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6512,7 +6621,7 @@ func (x *WrongEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongEpoch.ProtoReflect.Descriptor instead.
 func (*WrongEpoch) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{71}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *WrongEpoch) GetPartitions() []*PartitionEntry {
@@ -6531,7 +6640,7 @@ func (x *WrongEpoch) GetMapRevision() uint64 {
 
 type OverLimit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	What          string                 `protobuf:"bytes,1,opt,name=what,proto3" json:"what,omitempty"`
+	What          Limit                  `protobuf:"varint,1,opt,name=what,proto3,enum=trilith.v1.Limit" json:"what,omitempty"`
 	Limit         uint64                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	Actual        uint64                 `protobuf:"varint,3,opt,name=actual,proto3" json:"actual,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -6540,7 +6649,7 @@ type OverLimit struct {
 
 func (x *OverLimit) Reset() {
 	*x = OverLimit{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[72]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6552,7 +6661,7 @@ func (x *OverLimit) String() string {
 func (*OverLimit) ProtoMessage() {}
 
 func (x *OverLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[72]
+	mi := &file_trilith_v1_kv_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6565,14 +6674,14 @@ func (x *OverLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverLimit.ProtoReflect.Descriptor instead.
 func (*OverLimit) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{72}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{69}
 }
 
-func (x *OverLimit) GetWhat() string {
+func (x *OverLimit) GetWhat() Limit {
 	if x != nil {
 		return x.What
 	}
-	return ""
+	return Limit_LIMIT_UNSPECIFIED
 }
 
 func (x *OverLimit) GetLimit() uint64 {
@@ -6589,50 +6698,6 @@ func (x *OverLimit) GetActual() uint64 {
 	return 0
 }
 
-type RetryAfter struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Milliseconds  uint64                 `protobuf:"varint,1,opt,name=milliseconds,proto3" json:"milliseconds,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *RetryAfter) Reset() {
-	*x = RetryAfter{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[73]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *RetryAfter) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*RetryAfter) ProtoMessage() {}
-
-func (x *RetryAfter) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[73]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use RetryAfter.ProtoReflect.Descriptor instead.
-func (*RetryAfter) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{73}
-}
-
-func (x *RetryAfter) GetMilliseconds() uint64 {
-	if x != nil {
-		return x.Milliseconds
-	}
-	return 0
-}
-
 type OutcomeUnknown struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Why           string                 `protobuf:"bytes,1,opt,name=why,proto3" json:"why,omitempty"`
@@ -6643,7 +6708,7 @@ type OutcomeUnknown struct {
 
 func (x *OutcomeUnknown) Reset() {
 	*x = OutcomeUnknown{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[74]
+	mi := &file_trilith_v1_kv_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6655,7 +6720,7 @@ func (x *OutcomeUnknown) String() string {
 func (*OutcomeUnknown) ProtoMessage() {}
 
 func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[74]
+	mi := &file_trilith_v1_kv_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6668,7 +6733,7 @@ func (x *OutcomeUnknown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeUnknown.ProtoReflect.Descriptor instead.
 func (*OutcomeUnknown) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{74}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *OutcomeUnknown) GetWhy() string {
@@ -6685,42 +6750,6 @@ func (x *OutcomeUnknown) GetIsFinal() bool {
 	return false
 }
 
-type CrossSlot struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CrossSlot) Reset() {
-	*x = CrossSlot{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[75]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CrossSlot) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CrossSlot) ProtoMessage() {}
-
-func (x *CrossSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[75]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use CrossSlot.ProtoReflect.Descriptor instead.
-func (*CrossSlot) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{75}
-}
-
 type UnknownTable struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
@@ -6730,7 +6759,7 @@ type UnknownTable struct {
 
 func (x *UnknownTable) Reset() {
 	*x = UnknownTable{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[76]
+	mi := &file_trilith_v1_kv_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6742,7 +6771,7 @@ func (x *UnknownTable) String() string {
 func (*UnknownTable) ProtoMessage() {}
 
 func (x *UnknownTable) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[76]
+	mi := &file_trilith_v1_kv_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6755,7 +6784,7 @@ func (x *UnknownTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownTable.ProtoReflect.Descriptor instead.
 func (*UnknownTable) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{76}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *UnknownTable) GetTable() string {
@@ -6774,7 +6803,7 @@ type BadCursor struct {
 
 func (x *BadCursor) Reset() {
 	*x = BadCursor{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[77]
+	mi := &file_trilith_v1_kv_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6786,7 +6815,7 @@ func (x *BadCursor) String() string {
 func (*BadCursor) ProtoMessage() {}
 
 func (x *BadCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[77]
+	mi := &file_trilith_v1_kv_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6799,7 +6828,7 @@ func (x *BadCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BadCursor.ProtoReflect.Descriptor instead.
 func (*BadCursor) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{77}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *BadCursor) GetWhy() string {
@@ -6818,7 +6847,7 @@ type AlreadyExists struct {
 
 func (x *AlreadyExists) Reset() {
 	*x = AlreadyExists{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[78]
+	mi := &file_trilith_v1_kv_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6830,7 +6859,7 @@ func (x *AlreadyExists) String() string {
 func (*AlreadyExists) ProtoMessage() {}
 
 func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[78]
+	mi := &file_trilith_v1_kv_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6843,7 +6872,7 @@ func (x *AlreadyExists) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlreadyExists.ProtoReflect.Descriptor instead.
 func (*AlreadyExists) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{78}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *AlreadyExists) GetWhat() string {
@@ -6863,7 +6892,7 @@ type WrongCluster struct {
 
 func (x *WrongCluster) Reset() {
 	*x = WrongCluster{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[79]
+	mi := &file_trilith_v1_kv_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6875,7 +6904,7 @@ func (x *WrongCluster) String() string {
 func (*WrongCluster) ProtoMessage() {}
 
 func (x *WrongCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[79]
+	mi := &file_trilith_v1_kv_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6888,7 +6917,7 @@ func (x *WrongCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WrongCluster.ProtoReflect.Descriptor instead.
 func (*WrongCluster) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{79}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *WrongCluster) GetExpected() []byte {
@@ -6916,7 +6945,7 @@ type ReplicaEntry struct {
 
 func (x *ReplicaEntry) Reset() {
 	*x = ReplicaEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[80]
+	mi := &file_trilith_v1_kv_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6928,7 +6957,7 @@ func (x *ReplicaEntry) String() string {
 func (*ReplicaEntry) ProtoMessage() {}
 
 func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[80]
+	mi := &file_trilith_v1_kv_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6941,7 +6970,7 @@ func (x *ReplicaEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaEntry.ProtoReflect.Descriptor instead.
 func (*ReplicaEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{80}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ReplicaEntry) GetReplica() uint64 {
@@ -6980,7 +7009,7 @@ type PartitionEntry struct {
 
 func (x *PartitionEntry) Reset() {
 	*x = PartitionEntry{}
-	mi := &file_trilith_v1_kv_proto_msgTypes[81]
+	mi := &file_trilith_v1_kv_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6992,7 +7021,7 @@ func (x *PartitionEntry) String() string {
 func (*PartitionEntry) ProtoMessage() {}
 
 func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_trilith_v1_kv_proto_msgTypes[81]
+	mi := &file_trilith_v1_kv_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7005,7 +7034,7 @@ func (x *PartitionEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionEntry.ProtoReflect.Descriptor instead.
 func (*PartitionEntry) Descriptor() ([]byte, []int) {
-	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{81}
+	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *PartitionEntry) GetPartition() uint64 {
@@ -7496,40 +7525,31 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\aFailure\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12/\n" +
-	"\x06detail\x18\x03 \x01(\v2\x17.trilith.v1.ErrorDetailR\x06detail\"\xf7\t\n" +
-	"\vErrorDetail\x126\n" +
+	"\x06detail\x18\x03 \x01(\v2\x17.trilith.v1.ErrorDetailR\x06detail\"\x8a\b\n" +
+	"\vErrorDetail\x12*\n" +
+	"\x06reason\x18\x0e \x01(\x0e2\x12.trilith.v1.ReasonR\x06reason\x12$\n" +
+	"\x0eretry_after_ms\x18\x0f \x01(\rR\fretryAfterMs\x126\n" +
 	"\n" +
 	"not_leader\x18\x01 \x01(\v2\x15.trilith.v1.NotLeaderH\x00R\tnotLeader\x129\n" +
 	"\vwrong_epoch\x18\x02 \x01(\v2\x16.trilith.v1.WrongEpochH\x00R\n" +
 	"wrongEpoch\x126\n" +
 	"\n" +
-	"over_limit\x18\x03 \x01(\v2\x15.trilith.v1.OverLimitH\x00R\toverLimit\x129\n" +
-	"\vretry_after\x18\x04 \x01(\v2\x16.trilith.v1.RetryAfterH\x00R\n" +
-	"retryAfter\x12E\n" +
-	"\x0foutcome_unknown\x18\x05 \x01(\v2\x1a.trilith.v1.OutcomeUnknownH\x00R\x0eoutcomeUnknown\x126\n" +
-	"\n" +
-	"cross_slot\x18\x06 \x01(\v2\x15.trilith.v1.CrossSlotH\x00R\tcrossSlot\x12?\n" +
+	"over_limit\x18\x03 \x01(\v2\x15.trilith.v1.OverLimitH\x00R\toverLimit\x12E\n" +
+	"\x0foutcome_unknown\x18\x05 \x01(\v2\x1a.trilith.v1.OutcomeUnknownH\x00R\x0eoutcomeUnknown\x12?\n" +
 	"\runknown_table\x18\a \x01(\v2\x18.trilith.v1.UnknownTableH\x00R\funknownTable\x126\n" +
 	"\n" +
 	"bad_cursor\x18\b \x01(\v2\x15.trilith.v1.BadCursorH\x00R\tbadCursor\x12B\n" +
 	"\x0ealready_exists\x18\t \x01(\v2\x19.trilith.v1.AlreadyExistsH\x00R\ralreadyExists\x12?\n" +
 	"\rwrong_cluster\x18\n" +
-	" \x01(\v2\x18.trilith.v1.WrongClusterH\x00R\fwrongCluster\x128\n" +
-	"\n" +
-	"unsuitable\x18\v \x01(\v2\x16.trilith.v1.UnsuitableH\x00R\n" +
-	"unsuitable\x125\n" +
+	" \x01(\v2\x18.trilith.v1.WrongClusterH\x00R\fwrongCluster\x125\n" +
 	"\tcompacted\x18\f \x01(\v2\x15.trilith.v1.CompactedH\x00R\tcompacted\x123\n" +
 	"\tbad_token\x18\r \x01(\v2\x14.trilith.v1.BadTokenH\x00R\bbadToken\x12H\n" +
 	"\x10unique_violation\x18\x14 \x01(\v2\x1b.trilith.v1.UniqueViolationH\x00R\x0funiqueViolation\x12C\n" +
 	"\x0findex_not_ready\x18\x15 \x01(\v2\x19.trilith.v1.IndexNotReadyH\x00R\rindexNotReady\x12?\n" +
 	"\runknown_index\x18\x16 \x01(\v2\x18.trilith.v1.UnknownIndexH\x00R\funknownIndex\x12H\n" +
-	"\x10snapshot_expired\x18\x19 \x01(\v2\x1b.trilith.v1.SnapshotExpiredH\x00R\x0fsnapshotExpired\x12E\n" +
-	"\x0fsequence_reused\x18\x1a \x01(\v2\x1a.trilith.v1.SequenceReusedH\x00R\x0esequenceReused\x12I\n" +
-	"\x11condition_not_met\x18\x1b \x01(\v2\x1b.trilith.v1.ConditionNotMetH\x00R\x0fconditionNotMet\x12)\n" +
+	"\x10snapshot_expired\x18\x19 \x01(\v2\x1b.trilith.v1.SnapshotExpiredH\x00R\x0fsnapshotExpired\x12)\n" +
 	"\x10failed_operation\x18\x1e \x01(\tR\x0ffailedOperationB\b\n" +
-	"\x06detail\"\x11\n" +
-	"\x0fConditionNotMet\"\x10\n" +
-	"\x0eSequenceReused\"9\n" +
+	"\x06detail\"9\n" +
 	"\x0fUniqueViolation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\tR\x05index\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\"W\n" +
@@ -7547,28 +7567,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\tCompacted\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x1c\n" +
 	"\trequested\x18\x02 \x01(\x04R\trequested\x12\x16\n" +
-	"\x06oldest\x18\x03 \x01(\x04R\x06oldest\"\xb1\x02\n" +
-	"\n" +
-	"Unsuitable\x12,\n" +
-	"\x03why\x18\x01 \x01(\x0e2\x1a.trilith.v1.Unsuitable.WhyR\x03why\"\xf4\x01\n" +
-	"\x03Why\x12\x0f\n" +
-	"\vUNSPECIFIED\x10\x00\x12\x12\n" +
-	"\x0eNOT_AN_INTEGER\x10\x01\x12\x10\n" +
-	"\fNOT_A_NUMBER\x10\x02\x12\f\n" +
-	"\bOVERFLOW\x10\x03\x12\x0e\n" +
-	"\n" +
-	"NOT_FINITE\x10\x04\x12\f\n" +
-	"\bTOO_LONG\x10\x05\x12\f\n" +
-	"\bNOT_JSON\x10\x06\x12\x0f\n" +
-	"\vNO_SUCH_KEY\x10\a\x12\x10\n" +
-	"\fNO_SUCH_PATH\x10\b\x12\x0f\n" +
-	"\vTEST_FAILED\x10\t\x12\f\n" +
-	"\bTOO_DEEP\x10\n" +
-	"\x12\x11\n" +
-	"\rTOO_MUCH_WORK\x10\v\x12\x17\n" +
-	"\x13VIOLATES_CONSTRAINT\x10\f\x12\x0e\n" +
-	"\n" +
-	"WRONG_TYPE\x10\r\"q\n" +
+	"\x06oldest\x18\x03 \x01(\x04R\x06oldest\"q\n" +
 	"\tNotLeader\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x04R\tpartition\x12\x1f\n" +
 	"\vleader_node\x18\x02 \x01(\fR\n" +
@@ -7579,18 +7578,14 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1a.trilith.v1.PartitionEntryR\n" +
 	"partitions\x12!\n" +
-	"\fmap_revision\x18\x02 \x01(\x04R\vmapRevision\"M\n" +
-	"\tOverLimit\x12\x12\n" +
-	"\x04what\x18\x01 \x01(\tR\x04what\x12\x14\n" +
+	"\fmap_revision\x18\x02 \x01(\x04R\vmapRevision\"`\n" +
+	"\tOverLimit\x12%\n" +
+	"\x04what\x18\x01 \x01(\x0e2\x11.trilith.v1.LimitR\x04what\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x16\n" +
-	"\x06actual\x18\x03 \x01(\x04R\x06actual\"0\n" +
-	"\n" +
-	"RetryAfter\x12\"\n" +
-	"\fmilliseconds\x18\x01 \x01(\x04R\fmilliseconds\"=\n" +
+	"\x06actual\x18\x03 \x01(\x04R\x06actual\"=\n" +
 	"\x0eOutcomeUnknown\x12\x10\n" +
 	"\x03why\x18\x01 \x01(\tR\x03why\x12\x19\n" +
-	"\bis_final\x18\x02 \x01(\bR\aisFinal\"\v\n" +
-	"\tCrossSlot\"$\n" +
+	"\bis_final\x18\x02 \x01(\bR\aisFinal\"$\n" +
 	"\fUnknownTable\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\"\x1d\n" +
 	"\tBadCursor\x12\x10\n" +
@@ -7633,7 +7628,108 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\n" +
 	"SORTED_SET\x10\x06\x12\n" +
 	"\n" +
-	"\x06STREAM\x10\a*%\n" +
+	"\x06STREAM\x10\a*\xd1\r\n" +
+	"\x06Reason\x12\x16\n" +
+	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1a\n" +
+	"\x16REASON_INVALID_REQUEST\x10\x01\x12\x15\n" +
+	"\x11REASON_OVER_LIMIT\x10\x02\x12\x15\n" +
+	"\x11REASON_CROSS_SLOT\x10\x03\x12\x15\n" +
+	"\x11REASON_BAD_CURSOR\x10\x04\x12\x14\n" +
+	"\x10REASON_BAD_TOKEN\x10\x05\x12\x18\n" +
+	"\x14REASON_NOT_SUPPORTED\x10\x06\x12\x1a\n" +
+	"\x16REASON_SEQUENCE_REUSED\x10\a\x12\x1a\n" +
+	"\x16REASON_UNAUTHENTICATED\x10\b\x12\x1c\n" +
+	"\x18REASON_PERMISSION_DENIED\x10\t\x12\x18\n" +
+	"\x14REASON_UNKNOWN_TABLE\x10\n" +
+	"\x12\x18\n" +
+	"\x14REASON_UNKNOWN_INDEX\x10\v\x12\x14\n" +
+	"\x10REASON_NOT_FOUND\x10\f\x12\x19\n" +
+	"\x15REASON_ALREADY_EXISTS\x10\r\x12\x1e\n" +
+	"\x1aREASON_FAILED_PRECONDITION\x10\x0e\x12\x13\n" +
+	"\x0fREASON_CONFLICT\x10\x0f\x12\x18\n" +
+	"\x14REASON_WRONG_CLUSTER\x10\x10\x12\x1a\n" +
+	"\x16REASON_INDEX_NOT_READY\x10\x11\x12\x1b\n" +
+	"\x17REASON_SNAPSHOT_EXPIRED\x10\x12\x12\x14\n" +
+	"\x10REASON_COMPACTED\x10\x13\x12\x1c\n" +
+	"\x18REASON_CONDITION_NOT_MET\x10\x14\x12\x1b\n" +
+	"\x17REASON_UNIQUE_VIOLATION\x10\x15\x12\x1e\n" +
+	"\x1aREASON_VIOLATES_CONSTRAINT\x10\x16\x12\x15\n" +
+	"\x11REASON_WRONG_TYPE\x10\x17\x12\x16\n" +
+	"\x12REASON_NO_SUCH_KEY\x10\x18\x12\x19\n" +
+	"\x15REASON_NOT_AN_INTEGER\x10\x19\x12\x17\n" +
+	"\x13REASON_NOT_A_NUMBER\x10\x1a\x12\x13\n" +
+	"\x0fREASON_OVERFLOW\x10\x1b\x12\x15\n" +
+	"\x11REASON_NOT_FINITE\x10\x1c\x12\x13\n" +
+	"\x0fREASON_NOT_JSON\x10\x1d\x12\x17\n" +
+	"\x13REASON_NO_SUCH_PATH\x10\x1e\x12\x1c\n" +
+	"\x18REASON_PATCH_TEST_FAILED\x10\x1f\x12\x1e\n" +
+	"\x1aREASON_PATCH_TOO_EXPENSIVE\x10 \x12\x1b\n" +
+	"\x17REASON_RESULT_TOO_LARGE\x10!\x12\x1a\n" +
+	"\x16REASON_RESULT_TOO_DEEP\x10\"\x12\x14\n" +
+	"\x10REASON_DISK_FULL\x10#\x12\x18\n" +
+	"\x14REASON_STORAGE_QUOTA\x10$\x12\x1f\n" +
+	"\x1bREASON_NO_ROOM_FOR_REPLICAS\x10%\x12\x15\n" +
+	"\x11REASON_RATE_LIMIT\x10&\x12\x15\n" +
+	"\x11REASON_RATE_QUOTA\x10'\x12\x15\n" +
+	"\x11REASON_OVERLOADED\x10(\x12\x1b\n" +
+	"\x17REASON_WRITE_QUEUE_FULL\x10)\x12\x1d\n" +
+	"\x19REASON_FORWARD_QUEUE_FULL\x10*\x12\x17\n" +
+	"\x13REASON_MEMORY_LIMIT\x10+\x12\x19\n" +
+	"\x15REASON_WRITE_DEFERRED\x10,\x12\x18\n" +
+	"\x14REASON_READ_DEFERRED\x10-\x12\x1d\n" +
+	"\x19REASON_TOO_MANY_SNAPSHOTS\x10.\x12\x1a\n" +
+	"\x16REASON_TOO_MANY_LOGINS\x10/\x12\x15\n" +
+	"\x11REASON_NOT_LEADER\x100\x12\x16\n" +
+	"\x12REASON_WRONG_EPOCH\x101\x12\x14\n" +
+	"\x10REASON_NO_LEADER\x102\x12\x1d\n" +
+	"\x19REASON_NO_METADATA_LEADER\x103\x12\x1b\n" +
+	"\x17REASON_NODE_UNREACHABLE\x104\x12\x19\n" +
+	"\x15REASON_NODE_NOT_READY\x105\x12\x18\n" +
+	"\x14REASON_SHUTTING_DOWN\x106\x12\x15\n" +
+	"\x11REASON_NO_CLUSTER\x107\x12\x1c\n" +
+	"\x18REASON_DEADLINE_EXCEEDED\x108\x12\x16\n" +
+	"\x12REASON_INTERRUPTED\x109\x12\x1b\n" +
+	"\x17REASON_BACKUP_NOT_READY\x10:\x12!\n" +
+	"\x1dREASON_EARLIER_REQUEST_FAILED\x10;\x12\x17\n" +
+	"\x13REASON_DATA_DAMAGED\x10<\x12\x1b\n" +
+	"\x17REASON_EXECUTION_FAILED\x10=\x12\x1a\n" +
+	"\x16REASON_OUTCOME_UNKNOWN\x10>\x12\x15\n" +
+	"\x11REASON_INCOMPLETE\x10?\x12\x13\n" +
+	"\x0fREASON_INTERNAL\x10@\x12\x1a\n" +
+	"\x16REASON_TABLE_NOT_READY\x10A*\xf2\x05\n" +
+	"\x05Limit\x12\x15\n" +
+	"\x11LIMIT_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fLIMIT_KEY_BYTES\x10\x01\x12\x15\n" +
+	"\x11LIMIT_VALUE_BYTES\x10\x02\x12\x1a\n" +
+	"\x16LIMIT_BATCH_OPERATIONS\x10\x03\x12\x15\n" +
+	"\x11LIMIT_BATCH_BYTES\x10\x04\x12\x14\n" +
+	"\x10LIMIT_READ_BYTES\x10\x05\x12\x19\n" +
+	"\x15LIMIT_REWRITTEN_BYTES\x10\x06\x12\x17\n" +
+	"\x13LIMIT_REQUEST_BYTES\x10\a\x12\x1f\n" +
+	"\x1bLIMIT_DECODED_REQUEST_BYTES\x10\b\x12\x17\n" +
+	"\x13LIMIT_COMMAND_BYTES\x10\t\x12\x17\n" +
+	"\x13LIMIT_MESSAGE_BYTES\x10\n" +
+	"\x12\x17\n" +
+	"\x13LIMIT_CHANNEL_BYTES\x10\v\x12\x16\n" +
+	"\x12LIMIT_SNAPSHOT_TTL\x10\f\x12\x19\n" +
+	"\x15LIMIT_WATCH_INTERESTS\x10\r\x12\x16\n" +
+	"\x12LIMIT_INDEX_VALUES\x10\x0e\x12\x11\n" +
+	"\rLIMIT_INDEXES\x10\x0f\x12\x10\n" +
+	"\fLIMIT_TABLES\x10\x10\x12\x14\n" +
+	"\x10LIMIT_PARTITIONS\x10\x11\x12\x16\n" +
+	"\x12LIMIT_ACTIVE_MOVES\x10\x12\x12\x17\n" +
+	"\x13LIMIT_ALLOCATED_IDS\x10\x13\x12\x12\n" +
+	"\x0eLIMIT_SETTINGS\x10\x14\x12\x1c\n" +
+	"\x18LIMIT_SETTING_NAME_BYTES\x10\x15\x12\x1d\n" +
+	"\x19LIMIT_SETTING_VALUE_BYTES\x10\x16\x12\x16\n" +
+	"\x12LIMIT_AUTHOR_BYTES\x10\x17\x12\x0f\n" +
+	"\vLIMIT_USERS\x10\x18\x12\x15\n" +
+	"\x11LIMIT_OWNER_BYTES\x10\x19\x12\x10\n" +
+	"\fLIMIT_GRANTS\x10\x1a\x12\x15\n" +
+	"\x11LIMIT_GRANT_BYTES\x10\x1b\x12\x14\n" +
+	"\x10LIMIT_IDENTITIES\x10\x1c\x12\x18\n" +
+	"\x14LIMIT_IDENTITY_BYTES\x10\x1d\x12\x1c\n" +
+	"\x18LIMIT_TOKEN_ISSUER_BYTES\x10\x1e*%\n" +
 	"\vReplicaRole\x12\t\n" +
 	"\x05VOTER\x10\x00\x12\v\n" +
 	"\aLEARNER\x10\x01b\x06proto3"
@@ -7650,218 +7746,210 @@ func file_trilith_v1_kv_proto_rawDescGZIP() []byte {
 	return file_trilith_v1_kv_proto_rawDescData
 }
 
-var file_trilith_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
+var file_trilith_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
+var file_trilith_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
 var file_trilith_v1_kv_proto_goTypes = []any{
 	(Transactions)(0),             // 0: trilith.v1.Transactions
 	(IndexType)(0),                // 1: trilith.v1.IndexType
 	(ContentKind)(0),              // 2: trilith.v1.ContentKind
-	(ReplicaRole)(0),              // 3: trilith.v1.ReplicaRole
-	(ValueSettings_Constraint)(0), // 4: trilith.v1.ValueSettings.Constraint
-	(HistorySettings_Keep)(0),     // 5: trilith.v1.HistorySettings.Keep
-	(Renew_Only)(0),               // 6: trilith.v1.Renew.Only
-	(Event_Kind)(0),               // 7: trilith.v1.Event.Kind
-	(Unsuitable_Why)(0),           // 8: trilith.v1.Unsuitable.Why
-	(*TableSettings)(nil),         // 9: trilith.v1.TableSettings
-	(*TableOptions)(nil),          // 10: trilith.v1.TableOptions
-	(*ValueSettings)(nil),         // 11: trilith.v1.ValueSettings
-	(*IndexSettings)(nil),         // 12: trilith.v1.IndexSettings
-	(*HistorySettings)(nil),       // 13: trilith.v1.HistorySettings
-	(*Item)(nil),                  // 14: trilith.v1.Item
-	(*GetRequest)(nil),            // 15: trilith.v1.GetRequest
-	(*GetResponse)(nil),           // 16: trilith.v1.GetResponse
-	(*Retry)(nil),                 // 17: trilith.v1.Retry
-	(*Condition)(nil),             // 18: trilith.v1.Condition
-	(*PutRequest)(nil),            // 19: trilith.v1.PutRequest
-	(*PutResponse)(nil),           // 20: trilith.v1.PutResponse
-	(*DeleteRequest)(nil),         // 21: trilith.v1.DeleteRequest
-	(*DeleteResponse)(nil),        // 22: trilith.v1.DeleteResponse
-	(*ExistsRequest)(nil),         // 23: trilith.v1.ExistsRequest
-	(*ExistsResponse)(nil),        // 24: trilith.v1.ExistsResponse
-	(*Lifetime)(nil),              // 25: trilith.v1.Lifetime
-	(*ModifyRequest)(nil),         // 26: trilith.v1.ModifyRequest
-	(*Replace)(nil),               // 27: trilith.v1.Replace
-	(*Renew)(nil),                 // 28: trilith.v1.Renew
-	(*Overwrite)(nil),             // 29: trilith.v1.Overwrite
-	(*ModifyResponse)(nil),        // 30: trilith.v1.ModifyResponse
-	(*CopyRequest)(nil),           // 31: trilith.v1.CopyRequest
-	(*CopyResponse)(nil),          // 32: trilith.v1.CopyResponse
-	(*ClearRequest)(nil),          // 33: trilith.v1.ClearRequest
-	(*ClearResponse)(nil),         // 34: trilith.v1.ClearResponse
-	(*CommandRequest)(nil),        // 35: trilith.v1.CommandRequest
-	(*CommandResponse)(nil),       // 36: trilith.v1.CommandResponse
-	(*Reply)(nil),                 // 37: trilith.v1.Reply
-	(*ReplyArray)(nil),            // 38: trilith.v1.ReplyArray
-	(*ReplyMap)(nil),              // 39: trilith.v1.ReplyMap
-	(*ReplyPair)(nil),             // 40: trilith.v1.ReplyPair
-	(*ExecuteRequest)(nil),        // 41: trilith.v1.ExecuteRequest
-	(*CommandLine)(nil),           // 42: trilith.v1.CommandLine
-	(*WatchedKey)(nil),            // 43: trilith.v1.WatchedKey
-	(*ExecuteEnvironment)(nil),    // 44: trilith.v1.ExecuteEnvironment
-	(*ExecuteResponse)(nil),       // 45: trilith.v1.ExecuteResponse
-	(*Operation)(nil),             // 46: trilith.v1.Operation
-	(*Result)(nil),                // 47: trilith.v1.Result
-	(*BatchRequest)(nil),          // 48: trilith.v1.BatchRequest
-	(*BatchResponse)(nil),         // 49: trilith.v1.BatchResponse
-	(*Compare)(nil),               // 50: trilith.v1.Compare
-	(*TxnRequest)(nil),            // 51: trilith.v1.TxnRequest
-	(*TxnResponse)(nil),           // 52: trilith.v1.TxnResponse
-	(*ScanRequest)(nil),           // 53: trilith.v1.ScanRequest
-	(*ScanResponse)(nil),          // 54: trilith.v1.ScanResponse
-	(*QueryRequest)(nil),          // 55: trilith.v1.QueryRequest
-	(*IndexValues)(nil),           // 56: trilith.v1.IndexValues
-	(*IndexRange)(nil),            // 57: trilith.v1.IndexRange
-	(*QueryResponse)(nil),         // 58: trilith.v1.QueryResponse
-	(*QueryPlan)(nil),             // 59: trilith.v1.QueryPlan
-	(*WatchRequest)(nil),          // 60: trilith.v1.WatchRequest
-	(*BeginWatch)(nil),            // 61: trilith.v1.BeginWatch
-	(*Interest)(nil),              // 62: trilith.v1.Interest
-	(*KeyRange)(nil),              // 63: trilith.v1.KeyRange
-	(*WatchResponse)(nil),         // 64: trilith.v1.WatchResponse
-	(*Event)(nil),                 // 65: trilith.v1.Event
-	(*StreamRequest)(nil),         // 66: trilith.v1.StreamRequest
-	(*StreamResponse)(nil),        // 67: trilith.v1.StreamResponse
-	(*Failure)(nil),               // 68: trilith.v1.Failure
-	(*ErrorDetail)(nil),           // 69: trilith.v1.ErrorDetail
-	(*ConditionNotMet)(nil),       // 70: trilith.v1.ConditionNotMet
-	(*SequenceReused)(nil),        // 71: trilith.v1.SequenceReused
-	(*UniqueViolation)(nil),       // 72: trilith.v1.UniqueViolation
-	(*IndexNotReady)(nil),         // 73: trilith.v1.IndexNotReady
-	(*UnknownIndex)(nil),          // 74: trilith.v1.UnknownIndex
-	(*SnapshotExpired)(nil),       // 75: trilith.v1.SnapshotExpired
-	(*BadToken)(nil),              // 76: trilith.v1.BadToken
-	(*Compacted)(nil),             // 77: trilith.v1.Compacted
-	(*Unsuitable)(nil),            // 78: trilith.v1.Unsuitable
-	(*NotLeader)(nil),             // 79: trilith.v1.NotLeader
-	(*WrongEpoch)(nil),            // 80: trilith.v1.WrongEpoch
-	(*OverLimit)(nil),             // 81: trilith.v1.OverLimit
-	(*RetryAfter)(nil),            // 82: trilith.v1.RetryAfter
-	(*OutcomeUnknown)(nil),        // 83: trilith.v1.OutcomeUnknown
-	(*CrossSlot)(nil),             // 84: trilith.v1.CrossSlot
-	(*UnknownTable)(nil),          // 85: trilith.v1.UnknownTable
-	(*BadCursor)(nil),             // 86: trilith.v1.BadCursor
-	(*AlreadyExists)(nil),         // 87: trilith.v1.AlreadyExists
-	(*WrongCluster)(nil),          // 88: trilith.v1.WrongCluster
-	(*ReplicaEntry)(nil),          // 89: trilith.v1.ReplicaEntry
-	(*PartitionEntry)(nil),        // 90: trilith.v1.PartitionEntry
+	(Reason)(0),                   // 3: trilith.v1.Reason
+	(Limit)(0),                    // 4: trilith.v1.Limit
+	(ReplicaRole)(0),              // 5: trilith.v1.ReplicaRole
+	(ValueSettings_Constraint)(0), // 6: trilith.v1.ValueSettings.Constraint
+	(HistorySettings_Keep)(0),     // 7: trilith.v1.HistorySettings.Keep
+	(Renew_Only)(0),               // 8: trilith.v1.Renew.Only
+	(Event_Kind)(0),               // 9: trilith.v1.Event.Kind
+	(*TableSettings)(nil),         // 10: trilith.v1.TableSettings
+	(*TableOptions)(nil),          // 11: trilith.v1.TableOptions
+	(*ValueSettings)(nil),         // 12: trilith.v1.ValueSettings
+	(*IndexSettings)(nil),         // 13: trilith.v1.IndexSettings
+	(*HistorySettings)(nil),       // 14: trilith.v1.HistorySettings
+	(*Item)(nil),                  // 15: trilith.v1.Item
+	(*GetRequest)(nil),            // 16: trilith.v1.GetRequest
+	(*GetResponse)(nil),           // 17: trilith.v1.GetResponse
+	(*Retry)(nil),                 // 18: trilith.v1.Retry
+	(*Condition)(nil),             // 19: trilith.v1.Condition
+	(*PutRequest)(nil),            // 20: trilith.v1.PutRequest
+	(*PutResponse)(nil),           // 21: trilith.v1.PutResponse
+	(*DeleteRequest)(nil),         // 22: trilith.v1.DeleteRequest
+	(*DeleteResponse)(nil),        // 23: trilith.v1.DeleteResponse
+	(*ExistsRequest)(nil),         // 24: trilith.v1.ExistsRequest
+	(*ExistsResponse)(nil),        // 25: trilith.v1.ExistsResponse
+	(*Lifetime)(nil),              // 26: trilith.v1.Lifetime
+	(*ModifyRequest)(nil),         // 27: trilith.v1.ModifyRequest
+	(*Replace)(nil),               // 28: trilith.v1.Replace
+	(*Renew)(nil),                 // 29: trilith.v1.Renew
+	(*Overwrite)(nil),             // 30: trilith.v1.Overwrite
+	(*ModifyResponse)(nil),        // 31: trilith.v1.ModifyResponse
+	(*CopyRequest)(nil),           // 32: trilith.v1.CopyRequest
+	(*CopyResponse)(nil),          // 33: trilith.v1.CopyResponse
+	(*ClearRequest)(nil),          // 34: trilith.v1.ClearRequest
+	(*ClearResponse)(nil),         // 35: trilith.v1.ClearResponse
+	(*CommandRequest)(nil),        // 36: trilith.v1.CommandRequest
+	(*CommandResponse)(nil),       // 37: trilith.v1.CommandResponse
+	(*Reply)(nil),                 // 38: trilith.v1.Reply
+	(*ReplyArray)(nil),            // 39: trilith.v1.ReplyArray
+	(*ReplyMap)(nil),              // 40: trilith.v1.ReplyMap
+	(*ReplyPair)(nil),             // 41: trilith.v1.ReplyPair
+	(*ExecuteRequest)(nil),        // 42: trilith.v1.ExecuteRequest
+	(*CommandLine)(nil),           // 43: trilith.v1.CommandLine
+	(*WatchedKey)(nil),            // 44: trilith.v1.WatchedKey
+	(*ExecuteEnvironment)(nil),    // 45: trilith.v1.ExecuteEnvironment
+	(*ExecuteResponse)(nil),       // 46: trilith.v1.ExecuteResponse
+	(*Operation)(nil),             // 47: trilith.v1.Operation
+	(*Result)(nil),                // 48: trilith.v1.Result
+	(*BatchRequest)(nil),          // 49: trilith.v1.BatchRequest
+	(*BatchResponse)(nil),         // 50: trilith.v1.BatchResponse
+	(*Compare)(nil),               // 51: trilith.v1.Compare
+	(*TxnRequest)(nil),            // 52: trilith.v1.TxnRequest
+	(*TxnResponse)(nil),           // 53: trilith.v1.TxnResponse
+	(*ScanRequest)(nil),           // 54: trilith.v1.ScanRequest
+	(*ScanResponse)(nil),          // 55: trilith.v1.ScanResponse
+	(*QueryRequest)(nil),          // 56: trilith.v1.QueryRequest
+	(*IndexValues)(nil),           // 57: trilith.v1.IndexValues
+	(*IndexRange)(nil),            // 58: trilith.v1.IndexRange
+	(*QueryResponse)(nil),         // 59: trilith.v1.QueryResponse
+	(*QueryPlan)(nil),             // 60: trilith.v1.QueryPlan
+	(*WatchRequest)(nil),          // 61: trilith.v1.WatchRequest
+	(*BeginWatch)(nil),            // 62: trilith.v1.BeginWatch
+	(*Interest)(nil),              // 63: trilith.v1.Interest
+	(*KeyRange)(nil),              // 64: trilith.v1.KeyRange
+	(*WatchResponse)(nil),         // 65: trilith.v1.WatchResponse
+	(*Event)(nil),                 // 66: trilith.v1.Event
+	(*StreamRequest)(nil),         // 67: trilith.v1.StreamRequest
+	(*StreamResponse)(nil),        // 68: trilith.v1.StreamResponse
+	(*Failure)(nil),               // 69: trilith.v1.Failure
+	(*ErrorDetail)(nil),           // 70: trilith.v1.ErrorDetail
+	(*UniqueViolation)(nil),       // 71: trilith.v1.UniqueViolation
+	(*IndexNotReady)(nil),         // 72: trilith.v1.IndexNotReady
+	(*UnknownIndex)(nil),          // 73: trilith.v1.UnknownIndex
+	(*SnapshotExpired)(nil),       // 74: trilith.v1.SnapshotExpired
+	(*BadToken)(nil),              // 75: trilith.v1.BadToken
+	(*Compacted)(nil),             // 76: trilith.v1.Compacted
+	(*NotLeader)(nil),             // 77: trilith.v1.NotLeader
+	(*WrongEpoch)(nil),            // 78: trilith.v1.WrongEpoch
+	(*OverLimit)(nil),             // 79: trilith.v1.OverLimit
+	(*OutcomeUnknown)(nil),        // 80: trilith.v1.OutcomeUnknown
+	(*UnknownTable)(nil),          // 81: trilith.v1.UnknownTable
+	(*BadCursor)(nil),             // 82: trilith.v1.BadCursor
+	(*AlreadyExists)(nil),         // 83: trilith.v1.AlreadyExists
+	(*WrongCluster)(nil),          // 84: trilith.v1.WrongCluster
+	(*ReplicaEntry)(nil),          // 85: trilith.v1.ReplicaEntry
+	(*PartitionEntry)(nil),        // 86: trilith.v1.PartitionEntry
 }
 var file_trilith_v1_kv_proto_depIdxs = []int32{
-	13,  // 0: trilith.v1.TableSettings.history:type_name -> trilith.v1.HistorySettings
-	12,  // 1: trilith.v1.TableSettings.indexes:type_name -> trilith.v1.IndexSettings
-	11,  // 2: trilith.v1.TableSettings.values:type_name -> trilith.v1.ValueSettings
-	13,  // 3: trilith.v1.TableOptions.history:type_name -> trilith.v1.HistorySettings
-	11,  // 4: trilith.v1.TableOptions.values:type_name -> trilith.v1.ValueSettings
+	14,  // 0: trilith.v1.TableSettings.history:type_name -> trilith.v1.HistorySettings
+	13,  // 1: trilith.v1.TableSettings.indexes:type_name -> trilith.v1.IndexSettings
+	12,  // 2: trilith.v1.TableSettings.values:type_name -> trilith.v1.ValueSettings
+	14,  // 3: trilith.v1.TableOptions.history:type_name -> trilith.v1.HistorySettings
+	12,  // 4: trilith.v1.TableOptions.values:type_name -> trilith.v1.ValueSettings
 	0,   // 5: trilith.v1.TableOptions.transactions:type_name -> trilith.v1.Transactions
-	4,   // 6: trilith.v1.ValueSettings.constraint:type_name -> trilith.v1.ValueSettings.Constraint
+	6,   // 6: trilith.v1.ValueSettings.constraint:type_name -> trilith.v1.ValueSettings.Constraint
 	1,   // 7: trilith.v1.IndexSettings.type:type_name -> trilith.v1.IndexType
-	5,   // 8: trilith.v1.HistorySettings.keep:type_name -> trilith.v1.HistorySettings.Keep
+	7,   // 8: trilith.v1.HistorySettings.keep:type_name -> trilith.v1.HistorySettings.Keep
 	2,   // 9: trilith.v1.Item.content:type_name -> trilith.v1.ContentKind
-	14,  // 10: trilith.v1.GetResponse.item:type_name -> trilith.v1.Item
-	18,  // 11: trilith.v1.PutRequest.condition:type_name -> trilith.v1.Condition
+	15,  // 10: trilith.v1.GetResponse.item:type_name -> trilith.v1.Item
+	19,  // 11: trilith.v1.PutRequest.condition:type_name -> trilith.v1.Condition
 	2,   // 12: trilith.v1.PutRequest.content:type_name -> trilith.v1.ContentKind
-	17,  // 13: trilith.v1.PutRequest.retry:type_name -> trilith.v1.Retry
-	18,  // 14: trilith.v1.DeleteRequest.condition:type_name -> trilith.v1.Condition
-	17,  // 15: trilith.v1.DeleteRequest.retry:type_name -> trilith.v1.Retry
-	27,  // 16: trilith.v1.ModifyRequest.replace:type_name -> trilith.v1.Replace
-	28,  // 17: trilith.v1.ModifyRequest.renew:type_name -> trilith.v1.Renew
-	29,  // 18: trilith.v1.ModifyRequest.overwrite:type_name -> trilith.v1.Overwrite
-	17,  // 19: trilith.v1.ModifyRequest.retry:type_name -> trilith.v1.Retry
-	18,  // 20: trilith.v1.ModifyRequest.condition:type_name -> trilith.v1.Condition
+	18,  // 13: trilith.v1.PutRequest.retry:type_name -> trilith.v1.Retry
+	19,  // 14: trilith.v1.DeleteRequest.condition:type_name -> trilith.v1.Condition
+	18,  // 15: trilith.v1.DeleteRequest.retry:type_name -> trilith.v1.Retry
+	28,  // 16: trilith.v1.ModifyRequest.replace:type_name -> trilith.v1.Replace
+	29,  // 17: trilith.v1.ModifyRequest.renew:type_name -> trilith.v1.Renew
+	30,  // 18: trilith.v1.ModifyRequest.overwrite:type_name -> trilith.v1.Overwrite
+	18,  // 19: trilith.v1.ModifyRequest.retry:type_name -> trilith.v1.Retry
+	19,  // 20: trilith.v1.ModifyRequest.condition:type_name -> trilith.v1.Condition
 	2,   // 21: trilith.v1.Replace.content:type_name -> trilith.v1.ContentKind
-	18,  // 22: trilith.v1.Replace.condition:type_name -> trilith.v1.Condition
-	25,  // 23: trilith.v1.Replace.lifetime:type_name -> trilith.v1.Lifetime
-	25,  // 24: trilith.v1.Renew.lifetime:type_name -> trilith.v1.Lifetime
-	6,   // 25: trilith.v1.Renew.only:type_name -> trilith.v1.Renew.Only
-	14,  // 26: trilith.v1.ModifyResponse.before:type_name -> trilith.v1.Item
-	17,  // 27: trilith.v1.CopyRequest.retry:type_name -> trilith.v1.Retry
-	17,  // 28: trilith.v1.CommandRequest.retry:type_name -> trilith.v1.Retry
-	37,  // 29: trilith.v1.CommandResponse.reply:type_name -> trilith.v1.Reply
-	38,  // 30: trilith.v1.Reply.array:type_name -> trilith.v1.ReplyArray
-	39,  // 31: trilith.v1.Reply.map:type_name -> trilith.v1.ReplyMap
-	37,  // 32: trilith.v1.ReplyArray.elements:type_name -> trilith.v1.Reply
-	40,  // 33: trilith.v1.ReplyMap.pairs:type_name -> trilith.v1.ReplyPair
-	37,  // 34: trilith.v1.ReplyPair.key:type_name -> trilith.v1.Reply
-	37,  // 35: trilith.v1.ReplyPair.value:type_name -> trilith.v1.Reply
-	42,  // 36: trilith.v1.ExecuteRequest.commands:type_name -> trilith.v1.CommandLine
-	43,  // 37: trilith.v1.ExecuteRequest.watched:type_name -> trilith.v1.WatchedKey
-	17,  // 38: trilith.v1.ExecuteRequest.retry:type_name -> trilith.v1.Retry
-	44,  // 39: trilith.v1.ExecuteRequest.environment:type_name -> trilith.v1.ExecuteEnvironment
-	42,  // 40: trilith.v1.ExecuteResponse.blocked:type_name -> trilith.v1.CommandLine
-	43,  // 41: trilith.v1.ExecuteResponse.watched:type_name -> trilith.v1.WatchedKey
-	15,  // 42: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
-	19,  // 43: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
-	21,  // 44: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
-	23,  // 45: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
-	48,  // 46: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
-	51,  // 47: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
-	26,  // 48: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
-	31,  // 49: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
-	33,  // 50: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
-	41,  // 51: trilith.v1.Operation.execute:type_name -> trilith.v1.ExecuteRequest
-	16,  // 52: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
-	20,  // 53: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
-	22,  // 54: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
-	24,  // 55: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
-	49,  // 56: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
-	52,  // 57: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
-	68,  // 58: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
-	30,  // 59: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
-	32,  // 60: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
-	34,  // 61: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
-	45,  // 62: trilith.v1.Result.execute:type_name -> trilith.v1.ExecuteResponse
-	46,  // 63: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
-	17,  // 64: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
-	47,  // 65: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
-	50,  // 66: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
-	46,  // 67: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
-	46,  // 68: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
-	17,  // 69: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
-	47,  // 70: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
-	14,  // 71: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
-	56,  // 72: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
-	57,  // 73: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
-	14,  // 74: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
-	59,  // 75: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
-	12,  // 76: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
-	61,  // 77: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
-	62,  // 78: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
-	62,  // 79: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
-	63,  // 80: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
-	65,  // 81: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
-	7,   // 82: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
-	14,  // 83: trilith.v1.Event.item:type_name -> trilith.v1.Item
-	14,  // 84: trilith.v1.Event.before:type_name -> trilith.v1.Item
-	46,  // 85: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
-	47,  // 86: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
-	69,  // 87: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
-	79,  // 88: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
-	80,  // 89: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
-	81,  // 90: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
-	82,  // 91: trilith.v1.ErrorDetail.retry_after:type_name -> trilith.v1.RetryAfter
-	83,  // 92: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
-	84,  // 93: trilith.v1.ErrorDetail.cross_slot:type_name -> trilith.v1.CrossSlot
-	85,  // 94: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
-	86,  // 95: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
-	87,  // 96: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
-	88,  // 97: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
-	78,  // 98: trilith.v1.ErrorDetail.unsuitable:type_name -> trilith.v1.Unsuitable
-	77,  // 99: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
-	76,  // 100: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
-	72,  // 101: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
-	73,  // 102: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
-	74,  // 103: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
-	75,  // 104: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
-	71,  // 105: trilith.v1.ErrorDetail.sequence_reused:type_name -> trilith.v1.SequenceReused
-	70,  // 106: trilith.v1.ErrorDetail.condition_not_met:type_name -> trilith.v1.ConditionNotMet
-	8,   // 107: trilith.v1.Unsuitable.why:type_name -> trilith.v1.Unsuitable.Why
-	90,  // 108: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
-	3,   // 109: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
-	89,  // 110: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
-	111, // [111:111] is the sub-list for method output_type
-	111, // [111:111] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	19,  // 22: trilith.v1.Replace.condition:type_name -> trilith.v1.Condition
+	26,  // 23: trilith.v1.Replace.lifetime:type_name -> trilith.v1.Lifetime
+	26,  // 24: trilith.v1.Renew.lifetime:type_name -> trilith.v1.Lifetime
+	8,   // 25: trilith.v1.Renew.only:type_name -> trilith.v1.Renew.Only
+	15,  // 26: trilith.v1.ModifyResponse.before:type_name -> trilith.v1.Item
+	18,  // 27: trilith.v1.CopyRequest.retry:type_name -> trilith.v1.Retry
+	18,  // 28: trilith.v1.CommandRequest.retry:type_name -> trilith.v1.Retry
+	38,  // 29: trilith.v1.CommandResponse.reply:type_name -> trilith.v1.Reply
+	39,  // 30: trilith.v1.Reply.array:type_name -> trilith.v1.ReplyArray
+	40,  // 31: trilith.v1.Reply.map:type_name -> trilith.v1.ReplyMap
+	38,  // 32: trilith.v1.ReplyArray.elements:type_name -> trilith.v1.Reply
+	41,  // 33: trilith.v1.ReplyMap.pairs:type_name -> trilith.v1.ReplyPair
+	38,  // 34: trilith.v1.ReplyPair.key:type_name -> trilith.v1.Reply
+	38,  // 35: trilith.v1.ReplyPair.value:type_name -> trilith.v1.Reply
+	43,  // 36: trilith.v1.ExecuteRequest.commands:type_name -> trilith.v1.CommandLine
+	44,  // 37: trilith.v1.ExecuteRequest.watched:type_name -> trilith.v1.WatchedKey
+	18,  // 38: trilith.v1.ExecuteRequest.retry:type_name -> trilith.v1.Retry
+	45,  // 39: trilith.v1.ExecuteRequest.environment:type_name -> trilith.v1.ExecuteEnvironment
+	43,  // 40: trilith.v1.ExecuteResponse.blocked:type_name -> trilith.v1.CommandLine
+	44,  // 41: trilith.v1.ExecuteResponse.watched:type_name -> trilith.v1.WatchedKey
+	16,  // 42: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
+	20,  // 43: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
+	22,  // 44: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
+	24,  // 45: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
+	49,  // 46: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
+	52,  // 47: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
+	27,  // 48: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
+	32,  // 49: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
+	34,  // 50: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
+	42,  // 51: trilith.v1.Operation.execute:type_name -> trilith.v1.ExecuteRequest
+	17,  // 52: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
+	21,  // 53: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
+	23,  // 54: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
+	25,  // 55: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
+	50,  // 56: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
+	53,  // 57: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
+	69,  // 58: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
+	31,  // 59: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
+	33,  // 60: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
+	35,  // 61: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
+	46,  // 62: trilith.v1.Result.execute:type_name -> trilith.v1.ExecuteResponse
+	47,  // 63: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
+	18,  // 64: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
+	48,  // 65: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
+	51,  // 66: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
+	47,  // 67: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
+	47,  // 68: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
+	18,  // 69: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
+	48,  // 70: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
+	15,  // 71: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
+	57,  // 72: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
+	58,  // 73: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
+	15,  // 74: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
+	60,  // 75: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
+	13,  // 76: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
+	62,  // 77: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
+	63,  // 78: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
+	63,  // 79: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
+	64,  // 80: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
+	66,  // 81: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
+	9,   // 82: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
+	15,  // 83: trilith.v1.Event.item:type_name -> trilith.v1.Item
+	15,  // 84: trilith.v1.Event.before:type_name -> trilith.v1.Item
+	47,  // 85: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
+	48,  // 86: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
+	70,  // 87: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
+	3,   // 88: trilith.v1.ErrorDetail.reason:type_name -> trilith.v1.Reason
+	77,  // 89: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
+	78,  // 90: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
+	79,  // 91: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
+	80,  // 92: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
+	81,  // 93: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
+	82,  // 94: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
+	83,  // 95: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
+	84,  // 96: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
+	76,  // 97: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
+	75,  // 98: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
+	71,  // 99: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
+	72,  // 100: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
+	73,  // 101: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
+	74,  // 102: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
+	86,  // 103: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
+	4,   // 104: trilith.v1.OverLimit.what:type_name -> trilith.v1.Limit
+	5,   // 105: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
+	85,  // 106: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
+	107, // [107:107] is the sub-list for method output_type
+	107, // [107:107] is the sub-list for method input_type
+	107, // [107:107] is the sub-list for extension type_name
+	107, // [107:107] is the sub-list for extension extendee
+	0,   // [0:107] is the sub-list for field type_name
 }
 
 func init() { file_trilith_v1_kv_proto_init() }
@@ -7958,31 +8046,26 @@ func file_trilith_v1_kv_proto_init() {
 		(*ErrorDetail_NotLeader)(nil),
 		(*ErrorDetail_WrongEpoch)(nil),
 		(*ErrorDetail_OverLimit)(nil),
-		(*ErrorDetail_RetryAfter)(nil),
 		(*ErrorDetail_OutcomeUnknown)(nil),
-		(*ErrorDetail_CrossSlot)(nil),
 		(*ErrorDetail_UnknownTable)(nil),
 		(*ErrorDetail_BadCursor)(nil),
 		(*ErrorDetail_AlreadyExists)(nil),
 		(*ErrorDetail_WrongCluster)(nil),
-		(*ErrorDetail_Unsuitable)(nil),
 		(*ErrorDetail_Compacted)(nil),
 		(*ErrorDetail_BadToken)(nil),
 		(*ErrorDetail_UniqueViolation)(nil),
 		(*ErrorDetail_IndexNotReady)(nil),
 		(*ErrorDetail_UnknownIndex)(nil),
 		(*ErrorDetail_SnapshotExpired)(nil),
-		(*ErrorDetail_SequenceReused)(nil),
-		(*ErrorDetail_ConditionNotMet)(nil),
 	}
-	file_trilith_v1_kv_proto_msgTypes[66].OneofWrappers = []any{}
+	file_trilith_v1_kv_proto_msgTypes[64].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trilith_v1_kv_proto_rawDesc), len(file_trilith_v1_kv_proto_rawDesc)),
-			NumEnums:      9,
-			NumMessages:   82,
+			NumEnums:      10,
+			NumMessages:   77,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

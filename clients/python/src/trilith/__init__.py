@@ -12,6 +12,7 @@
 from ._lists import BatchResult, Matches, TxnResult, VersionBelow
 from ._locks import Leader
 from ._options import Options
+from ._reasons import Limit, Reason
 from ._slot import slot
 from ._streams import Change, Page, QueryOptions, ScanOptions, WatchOptions
 from .client import Client, Election, Lock, Table, Watch
@@ -83,6 +84,7 @@ __all__ = [
     "InvalidArgument",
     "Item",
     "Leader",
+    "Limit",
     "Lock",
     "Matches",
     "NotFound",
@@ -96,6 +98,7 @@ __all__ = [
     "Put",
     "PutJson",
     "QueryOptions",
+    "Reason",
     "ResourceExhausted",
     "ScanOptions",
     "SequenceReused",

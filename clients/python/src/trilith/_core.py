@@ -249,11 +249,11 @@ class Attempts:
         if node is not None and failure.is_without_result:
             core.cluster.suspect(node)
         # In an overload, another node would forward the call, which costs both of them more.
-        self._is_busy = failure.reason == "retry_after" and not failure.overload_delay
-        if failure.reason in ("not_leader", "wrong_epoch", "unknown_table"):
+        self._is_busy = failure.is_busy and failure.reason != "OVERLOADED"
+        if failure.reason in ("NOT_LEADER", "WRONG_EPOCH", "UNKNOWN_TABLE"):
             core.cluster.map_is_stale()
-        if failure.reason == "not_leader" and core.settings.use_map:
-            leader = failure.detail.leader_address
+        if failure.reason == "NOT_LEADER" and core.settings.use_map:
+            leader = failure.detail.not_leader.leader_address
             self._redirect = leader if leader and not core.cluster.is_suspect(leader) else None
 
     def _fetch_map(self) -> Steps[None]:

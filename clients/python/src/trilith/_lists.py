@@ -16,8 +16,6 @@ from .operations import Condition, Data, Delete, Operation, condition_fields, to
 # not delay the others on its connection for long.
 _MAX_OPERATIONS = 1000
 _MAX_BYTES = 4 * 1024 * 1024
-# The limit that a node reports if a value was left out only because the others filled the response.
-_VALUES_READ = "values read by a batch or transaction"
 
 _BatchRequest = _wire.message("BatchRequest")
 _Compare = _wire.message("Compare")
@@ -87,7 +85,7 @@ def batch(core: Core, table: str, operations: Operations, deadline: float) -> St
             part_results = yield from _request(core, table, [each for _, each in part], left)
             for (index, operation), result in zip(part, part_results, strict=True):
                 results[index] = result
-                did_not_fit = isinstance(result, errors.OverLimit) and result.what == _VALUES_READ
+                did_not_fit = isinstance(result, errors.OverLimit) and result.what == "READ_BYTES"
                 # After a write of its key, the operation would read another value.
                 if did_not_fit and to_bytes(operation.key) not in written:
                     missing.append((index, operation))

@@ -12,6 +12,7 @@ from enum import Enum, auto
 from typing import Any, Literal
 
 from . import _wire, errors
+from ._reasons import LIMITS, ROWS, Reason
 
 # The delays between attempts in seconds, before jitter.
 _MIN_BACKOFF = 0.02
@@ -20,11 +21,6 @@ _MAX_BACKOFF = 1.0
 _MAX_IMMEDIATE_REDIRECTS = 3
 # A new table is not known to all nodes immediately.
 _MAX_UNKNOWN_TABLE_RETRIES = 4
-# A node that is unavailable for at least this number of milliseconds is overloaded.
-_MIN_OVERLOAD_DELAY_MS = 1000
-_UNAVAILABLE = 14
-# `Unsuitable.Why.WRONG_TYPE`.
-_WRONG_TYPE = 13
 
 _Status = _wire.message("Status", "google.rpc")
 _ErrorDetail = _wire.message("ErrorDetail")
@@ -46,7 +42,9 @@ class _Verdict(Enum):
     # at another node may have been applied.
     REJECTED = auto()
     # Not applied. Retry it later or at another node.
-    RETRYABLE = auto()
+    BUSY = auto()
+    # Not applied. Another node is responsible.
+    REDIRECTED = auto()
     # Not applied. Another node may know the table.
     UNKNOWN_TABLE = auto()
     # It may have been applied.
@@ -54,18 +52,6 @@ class _Verdict(Enum):
     # An internal error. It may have been applied, but a retry is only of use for a write.
     FAILED = auto()
 
-
-_VERDICTS = {
-    "not_leader": _Verdict.RETRYABLE,
-    "wrong_epoch": _Verdict.RETRYABLE,
-    "retry_after": _Verdict.RETRYABLE,
-    "outcome_unknown": _Verdict.AMBIGUOUS,
-    "unknown_table": _Verdict.UNKNOWN_TABLE,
-    "cross_slot": _Verdict.INVALID,
-    "bad_cursor": _Verdict.INVALID,
-    "bad_token": _Verdict.INVALID,
-    "compacted": _Verdict.INVALID,
-}
 
 # For each gRPC code, what it says without a reason, and its error.
 _CODES: dict[int, tuple[_Verdict, type[errors.Error]]] = {
@@ -86,23 +72,6 @@ _CODES: dict[int, tuple[_Verdict, type[errors.Error]]] = {
 # Also for codes without a meaning.
 _INTERNAL = (_Verdict.FAILED, errors.Internal)
 
-_REASONS: dict[str, type[errors.Error]] = {
-    "cross_slot": errors.CrossSlot,
-    "snapshot_expired": errors.SnapshotExpired,
-    "already_exists": errors.AlreadyExists,
-    "condition_not_met": errors.ConditionNotMet,
-    "unsuitable": errors.Unsuitable,
-    "index_not_ready": errors.FailedPrecondition,
-    "unknown_index": errors.NotFound,
-    "sequence_reused": errors.SequenceReused,
-    "not_leader": errors.Unavailable,
-    "wrong_epoch": errors.Unavailable,
-    "retry_after": errors.Unavailable,
-    "bad_cursor": errors.BadCursor,
-    "bad_token": errors.BadToken,
-    "outcome_unknown": errors.OutcomeUnknown,
-}
-
 
 @dataclass(frozen=True)
 class Failure:
@@ -113,20 +82,13 @@ class Failure:
     kind: Literal["not_sent", "no_response", "rejected"]
     message: str
     code: int = 0
-    # The name and the fields of the typed reason.
-    reason: str | None = None
+    # The `ErrorDetail`, if a node has sent one.
     detail: Any = None
-    # The operation at which a transaction was rolled back.
-    operation: str | None = None
 
     @classmethod
     def rejected(cls, code: int, message: str, detail: Any = None) -> "Failure":
-        """An error from a node. `detail` is an `ErrorDetail`."""
-        if detail is None:
-            return cls("rejected", message, code)
-        reason = detail.WhichOneof("detail")
-        fields = getattr(detail, reason) if reason else None
-        return cls("rejected", message, code, reason, fields, detail.failed_operation or None)
+        """An error from a node."""
+        return cls("rejected", message, code, detail)
 
     @classmethod
     def from_wire(cls, failure: Any) -> "Failure":
@@ -143,6 +105,21 @@ class Failure:
         return cls.rejected(code, message)
 
     @property
+    def reason(self) -> Reason | None:
+        """None: the failure is not from a node, or has a newer reason."""
+        return self._row()[0]
+
+    @property
+    def operation(self) -> str | None:
+        """The operation at which a transaction was rolled back."""
+        return None if self.detail is None else self.detail.failed_operation or None
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a node has asked for a later retry."""
+        return self._row()[1] is _Verdict.BUSY
+
+    @property
     def is_ambiguous(self) -> bool:
         """Whether the attempt may have been applied."""
         return self._verdict() in (_Verdict.AMBIGUOUS, _Verdict.FAILED)
@@ -150,24 +127,23 @@ class Failure:
     @property
     def is_temporary(self) -> bool:
         """Whether a later attempt, or one at another node, may succeed."""
-        return self._verdict() in (_Verdict.RETRYABLE, _Verdict.UNKNOWN_TABLE, _Verdict.AMBIGUOUS)
+        return self._verdict() not in (_Verdict.INVALID, _Verdict.REJECTED, _Verdict.FAILED)
 
     @property
     def is_without_result(self) -> bool:
         """Whether the node did not get a result in time, so that another one should be tried."""
-        return self.kind != "rejected" or self._verdict() is _Verdict.AMBIGUOUS
+        is_late = self.reason == "DEADLINE_EXCEEDED"
+        return self.kind != "rejected" or is_late or self._verdict() is _Verdict.AMBIGUOUS
 
     @property
     def overload_delay(self) -> float | None:
         """The retry delay in seconds, if the node says that it is overloaded."""
-        if self.reason != "retry_after" or self.code != _UNAVAILABLE:
-            return None
-        delay: int = self.detail.milliseconds
-        return delay / 1000 if delay >= _MIN_OVERLOAD_DELAY_MS else None
+        return self.detail.retry_after_ms / 1000 if self.reason == "OVERLOADED" else None
 
     def error(self) -> errors.Error:
         """The error, without the history of the call."""
         error = self._error_of_reason()
+        error.reason = self.reason
         error.operation = self.operation
         return error
 
@@ -175,41 +151,43 @@ class Failure:
         message, detail = self.message, self.detail
         if self.kind != "rejected":
             return errors.Unavailable(message)
-        if self.reason == "over_limit":
-            return errors.OverLimit(message, detail.what, detail.limit, detail.actual)
-        if self.reason == "unknown_table":
-            return errors.UnknownTable(message, detail.table)
-        if self.reason == "unique_violation":
-            return errors.UniqueViolation(message, detail.index, detail.key)
-        if self.reason == "compacted":
-            return errors.Compacted(message, detail.partition, detail.requested, detail.oldest)
-        if self.reason == "unsuitable" and detail.why == _WRONG_TYPE:
-            return errors.WrongType(message)
-        if self.reason in _REASONS:
-            return _REASONS[self.reason](message)
-        return _CODES.get(self.code, _INTERNAL)[1](message)
+        if self.reason == "OVER_LIMIT":
+            over = detail.over_limit
+            return errors.OverLimit(message, LIMITS.get(over.what, "UNSPECIFIED"), over.limit, over.actual)
+        if self.reason == "UNKNOWN_TABLE":
+            return errors.UnknownTable(message, detail.unknown_table.table)
+        if self.reason == "UNIQUE_VIOLATION":
+            clash = detail.unique_violation
+            return errors.UniqueViolation(message, clash.index, clash.key)
+        if self.reason == "COMPACTED":
+            gone = detail.compacted
+            return errors.Compacted(message, gone.partition, gone.requested, gone.oldest)
+        return self._row()[2](message)
+
+    def _row(self) -> tuple[Reason | None, _Verdict, type[errors.Error]]:
+        if self.detail is None or self.detail.reason not in ROWS:
+            return (None, *_CODES.get(self.code, _INTERNAL))
+        reason, verdict, error = ROWS[self.detail.reason]
+        return reason, _Verdict[verdict], getattr(errors, error)
 
     def _verdict(self) -> _Verdict:
         if self.kind == "not_sent":
-            return _Verdict.RETRYABLE
+            return _Verdict.BUSY
         if self.kind == "no_response":
             return _Verdict.AMBIGUOUS
         if self.operation is not None:
             # The partition gives this answer to every attempt.
             return _Verdict.INVALID
-        if self.reason is not None:
-            return _VERDICTS.get(self.reason, _Verdict.REJECTED)
-        return _CODES.get(self.code, _INTERNAL)[0]
+        return self._row()[1]
 
     def _delay(self) -> Literal["immediately", "backoff"] | int:
         """The delay before another attempt, if this one was certainly not applied."""
-        if self.reason == "retry_after":
-            return int(self.detail.milliseconds)
-        if self.reason == "wrong_epoch":
-            return "immediately"
-        if self.reason == "not_leader" and (self.detail.leader_address or self.detail.leader_node):
-            return "immediately"
-        return "backoff"
+        if self.is_busy:
+            return int(self.detail.retry_after_ms) or "backoff"
+        if self.reason == "NOT_LEADER":
+            hint = self.detail.not_leader
+            return "immediately" if hint.leader_address or hint.leader_node else "backoff"
+        return "immediately" if self._verdict() is _Verdict.REDIRECTED else "backoff"
 
 
 @dataclass
@@ -227,8 +205,8 @@ class History:
         """Records a failed attempt."""
         self.failed += 1
         self.ambiguous += failure.is_ambiguous
-        self.redirects += failure.reason in ("not_leader", "wrong_epoch")
-        self.unknown_table += failure.reason == "unknown_table"
+        self.redirects += failure._verdict() is _Verdict.REDIRECTED
+        self.unknown_table += failure.reason == "UNKNOWN_TABLE"
 
 
 def decide(effect: Effect, history: History, failure: Failure) -> Decision:
@@ -236,7 +214,7 @@ def decide(effect: Effect, history: History, failure: Failure) -> Decision:
     match failure._verdict():
         case _Verdict.INVALID:
             return failure.error()
-        case _Verdict.RETRYABLE:
+        case _Verdict.BUSY | _Verdict.REDIRECTED:
             delay = failure._delay()
             if delay == "immediately" and history.redirects > _MAX_IMMEDIATE_REDIRECTS:
                 return "backoff"
@@ -258,7 +236,7 @@ def final_error(effect: Effect, history: History, failure: Failure) -> errors.Er
     is_answer = effect == "read_only" or verdict is _Verdict.INVALID
     if effect == "idempotent":
         # If its repetition is rejected, it has certainly not had its effect.
-        is_answer = verdict not in (_Verdict.RETRYABLE, _Verdict.AMBIGUOUS)
+        is_answer = verdict not in (_Verdict.BUSY, _Verdict.REDIRECTED, _Verdict.AMBIGUOUS)
     if history.ambiguous and not is_answer:
         return errors.OutcomeUnknown(failure.message)
     if failure.kind == "no_response":

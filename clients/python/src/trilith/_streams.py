@@ -329,7 +329,7 @@ class Changes:
             self._stream = None
             if outcome is None:
                 outcome = Failure("no_response", f"{stream.node} closed the watch")
-            if outcome.reason == "compacted" and self._restart_if_compacted:
+            if outcome.reason == "COMPACTED" and self._restart_if_compacted:
                 self._begin.token, self._begin.with_items, self._must_restart = b"", True, True
                 attempts = Attempts(self._core, "read_only", self._deadline)
             elif not stream.is_expected_end(outcome.code):

@@ -3,10 +3,14 @@
 Results such as "no such key" or "the condition did not hold" are values, not errors.
 """
 
+from ._reasons import Limit, Reason
+
 
 class Error(Exception):
     """The base class of all errors of this package."""
 
+    # Such as `DISK_FULL`. None: the error is not from a node, or this client does not know its reason.
+    reason: Reason | None = None
     # The operation at which a transaction was rolled back, such as `then[1]` or `otherwise[0]`.
     operation: str | None = None
 
@@ -21,7 +25,7 @@ class InvalidArgument(Error):
 class OverLimit(Error):
     """A limit was exceeded."""
 
-    def __init__(self, message: str, what: str, limit: int, actual: int) -> None:
+    def __init__(self, message: str, what: Limit, limit: int, actual: int) -> None:
         super().__init__(message, what, limit, actual)
         self.what, self.limit, self.actual = what, limit, actual
 
@@ -80,7 +84,7 @@ class FailedPrecondition(Error):
 
 
 class ResourceExhausted(Error):
-    """The cluster is overloaded or out of space. Nothing was done."""
+    """A quota or the capacity of the cluster is reached. Nothing was done."""
 
 
 class PermissionDenied(Error):
@@ -124,6 +128,8 @@ class OutcomeUnknown(Error):
 
     A new call is another write: read first, or make it conditional.
     """
+
+    reason = "OUTCOME_UNKNOWN"
 
 
 class Internal(Error):

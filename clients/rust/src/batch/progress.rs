@@ -7,9 +7,8 @@
 
 use std::collections::HashMap;
 
-use proto::Code;
 use proto::failure::mismatched_result;
-use proto::v1::{self, Failure};
+use proto::v1::{self, Failure, Reason};
 
 use crate::error::Error;
 use crate::operation::{Operation, OperationResult};
@@ -149,7 +148,7 @@ impl<'a> WriteOrder<'a> {
 
 fn read_late() -> Failure {
     let message = "the key could only be read after a later write of the batch may have been applied";
-    Failure::new(Code::Unavailable, message, None)
+    Failure::new(Reason::Interrupted, message)
 }
 
 fn rank(failure: &Failure) -> u8 {
@@ -190,12 +189,11 @@ mod tests {
     }
 
     fn full() -> ResultKind {
-        let detail = v1::error_detail::Detail::RetryAfter(v1::RetryAfter { milliseconds: 5 });
-        ResultKind::Failure(Failure::new(Code::ResourceExhausted, "the disk is nearly full", Some(detail)))
+        ResultKind::Failure(Failure::new(Reason::DiskFull, "the disk is nearly full"))
     }
 
     fn error() -> Error {
-        Error::Unavailable("no attempt had a response".to_owned())
+        Error::Unavailable("no attempt had a response".into())
     }
 
     #[test]

@@ -1,19 +1,11 @@
 //! The decisions are in `clients/contract/retry.json`: see `crate::contract_tests`.
 
-use proto::Code;
-use proto::v1::{NotLeader, OutcomeUnknown};
+use placement::PartitionId;
 
 use super::*;
 
-fn rejected(code: Code, detail: Detail) -> AttemptFailure {
-    AttemptFailure::Rejected(Failure::new(code, "why", Some(detail)))
-}
-
 fn outcome_unknown() -> AttemptFailure {
-    rejected(
-        Code::Unknown,
-        Detail::OutcomeUnknown(OutcomeUnknown { why: "forwarded".into(), is_final: false }),
-    )
+    AttemptFailure::Rejected(proto::failure::outcome_unknown("forwarded"))
 }
 
 fn broken() -> AttemptFailure {
@@ -36,8 +28,7 @@ fn the_error_names_the_cause() {
 #[test]
 fn only_attempts_that_may_have_been_applied_count_as_ambiguous() {
     let mut history = AttemptHistory::default();
-    let redirect = NotLeader { leader_address: "b:1".into(), ..NotLeader::default() };
-    let redirected = rejected(Code::Unavailable, Detail::NotLeader(redirect));
+    let redirected = AttemptFailure::Rejected(proto::failure::not_leader(PartitionId(1), None, "b:1".into()));
     for failure in [redirected, AttemptFailure::NotSent(String::new()), broken(), outcome_unknown()] {
         history.record(&failure);
     }

@@ -297,7 +297,9 @@ impl Call {
             Self::Patch(change) => {
                 Operation::patch(change.key.0.clone(), change.patch()?, change.condition())
             }
-            other => return Err(Error::InvalidArgument(format!("not possible in a batch: {other:?}"))),
+            other => {
+                return Err(Error::InvalidArgument(format!("not possible in a batch: {other:?}").into()));
+            }
         })
     }
 }
@@ -330,7 +332,7 @@ impl Change {
         match (self.merge.clone(), self.json_patch.clone()) {
             (Some(patch), None) => Ok(Patch::Merge(patch.into())),
             (None, Some(patch)) => Ok(Patch::Json(patch.into())),
-            _ => Err(Error::InvalidArgument("give `merge` or `json_patch`".to_owned())),
+            _ => Err(Error::InvalidArgument("give `merge` or `json_patch`".into())),
         }
     }
 
@@ -440,6 +442,6 @@ fn at_most_one<T: Default>(choices: impl IntoIterator<Item = Option<T>>) -> Resu
     let mut given = choices.into_iter().flatten();
     match (given.next(), given.next()) {
         (choice, None) => Ok(choice.unwrap_or_default()),
-        _ => Err(Error::InvalidArgument("the call has several conditions".to_owned())),
+        _ => Err(Error::InvalidArgument("the call has several conditions".into())),
     }
 }

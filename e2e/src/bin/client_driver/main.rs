@@ -240,7 +240,9 @@ impl Driver {
 
     fn lock(&self, handle: &str) -> Result<Arc<Lock>> {
         let lock = self.locks.lock().get(handle).cloned();
-        lock.ok_or_else(|| Error::InvalidArgument(format!("there is no lock with the handle {handle:?}")))
+        lock.ok_or_else(|| {
+            Error::InvalidArgument(format!("there is no lock with the handle {handle:?}").into())
+        })
     }
 }
 

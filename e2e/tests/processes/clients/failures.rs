@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use e2e::driver::Driver;
 use e2e::{TIMEOUT, limit, until};
-use proto::v1::error_detail::Detail;
-use proto::v1::{RetryAfter, UnknownTable, WrongEpoch};
-use proto::{Code, OperationKind};
+use proto::v1::{Reason, WrongEpoch};
+use proto::{OperationKind, failure};
 use scripted::{Cluster, Step};
 use serde_json::{Value, json};
 
@@ -100,12 +99,11 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
     let lost = [Step::DisconnectAfter, Step::DisconnectAfter];
     client.writes_once("a lost response", &cluster, lost, &[0, 1, 2]).await?;
     client.runs_command_once(&cluster).await?;
-    let stale = Step::refuse(Code::FailedPrecondition, Detail::WrongEpoch(WrongEpoch::default()));
+    let stale = Step::Reject(failure::wrong_epoch(WrongEpoch::default()));
     client.writes_once("a stale partition map", &cluster, [stale], &[0, 0]).await?;
-    let unknown = || Step::refuse(Code::NotFound, Detail::UnknownTable(UnknownTable { table: "t".into() }));
+    let unknown = || Step::Reject(failure::unknown_table("t"));
     client.writes_once("a new table", &cluster, [unknown(), unknown()], &[0, 0, 0]).await?;
-    let busy = RetryAfter { milliseconds: u64::try_from(BUSY.as_millis())? };
-    let busy = Step::refuse(Code::ResourceExhausted, Detail::RetryAfter(busy));
+    let busy = Step::refuse_for(Reason::RateLimit, BUSY);
     let began = Instant::now();
     client.writes_once("an overloaded node", &cluster, [busy], &[0, 0]).await?;
     ensure!(began.elapsed() >= BUSY, "{} does not wait as long as the node asks", client.name);
@@ -130,8 +128,7 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
         timeouts.iter().all(|timeout| timeout.is_some_and(|time| time <= DEADLINE + TOLERANCE));
     ensure!(has_deadline, "{} does not use its deadline: {timeouts:?}", client.name);
     // A retry just before the deadline could only replace the rejection with an unknown outcome.
-    let late = RetryAfter { milliseconds: u64::try_from(DEADLINE.as_millis())? * 19 / 20 };
-    node.script([Step::refuse(Code::Unavailable, Detail::RetryAfter(late))]);
+    node.script([Step::refuse_for(Reason::NoLeader, DEADLINE * 19 / 20)]);
     node.always(Step::Hang);
     client.fails_with("put", &["Unavailable"]).await?;
     // The deadline of a read can also end during an attempt.

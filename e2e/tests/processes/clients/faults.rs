@@ -157,8 +157,8 @@ impl Client {
         match self.driver.call(call).await {
             Ok(Ok(result)) => Ok(result),
             Ok(Err(error)) if error.name == "OutcomeUnknown" => Err(Error::OutcomeUnknown(error.message)),
-            Ok(Err(error)) => Err(Error::Unavailable(error.to_string())),
-            Err(error) => Err(Error::Internal(format!("the driver failed: {error:#}"))),
+            Ok(Err(error)) => Err(Error::Unavailable(error.to_string().into())),
+            Err(error) => Err(Error::Internal(format!("the driver failed: {error:#}").into())),
         }
     }
 }

@@ -7,9 +7,8 @@ use e2e::{TIMEOUT, until};
 use futures::StreamExt as _;
 use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
-use proto::v1::error_detail::Detail;
-use proto::v1::{PutResponse, RetryAfter};
-use proto::{Code, OperationKind};
+use proto::OperationKind;
+use proto::v1::{PutResponse, Reason};
 use scripted::{Cluster, Node, Step};
 use serde_json::json;
 
@@ -139,5 +138,5 @@ async fn throttles(api: &Api, node: &Node) -> anyhow::Result<()> {
 
 /// A rejection whose delay is longer than the deadline, so it ends its call.
 fn overload() -> Step {
-    Step::refuse(Code::Unavailable, Detail::RetryAfter(RetryAfter { milliseconds: 3_600_000 }))
+    Step::refuse_for(Reason::Overloaded, Duration::from_hours(1))
 }

@@ -19,13 +19,21 @@ pub async fn check(language: &Language) -> anyhow::Result<()> {
     if name == "rust" {
         return driver.finish().await;
     }
-    for row in rows(include_str!("../../../../clients/contract/retry.json"))? {
+    let reasons = rows(include_str!("../../../../clients/contract/reasons.json"))?;
+    let mut decisions = rows(include_str!("../../../../clients/contract/retry.json"))?;
+    for reason in &reasons {
+        for mut case in serde_json::from_value::<Vec<Value>>(reason["decisions"].clone())? {
+            case["failure"] = reason["status"].clone();
+            decisions.push(case);
+        }
+    }
+    for row in decisions {
         let mut call = row.clone();
         call["op"] = "decide".into();
         let decision = driver.call(call).await??;
         ensure!(decision == row["decision"], "{name} decides {decision} for {row}");
     }
-    for row in rows(include_str!("../../../../clients/contract/errors.json"))? {
+    for row in rows(include_str!("../../../../clients/contract/errors.json"))?.into_iter().chain(reasons) {
         let error = driver.call(json!({ "op": "error", "status": row["status"] })).await??;
         let mut fields = row["fields"].as_object().into_iter().flatten();
         let has_fields = fields.all(|(field, value)| error[field] == *value);

@@ -8,6 +8,7 @@ use e2e::disk::Disk;
 use e2e::workload::Load;
 use e2e::{Cluster, ClusterOptions, Scenario, bulk_data, limit, until};
 use futures::{StreamExt as _, TryStreamExt as _};
+use proto::v1::Reason;
 use rand::RngExt as _;
 use trilith_client::{Error, Options, PutOptions, Table};
 
@@ -44,8 +45,7 @@ async fn a_nearly_full_disk_rejects_only_writes() -> anyhow::Result<()> {
     disk.fill(FREE_BYTES)?;
     let error = await_rejection(&table, "more").await?;
     ensure!(
-        matches!(&error, Error::ResourceExhausted(_) | Error::Unavailable(_))
-            && error.to_string().contains("writes are rejected"),
+        error.reason() == Some(Reason::DiskFull) && error.to_string().contains("writes are rejected"),
         "unexpected error: {error:?}"
     );
     scenario.log(format_args!("nearly full: {error}"));

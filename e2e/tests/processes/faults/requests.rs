@@ -97,7 +97,8 @@ async fn sizes(mut kv: KvClient<Channel>) -> anyhow::Result<()> {
     let large = put("large", vec![b'v'; VALUE_LIMIT + 1]);
     expect_error("a large value", kv.put(large), InvalidArgument, limit).await?;
     let huge = put("large", vec![b'v'; 30 << 20]);
-    expect_error("a large message", kv.put(huge), Code::OutOfRange, "too large").await?;
+    expect_error("a large message", kv.put(huge), InvalidArgument, "the size of the request in bytes is")
+        .await?;
 
     let retry = Some(Retry { client: "short".into(), sequence: 1, ..Retry::default() });
     let invalid = PutRequest { retry: retry.clone(), ..put("k", "v") };

@@ -54,6 +54,8 @@ export class Problem extends Error {
     readonly status: number,
     /** For a write whose condition was not met: the current version of the key. */
     readonly currentVersion: number | null = null,
+    /** For a Redis command that has replied with an error: its code. */
+    readonly code: string | null = null,
   ) {
     super(message);
   }
@@ -71,11 +73,13 @@ export async function unwrap<T>(call: Promise<{ data?: T; error?: unknown; respo
 /** Converts the body of a failed response, which may not be JSON. */
 export function problemOf(body: unknown, status: number): Problem {
   if (status === 401) requireLogin();
-  const { detail, title, currentVersion } = (typeof body === 'object' && body ? body : {}) as Record<string, unknown>;
+  const members = (typeof body === 'object' && body ? body : {}) as Record<string, unknown>;
+  const { detail, title, currentVersion, code } = members;
   const message = [detail, title, body].find((text) => typeof text === 'string' && text !== '');
   return new Problem(
     String(message ?? `the node responded with status ${status}`),
     status,
     typeof currentVersion === 'number' ? currentVersion : null,
+    typeof code === 'string' ? code : null,
   );
 }

@@ -69,7 +69,7 @@ async function withSmallerPages(read: (size: number) => Promise<ElementPage>): P
       return await read(size);
     } catch (error) {
       // The commands are valid, so the generic code of Redis can only mean a limit.
-      if (!(error instanceof Problem && error.message.startsWith('ERR '))) throw error;
+      if (!(error instanceof Problem && error.code === 'ERR')) throw error;
       failure = error;
     }
   }

@@ -14,9 +14,9 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::Message;
 use proto::v1::{
-    BatchRequest, CommandRequest, CommandResponse, CopyRequest, DeleteRequest, ExistsRequest, GetRequest,
-    ModifyRequest, PutRequest, QueryRequest, QueryResponse, Result as OperationResult, ScanRequest,
-    ScanResponse, TxnRequest,
+    BatchRequest, CommandRequest, CommandResponse, CopyRequest, DeleteRequest, ExistsRequest, Failure,
+    GetRequest, ModifyRequest, PutRequest, QueryRequest, QueryResponse, Reason, Result as OperationResult,
+    ScanRequest, ScanResponse, TxnRequest,
 };
 use proto::{OperationKind, TypedOperation, failure};
 use storage_node::observability::traces::Trace;
@@ -64,7 +64,11 @@ impl KvCall {
             "Query" => self.pages::<QueryRequest, QueryResponse>(requests).boxed(),
             "Stream" => ready(self.stream(requests)).boxed(),
             "Watch" => self.watch(requests).boxed(),
-            _ => ready(Err(Status::unimplemented("this node does not support the method"))).boxed(),
+            _ => ready(Err(status(Failure::new(
+                Reason::NotSupported,
+                "this node does not support the method",
+            ))))
+            .boxed(),
         }
     }
 

@@ -16,8 +16,8 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use prost::Message;
-use proto::v1::{Failure, GetRequest, Operation, Result as OperationResult, StreamRequest, StreamResponse};
-use proto::{Code, OperationKind};
+use proto::v1::{GetRequest, Operation, Result as OperationResult, StreamRequest, StreamResponse};
+use proto::{OperationKind, failure};
 use tonic::Status;
 
 use crate::connection_memory::MemoryReservation;
@@ -169,7 +169,7 @@ where
             let Some(operation) = self.arrived.pop_front() else { return };
             let Some(kind) = operation.operation else {
                 let message = "unknown operation: this node does not support it";
-                let failure = Failure::new(Code::InvalidArgument, message, None);
+                let failure = failure::invalid(message);
                 let state = State::Done(OperationResult::from(failure).into(), 0);
                 self.pending.push_back(PendingOperation {
                     keys: Vec::new(),
@@ -364,7 +364,7 @@ mod tests {
     }
 
     fn numbered(number: i32) -> OperationResult {
-        OperationResult::from(Failure { code: number, ..Failure::default() })
+        OperationResult::from(failure::invalid(number.to_string()))
     }
 
     #[tokio::test]

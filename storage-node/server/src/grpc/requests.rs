@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use proto::failure;
+use proto::v1::{Failure, Limit, Reason};
 use storage_node::fair_share::MIN_SHARED_BYTES;
 use storage_node::node::Node;
 use storage_node::seams::clock;
@@ -201,12 +202,12 @@ impl Requests {
         };
         let length = u32::from_be_bytes(*length) as usize;
         if flags != 0 {
-            return Poll::Ready(Err(Status::unimplemented("compressed messages are not supported")));
+            let failure = Failure::new(Reason::NotSupported, "compressed messages are not supported");
+            return Poll::Ready(Err(status(failure)));
         }
         if length > self.max_bytes {
-            let message =
-                format!("the request is too large: it has {length} bytes; the limit is {}", self.max_bytes);
-            return Poll::Ready(Err(Status::out_of_range(message)));
+            let failure = failure::over_limit(Limit::RequestBytes, self.max_bytes as u64, length as u64);
+            return Poll::Ready(Err(status(failure)));
         }
         let total = PREFIX_BYTES + length;
         if length >= MIN_SHARED_BYTES && self.shares.is_some() {
@@ -260,11 +261,7 @@ impl Requests {
         if let Err(error) = memory.grow(decoded) {
             let (limit, bytes) = (memory.connection().connections().max_bytes(), message.len() + decoded);
             return Err(match bytes > limit {
-                true => status(failure::over_limit(
-                    "memory of the decoded request in bytes",
-                    limit as u64,
-                    bytes as u64,
-                )),
+                true => status(failure::over_limit(Limit::DecodedRequestBytes, limit as u64, bytes as u64)),
                 false => no_memory(error),
             });
         }
@@ -299,7 +296,7 @@ impl Stream for Requests {
                     let seconds = MESSAGE_TIMEOUT.as_secs();
                     let message =
                         format!("the request message was incomplete after {seconds} s; nothing was done");
-                    return Poll::Ready(Some(Err(Status::deadline_exceeded(message))));
+                    return Poll::Ready(Some(Err(status(Failure::new(Reason::DeadlineExceeded, message)))));
                 }
             }
         }

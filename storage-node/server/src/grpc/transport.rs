@@ -253,8 +253,7 @@ mod tests {
 
     #[test]
     fn an_overloaded_node_limits_the_short_calls_of_a_connection() {
-        let (mut calls, overloaded) =
-            (ShortCalls::default(), || Err(failure::retry_after("overloaded", 1_000)));
+        let (mut calls, overloaded) = (ShortCalls::default(), || Err(failure::overloaded()));
         let [put, watch] = ["/trilith.v1.KV/Put", "/trilith.v1.KV/Watch"];
         let _watches: Vec<_> = (0..100).map(|_| calls.admit(watch, overloaded).unwrap()).collect();
         let mut puts: Vec<_> = (0..100).map_while(|_| calls.admit(put, overloaded).ok()).collect();

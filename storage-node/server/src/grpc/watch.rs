@@ -2,7 +2,7 @@
 
 use futures::stream::{self, Stream, TryStreamExt as _};
 use proto::failure;
-use proto::v1::{Failure, WatchRequest, WatchResponse, watch_request::Request as WatchAction};
+use proto::v1::{Failure, Reason, WatchRequest, WatchResponse, watch_request::Request as WatchAction};
 use storage_node::router::context::DEFAULT_TIMEOUT;
 use storage_node::watch::Watch;
 use tokio_util::sync::CancellationToken;
@@ -53,7 +53,7 @@ impl WatchStream {
                 biased;
                 () = self.closing.cancelled() => {
                     let message = "this node is shutting down: resume the watch on another node";
-                    return Err(status(failure::retry_after(message, 50)));
+                    return Err(status(Failure::new(Reason::ShuttingDown, message)));
                 }
                 request = next_request(&mut self.requests) => match request? {
                     Some((request, _)) => self.handle(request).map_err(status)?,

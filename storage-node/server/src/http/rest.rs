@@ -26,7 +26,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use proto::TypedOperation;
 use proto::failure;
-use proto::v1::{QueryRequest, QueryResponse, ScanRequest, ScanResponse};
+use proto::v1::{QueryRequest, QueryResponse, Reason, ScanRequest, ScanResponse};
 use serde::Serialize;
 use storage_node::config::NodeConfig;
 use storage_node::node::{Member, ReceivedCall};
@@ -132,7 +132,7 @@ impl Api {
     /// The node as a member of its cluster.
     pub fn member(&self) -> Result<Arc<Member>, Problem> {
         self.shared.operations.check_data()?;
-        self.shared.operations.member().map_err(Problem::no_cluster)
+        Ok(self.shared.operations.member()?)
     }
 
     /// Executes an operation on data.
@@ -198,7 +198,7 @@ pub fn prefers_bytes(headers: &HeaderMap) -> bool {
 
 async fn no_such_path(OriginalUri(uri): OriginalUri) -> Problem {
     Problem::new(
-        problem::Kind::NotFound,
+        Reason::NotFound,
         format!("the path {:?} does not exist: /api/v1/docs lists all paths", uri.path()),
     )
 }

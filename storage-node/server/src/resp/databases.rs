@@ -2,8 +2,7 @@
 //! as their name, and the first SELECT creates them.
 
 use placement::TableName;
-use proto::v1::Failure;
-use proto::v1::error_detail::Detail;
+use proto::v1::{Failure, Reason};
 
 use super::RespServer;
 use super::command_batch::OPERATION_TIMEOUT;
@@ -13,9 +12,8 @@ pub async fn find_or_create(server: &RespServer, name: &str) -> Result<(), Failu
     let (operations, member) = (&server.operations, server.operations.member()?);
     let context = operations.context(OPERATION_TIMEOUT);
     match member.router.find_table_or_refresh(&context, name).await {
-        Err(failure)
-            if TableName::is_created_on_demand(name)
-                && matches!(failure.reason(), Some(Detail::UnknownTable(_))) => {}
+        Err(failure) if TableName::is_created_on_demand(name) && failure.reason() == Reason::UnknownTable => {
+        }
         found => return found.map(drop),
     }
     let created = operations.node().create_table_on_demand(&context, name).await;

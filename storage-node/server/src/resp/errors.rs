@@ -4,10 +4,8 @@
 //! so that clients react correctly: `TRYAGAIN` means that nothing was done and the command can be
 //! retried. `UNKNOWN` is specific to Trilith: the write may or may not have been applied.
 
-use proto::failure::DISK_FULL_RETRY_MS;
-use proto::v1::Failure;
-use proto::v1::error_detail::Detail;
-use tonic::Code;
+use proto::failure::Redis;
+use proto::v1::{Failure, Reason};
 
 use commands::reply::Reply;
 
@@ -17,26 +15,15 @@ const CROSS_SLOT_REMEDIES: &str =
 
 /// The error for a failure.
 pub fn from_failure(failure: &Failure) -> Reply {
-    let kind = match (failure.reason(), Code::from(failure.code)) {
-        (Some(Detail::CrossSlot(_)), _) => {
-            return Reply::Error(format!("{CROSS_SLOT}: {CROSS_SLOT_REMEDIES}"));
-        }
-        (Some(Detail::OutcomeUnknown(_)), _) => "UNKNOWN",
-        (None, Code::Unauthenticated) => "NOAUTH",
-        (None, Code::PermissionDenied) => "NOPERM",
-        // As Redis answers at its `maxmemory`.
-        (None, Code::ResourceExhausted) => "OOM",
-        // Clients treat this code as a problem that an administrator must solve.
-        (Some(Detail::RetryAfter(retry)), Code::ResourceExhausted)
-            if retry.milliseconds >= DISK_FULL_RETRY_MS =>
-        {
-            "MISCONF"
-        }
-        (Some(Detail::RetryAfter(_) | Detail::NotLeader(_) | Detail::WrongEpoch(_)), _)
-        | (None, Code::Unavailable | Code::DeadlineExceeded) => "TRYAGAIN",
-        _ => "ERR",
+    if failure.reason() == Reason::CrossSlot {
+        return Reply::Error(format!("{CROSS_SLOT}: {CROSS_SLOT_REMEDIES}"));
+    }
+    let code = match failure.row().redis {
+        Redis::Error(code) => code,
+        Redis::Wait => "TRYAGAIN",
+        Redis::Close => "UNKNOWN",
     };
-    Reply::Error(format!("{kind} {}", failure.message))
+    Reply::Error(format!("{code} {}", failure.message))
 }
 
 /// The error for an atomic command whose keys are in different slots, in cluster mode. No option of the

@@ -7,10 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use proto::Code;
-use proto::v1::error_detail::Detail;
 use proto::v1::interest::Which;
-use proto::v1::{BeginWatch, Event, Failure, Interest};
+use proto::v1::{BeginWatch, Event, Failure, Interest, Reason};
 use storage_node::seams::clock;
 use storage_node::watch::Watch;
 use tokio::time::Instant;
@@ -169,12 +167,12 @@ impl SubscriptionWatch {
 
 /// Whether the resume token cannot be used any more.
 fn is_token_invalid(failure: &Failure) -> bool {
-    matches!(failure.reason(), Some(Detail::Compacted(_) | Detail::BadToken(_)))
+    matches!(failure.reason(), Reason::Compacted | Reason::BadToken)
 }
 
 /// Whether the caller has lost its rights.
 fn is_access_lost(failure: &Failure) -> bool {
-    matches!(failure.status_code(), Code::Unauthenticated | Code::PermissionDenied)
+    matches!(failure.reason(), Reason::Unauthenticated | Reason::PermissionDenied)
 }
 
 /// A unique key for an interest.

@@ -308,8 +308,7 @@ fn encode_batch(results: &[OperationResult]) -> Vec<u8> {
         })
         .collect();
     let written = results.len() - failures.len();
-    let unknown =
-        failures.iter().filter(|failure| Code::from_failure(failure) == Code::OutcomeUnknown).count();
+    let unknown = failures.iter().filter(|failure| failure.is_unknown()).count();
     let Some(first) = failures.first() else { return OK.to_vec() };
     let all = results.len();
     if unknown > 0 {

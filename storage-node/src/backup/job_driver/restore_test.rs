@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use backup_store::Inventory;
 use placement::TableName;
+use proto::convert;
 use proto::v1::meta_command::Command;
 use proto::v1::{
-    BackupJob, BackupManifest, BackupSource, BackupTable, DropTable, NodeList, RestoreProgress, RestoreTable,
-    TableEntry, TableRestore,
+    BackupJob, BackupManifest, BackupSource, BackupTable, DropTable, NodeList, Reason, RestoreProgress,
+    RestoreTable, TableEntry, TableRestore,
 };
-use proto::{Code, convert};
 use state_machine::meta::MetaState;
 use tokio::time::Instant;
 
@@ -126,7 +126,7 @@ impl JobDriver {
         }
         match self.meta.propose(command).await {
             // The nodes have no memory for more replicas, or the cluster has too many tables.
-            Err(failure) if failure.status_code() == Code::ResourceExhausted => {
+            Err(failure) if matches!(failure.reason(), Reason::NoRoomForReplicas | Reason::OverLimit) => {
                 Ok(Step::End(format!("table {}: {}", saved.name, failure.message)))
             }
             Err(failure) => Err(failure.into()),

@@ -15,7 +15,7 @@ use placement::{Bucket, ClusterId, PartitionId, TableId};
 use prost::Message;
 use proto::failure;
 use proto::v1::{
-    BackupChange, BackupFile, Failure, Item, SaveChangesRequest, SaveChangesResponse, SavedHistory,
+    BackupChange, BackupFile, Failure, Item, Reason, SaveChangesRequest, SaveChangesResponse, SavedHistory,
 };
 use state_machine::incremental::UnsavedChanges;
 use state_machine::partition::Descriptor;
@@ -40,7 +40,7 @@ impl Saver {
     /// Saves the changes of the partitions that this node leads, and returns how far they are saved now.
     pub async fn save_changes(&self, request: SaveChangesRequest) -> Result<SaveChangesResponse, Failure> {
         let Ok(mut next) = self.next_changes.try_lock() else {
-            return Err(failure::retry_after("the previous changes are still being saved", 500));
+            return Err(Failure::new(Reason::BackupNotReady, "the previous changes are still being saved"));
         };
         let SaveChangesRequest { destination, path, saved, moment, key_id } = request;
         let destination = destination.unwrap_or_default();
@@ -189,5 +189,5 @@ fn as_item(change: &BackupChange) -> Item {
 }
 
 fn not_saved(error: SaveError) -> Failure {
-    failure::retry_after(error.to_string(), 500)
+    Failure::new(Reason::Incomplete, error.to_string())
 }

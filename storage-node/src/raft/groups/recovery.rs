@@ -17,7 +17,8 @@ use placement::{PartitionId, Revision};
 use prost::Message as _;
 use proto::failure::{self, rejected};
 use proto::v1::{
-    BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, Command, CommandBatch, Failure, SkipVersions, command,
+    BecomeOnlyVoterRequest, BecomeOnlyVoterResponse, Command, CommandBatch, Failure, Reason, SkipVersions,
+    command,
 };
 
 use super::split::CreationGuard;
@@ -56,7 +57,7 @@ impl Groups {
         let id = PartitionId(request.partition);
         // While the replica is stopped, it must not be created again without its state.
         let Some(_guard) = CreationGuard::take(self, id) else {
-            return Err(failure::retry_after(format!("the replica of partition {id} is being started"), 100));
+            return Err(failure::not_ready(format!("the replica of partition {id} is being started")));
         };
         let group = self.replica_of(id, request.replica)?;
         if group.nodes() == [self.parts.node] {
@@ -64,7 +65,7 @@ impl Groups {
         }
         if self.parts.peers.removed_nodes().revision() < Revision(request.map_revision) {
             let message = format!("this node does not have revision {} of the map yet", request.map_revision);
-            return Err(failure::retry_after(message, 100));
+            return Err(failure::not_ready(message));
         }
         // A delayed request must not remove replicas that were added since.
         if group.report().configuration != request.configuration {
@@ -81,7 +82,7 @@ impl Groups {
         match self.restart_alone(&group, &log, record).await {
             Ok(()) => Ok(()),
             Err(GroupsError::Log(LogError::Closed)) => {
-                Err(failure::retry_after("this node is shutting down", 500))
+                Err(Failure::new(Reason::Incomplete, "this node is shutting down"))
             }
             // The next start of the node starts the replica too.
             Err(error) => fatal::stop("a surviving replica cannot be restarted", &error),

@@ -13,12 +13,11 @@ use futures::StreamExt;
 use openraft::raft::AppendEntriesRequest;
 use placement::{ClusterId, NodeId};
 use prost::Message as _;
-use proto::Code;
 use proto::v1::error_detail::Detail;
 use proto::v1::message::Body;
 use proto::v1::{
-    AppendRequest, AppendResponse, Failure, ForwardResponse, Hello, HibernateResponse, Message, Rejected,
-    RetryAfter, SnapshotChunk, SnapshotOffer, SnapshotOfferResponse, SnapshotResponse, WrongCluster,
+    AppendRequest, AppendResponse, Failure, ForwardResponse, Hello, HibernateResponse, Message, Reason,
+    Rejected, SnapshotChunk, SnapshotOffer, SnapshotOfferResponse, SnapshotResponse, WrongCluster,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -226,7 +225,7 @@ pub(super) fn wrong_cluster(expected: ClusterId, actual: &[u8]) -> Status {
     let actual = actual.to_vec().into();
     let detail = WrongCluster { expected: expected.to_bytes().to_vec().into(), actual };
     let message = format!("this node belongs to cluster {expected}, the caller to another one");
-    Failure::new(Code::FailedPrecondition, message, Some(Detail::WrongCluster(detail))).into_status()
+    Failure::new(Reason::WrongCluster, message).with_detail(Detail::WrongCluster(detail)).into_status()
 }
 
 /// The error for a node that was removed from the cluster.
@@ -485,8 +484,7 @@ fn rejected(why: impl Into<String>) -> Body {
 }
 
 fn too_busy() -> ForwardResponse {
-    let retry = Detail::RetryAfter(RetryAfter { milliseconds: 50 });
     let message = "too many forwarded operations are in progress";
-    let result = proto::v1::Result::from(Failure::new(Code::ResourceExhausted, message, Some(retry)));
+    let result = proto::v1::Result::from(Failure::new(Reason::ForwardQueueFull, message));
     ForwardResponse { result: result.encode_to_vec().into(), ..ForwardResponse::default() }
 }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use commands::spec::Access;
-use proto::v1::{Command, CommandBatch, CommandLine, Failure, Result as OperationResult, command};
-use proto::{Code, failure};
+use proto::v1::{Command, CommandBatch, CommandLine, Failure, Reason, Result as OperationResult, command};
 use state_machine::engine::{StateEngine, StateError};
 use state_machine::partition::CommandResult;
 use state_machine::partition::execution::{Bounds, Evaluator, Host, Interruption, find};
@@ -162,7 +161,10 @@ impl Evaluation {
         let evaluated = match evaluated {
             Ok(Ok(evaluated)) => evaluated,
             failed => {
-                let panicked = || Ok(failure::internal("a command has panicked; nothing was done").into());
+                let panicked = || {
+                    Ok(Failure::new(Reason::ExecutionFailed, "a command has panicked; nothing was done")
+                        .into())
+                };
                 let response =
                     failed.ok().and_then(Result::err).map_or_else(panicked, |error| read_error(&error));
                 requests.for_each(|request| respond(request, response.clone()));
@@ -198,7 +200,7 @@ fn respond(request: QueuedCommand, response: Result<OperationResult, ProposeErro
 fn read_error(error: &StateError) -> Result<OperationResult, ProposeError> {
     match error {
         StateError::Corrupt { .. } => Err(ProposeError::Unavailable),
-        StateError::Damaged { .. } => Ok(Failure::new(Code::DataLoss, error.to_string(), None).into()),
-        _ => Ok(failure::internal(error.to_string()).into()),
+        StateError::Damaged { .. } => Ok(Failure::new(Reason::DataDamaged, error.to_string()).into()),
+        _ => Ok(Failure::new(Reason::ExecutionFailed, error.to_string()).into()),
     }
 }

@@ -7,10 +7,9 @@ use bytes::Bytes;
 use placement::TableName;
 use prost::Message;
 use proto::v1::credential::Kind;
-use proto::v1::error_detail::Detail;
 use proto::v1::interest::Which;
 use proto::v1::{
-    BeginWatch, Credential, ForwardRequest, GetRequest, Grant, IndexPosition, Interest, Operation,
+    BeginWatch, Credential, ForwardRequest, GetRequest, Grant, IndexPosition, Interest, Operation, Reason,
     ScanRequest, User,
 };
 use proto::{Code, ResultKind, Right};
@@ -94,7 +93,7 @@ async fn a_scan_stays_in_the_granted_prefix_even_with_a_forged_cursor() {
     let position = CursorPosition { after, snapshot_id: Bytes::new() };
     let forged = cursor::encode_scan(router.cluster(), table, &scan, position);
     let failure = router.read_page(&ann(), &ScanRequest { cursor: forged, ..scan }).await.unwrap_err();
-    assert!(matches!(failure.reason(), Some(Detail::BadCursor(_))), "{failure:?}");
+    assert_eq!(failure.reason(), Reason::BadCursor, "{failure:?}");
     world.stop().await;
 }
 

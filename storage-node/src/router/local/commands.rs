@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use prost::Message;
-use proto::v1::{ExecuteRequest, Operation, Tick, command::Command};
+use proto::v1::{ExecuteRequest, Operation, Reason, Tick, command::Command};
 use proto::{OperationKind, ResultKind, failure};
 use state_machine::engine::{PinnedState, StateEngine, StateError, StateResult, StateView};
 use state_machine::keys;
@@ -101,7 +101,9 @@ pub(super) fn begin(
                     group.propose_with_scripts(command, Some(Box::new(reserved)), scripts.engine());
                 match write_result(response, deadline).await {
                     // It has only extended a TTL.
-                    Err(LocalError::Failed(failure)) if !writes && failure.is_unknown() => {
+                    Err(LocalError::Failed(failure))
+                        if !writes && failure.reason() == Reason::OutcomeUnknown =>
+                    {
                         Err(LocalError::NoLeader)
                     }
                     result => result,

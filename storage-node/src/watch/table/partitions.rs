@@ -153,7 +153,7 @@ impl Watch {
                 let message = format!(
                     "the replica of partition {partition} on this node has no contact with its leader: use another node"
                 );
-                Err(failure::retry_after(message, 100))
+                Err(failure::not_ready(message))
             }
             None => Ok(()),
         }

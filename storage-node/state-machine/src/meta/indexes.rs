@@ -1,6 +1,6 @@
 //! Secondary indexes in table settings.
 
-use proto::v1::{CreateTable, IndexSettings, TableEntry, TableSettings};
+use proto::v1::{CreateTable, IndexSettings, Limit, TableEntry, TableSettings};
 
 use super::rejection::Rejection;
 use crate::index::Definition;
@@ -40,7 +40,7 @@ pub fn with_indexes(
     }
     if changed.indexes.len() > MAX_INDEXES {
         let (limit, actual) = (MAX_INDEXES as u64, changed.indexes.len() as u64);
-        return Err(Rejection::LimitExceeded { what: "indexes of a table", limit, actual });
+        return Err(Rejection::LimitExceeded { what: Limit::Indexes, limit, actual });
     }
     if changed != settings {
         changed.version += 1;

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 use placement::{Move, PartitionId, Replica, ReplicaId, Revision, Role};
 use proto::v1::meta_result::Outcome;
-use proto::v1::{AdvanceMove, CancelMove, MoveStage, StartMoves, StartedMoves};
+use proto::v1::{AdvanceMove, CancelMove, Limit, MoveStage, StartMoves, StartedMoves};
 
 use super::records::RecordKey;
 use super::rejection::Rejection;
@@ -32,7 +32,7 @@ impl MetaState {
         let under_way = self.moves.len() - self.ended.len();
         if under_way + orders.len() > MAX_ACTIVE_MOVES {
             return Err(Rejection::LimitExceeded {
-                what: "active moves",
+                what: Limit::ActiveMoves,
                 limit: MAX_ACTIVE_MOVES as u64,
                 actual: (under_way + orders.len()) as u64,
             });

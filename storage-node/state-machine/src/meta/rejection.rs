@@ -1,11 +1,11 @@
 //! Rejected commands of the meta group. A rejected command changes nothing.
 
 use placement::{ClusterId, NodeId, PartitionId, TableName};
-use proto::Code;
 use proto::convert::BadMessage;
 use proto::v1::error_detail::Detail;
 use proto::v1::{
-    AlreadyExists, Failure, MetaRejection, OverLimit, RejectionKind, UnknownTable, WrongCluster,
+    AlreadyExists, Failure, Limit, MetaRejection, OverLimit, Reason, RejectionKind, UnknownTable,
+    WrongCluster,
 };
 
 /// The reason for a rejection, with a hint what to do.
@@ -73,10 +73,10 @@ pub enum Rejection {
         /// The number of serving nodes.
         serving: u32,
     },
-    #[error("{actual} {what} exceed the limit of {limit}")]
+    #[error("the {} is {actual}; the limit is {limit}", what.description())]
     LimitExceeded {
         /// What is limited.
-        what: &'static str,
+        what: Limit,
         limit: u64,
         /// The number that the command would lead to.
         actual: u64,
@@ -177,22 +177,22 @@ impl Rejection {
         }
     }
 
-    /// The gRPC status code.
-    fn code(&self) -> Code {
+    fn reason(&self) -> Reason {
         match self {
-            Self::Invalid(_) => Code::InvalidArgument,
+            Self::Invalid(_) => Reason::InvalidRequest,
+            Self::UnknownTable(_) => Reason::UnknownTable,
+            Self::OtherCluster { .. } => Reason::WrongCluster,
             Self::UnknownNode(_)
-            | Self::UnknownTable(_)
             | Self::UnknownPartition(_)
             | Self::UnknownMove(_)
-            | Self::UnknownUser(_) => Code::NotFound,
+            | Self::UnknownUser(_) => Reason::NotFound,
             Self::NodeNameTaken { .. } | Self::TableExists { .. } | Self::NameTaken { .. } => {
-                Code::AlreadyExists
+                Reason::AlreadyExists
             }
-            Self::LimitExceeded { .. } | Self::NoRoom(_) => Code::ResourceExhausted,
-            Self::MapChanged(_) | Self::MetaChanged(_) => Code::Aborted,
+            Self::LimitExceeded { .. } => Reason::OverLimit,
+            Self::NoRoom(_) => Reason::NoRoomForReplicas,
+            Self::MapChanged(_) | Self::MetaChanged(_) | Self::SettingsChanged { .. } => Reason::Conflict,
             Self::NotInitialised
-            | Self::OtherCluster { .. }
             | Self::NodeRemoved(_)
             | Self::NodeNotEmpty { .. }
             | Self::NodeState(_)
@@ -201,16 +201,14 @@ impl Rejection {
             | Self::SplitRejected(_)
             | Self::MergeRejected(_)
             | Self::MoveStage(_)
-            | Self::SettingsChanged { .. }
             | Self::SettingDeclared { .. }
             | Self::JobRunning(_)
             | Self::TableRestore(_)
             | Self::RecoveryRejected(_)
-            | Self::VersionRejected(_) => Code::FailedPrecondition,
+            | Self::VersionRejected(_) => Reason::FailedPrecondition,
         }
     }
 
-    /// The typed reason in the response.
     fn detail(&self) -> Option<Detail> {
         match self {
             Self::OtherCluster { expected, actual } => Some(Detail::WrongCluster(WrongCluster {
@@ -224,17 +222,19 @@ impl Rejection {
                 Some(Detail::AlreadyExists(AlreadyExists { what: format!("table {name}") }))
             }
             Self::UnknownTable(name) => Some(Detail::UnknownTable(UnknownTable { table: name.to_string() })),
-            Self::LimitExceeded { what, limit, actual } => Some(Detail::OverLimit(OverLimit {
-                what: (*what).to_owned(),
-                limit: *limit,
-                actual: *actual,
-            })),
+            Self::LimitExceeded { what, limit, actual } => {
+                Some(Detail::OverLimit(OverLimit { what: (*what).into(), limit: *limit, actual: *actual }))
+            }
             _ => None,
         }
     }
 
     pub fn to_failure(&self) -> Failure {
-        Failure::new(self.code(), self.to_string(), self.detail())
+        let failure = Failure::new(self.reason(), self.to_string());
+        match self.detail() {
+            Some(detail) => failure.with_detail(detail),
+            None => failure,
+        }
     }
 
     /// The rejection as part of a result message.
@@ -259,8 +259,10 @@ mod tests {
         let message = Rejection::UnknownTable(name.clone()).to_message();
         assert_eq!(message.kind(), RejectionKind::UnknownTable);
         let failure = message.failure.unwrap();
-        assert_eq!(failure.code, Code::NotFound as i32);
-        assert!(matches!(failure.reason(), Some(Detail::UnknownTable(unknown)) if unknown.table == "orders"));
+        assert_eq!(failure.reason(), Reason::UnknownTable);
+        assert!(
+            matches!(failure.details(), Some(Detail::UnknownTable(unknown)) if unknown.table == "orders")
+        );
 
         let taken = Rejection::NameTaken { name, owner: "uid-1".to_owned() };
         assert_eq!(taken.to_message().kind(), RejectionKind::NameTaken);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use proto::v1::cluster_event::Kind;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    ChangeSettings, ClusterSetting, ClusterSettings, SettingChange, SettingUpdate, StoredSettings,
+    ChangeSettings, ClusterSetting, ClusterSettings, Limit, SettingChange, SettingUpdate, StoredSettings,
 };
 
 use super::records::RecordKey;
@@ -74,7 +74,7 @@ impl MetaState {
             return Ok(CommandOutcome::already(Outcome::Settings(self.settings.current.clone())));
         }
         if next.len() > MAX_SETTINGS {
-            return Err(limit_exceeded("settings", MAX_SETTINGS, next.len()));
+            return Err(limit_exceeded(Limit::Settings, MAX_SETTINGS, next.len()));
         }
         self.settings.current =
             ClusterSettings { version: version + 1, settings: next.into_values().collect() };
@@ -161,10 +161,10 @@ fn check_limits(request: &ChangeSettings) -> Result<(), Rejection> {
     let values =
         longest(&mut request.settings.iter().map(|wanted| wanted.value.as_ref().map_or(0, String::len)));
     for (what, limit, actual) in [
-        ("settings", MAX_SETTINGS, request.settings.len()),
-        ("bytes of a setting's name", MAX_NAME_BYTES, names),
-        ("bytes of a setting's value", MAX_VALUE_BYTES, values),
-        ("bytes of the author", MAX_AUTHOR_BYTES, request.by.len().max(request.declared_in.len())),
+        (Limit::Settings, MAX_SETTINGS, request.settings.len()),
+        (Limit::SettingNameBytes, MAX_NAME_BYTES, names),
+        (Limit::SettingValueBytes, MAX_VALUE_BYTES, values),
+        (Limit::AuthorBytes, MAX_AUTHOR_BYTES, request.by.len().max(request.declared_in.len())),
     ] {
         if actual > limit {
             return Err(limit_exceeded(what, limit, actual));
@@ -173,7 +173,7 @@ fn check_limits(request: &ChangeSettings) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn limit_exceeded(what: &'static str, limit: usize, actual: usize) -> Rejection {
+fn limit_exceeded(what: Limit, limit: usize, actual: usize) -> Rejection {
     Rejection::LimitExceeded { what, limit: limit as u64, actual: actual as u64 }
 }
 

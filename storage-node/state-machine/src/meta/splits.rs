@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use placement::{
     Bucket, BucketRange, Epoch, NodeState, Partition, PartitionId, Replica, Revision, TableId, resharding,
 };
-use proto::v1::{RecordSplit, StartSplit, TableEntry};
+use proto::v1::{Limit, RecordSplit, StartSplit, TableEntry};
 
 use super::capacity::is_on_any;
 use super::records::RecordKey;
@@ -51,7 +51,7 @@ impl MetaState {
         };
         if self.map.partitions.len() + self.active_splits().count() >= MAX_PARTITIONS {
             let (limit, actual) = (MAX_PARTITIONS as u64, MAX_PARTITIONS as u64 + 1);
-            return Err(Rejection::LimitExceeded { what: "partitions", limit, actual });
+            return Err(Rejection::LimitExceeded { what: Limit::Partitions, limit, actual });
         }
         let voters: Vec<Replica> = partition.voters().copied().collect();
         self.check_room_on(
@@ -167,7 +167,7 @@ impl MetaState {
         if self.map.partitions.len() + added > MAX_PARTITIONS {
             let actual = (self.map.partitions.len() + added) as u64;
             return Err(Rejection::LimitExceeded {
-                what: "partitions",
+                what: Limit::Partitions,
                 limit: MAX_PARTITIONS as u64,
                 actual,
             });

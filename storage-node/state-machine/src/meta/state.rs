@@ -17,7 +17,7 @@ use proto::v1::meta_command::Command;
 use proto::v1::meta_result::Outcome;
 use proto::v1::pending_merge::Stage;
 use proto::v1::{
-    Addresses, AllocateIds, AllocatedIds, BackupJob, InitCluster, MetaCommand, MetaDone, MetaResult,
+    Addresses, AllocateIds, AllocatedIds, BackupJob, InitCluster, Limit, MetaCommand, MetaDone, MetaResult,
     MoveStage, NodeEntry, PartitionBootstrap, SetClusterVersion, StoredMove, StoredScrub, TableEntry,
     TableRestore, TableSettings, TokenIssuer, User,
 };
@@ -510,7 +510,7 @@ impl MetaState {
     fn allocate_ids(&mut self, allocate: AllocateIds) -> Result<CommandOutcome, Rejection> {
         if allocate.replicas > MAX_IDS_PER_COMMAND {
             return Err(Rejection::LimitExceeded {
-                what: "ids in one command",
+                what: Limit::AllocatedIds,
                 limit: u64::from(MAX_IDS_PER_COMMAND),
                 actual: u64::from(allocate.replicas),
             });

@@ -10,8 +10,8 @@ use proto::convert;
 use proto::v1::cluster_event::Kind;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    AlterTableRequest, CreateTable, DropTable, MetaDone, MoveStage, TableEntry, TableOptions, TableRestore,
-    TableSettings, backup_job,
+    AlterTableRequest, CreateTable, DropTable, Limit, MetaDone, MoveStage, TableEntry, TableOptions,
+    TableRestore, TableSettings, backup_job,
 };
 
 use super::indexes::{has_same_indexes, with_indexes};
@@ -80,8 +80,8 @@ impl MetaState {
         // The proposer has filled in the default, which depends on the name.
         let transactions = transactions::requested(create.options.as_ref())?.unwrap_or(Transactions::OneSlot);
         transactions::check_limits(&name, transactions, (partitions.into(), create.max_partitions))?;
-        check_limit("tables", MAX_TABLES, self.map.tables.len() + 1)?;
-        check_limit("partitions", MAX_PARTITIONS, self.map.partitions.len() + ranges.len())?;
+        check_limit(Limit::Tables, MAX_TABLES, self.map.tables.len() + 1)?;
+        check_limit(Limit::Partitions, MAX_PARTITIONS, self.map.partitions.len() + ranges.len())?;
         let places = create
             .partitions
             .iter()
@@ -345,7 +345,7 @@ fn check_existing_table(
     Err(Rejection::TableExists { name, difference })
 }
 
-fn check_limit(what: &'static str, limit: usize, actual: usize) -> Result<(), Rejection> {
+fn check_limit(what: Limit, limit: usize, actual: usize) -> Result<(), Rejection> {
     if actual > limit {
         return Err(Rejection::LimitExceeded { what, limit: limit as u64, actual: actual as u64 });
     }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use proto::v1::credential::Kind;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    self, Credential, DropUserRequest, Grant, MetaDone, PutTokenIssuerRequest, PutUserRequest, TokenIssuer,
-    User, Users,
+    self, Credential, DropUserRequest, Grant, Limit, MetaDone, PutTokenIssuerRequest, PutUserRequest,
+    TokenIssuer, User, Users,
 };
 
 use super::records::RecordKey;
@@ -53,7 +53,7 @@ impl MetaState {
         let known = self.users.as_ref().and_then(|users| users.get(&request.name));
         let count = self.users.as_ref().map_or(0, BTreeMap::len);
         if known.is_none() && count >= MAX_USERS {
-            return Err(limit_exceeded("users", MAX_USERS, count + 1));
+            return Err(limit_exceeded(Limit::Users, MAX_USERS, count + 1));
         }
         let mut user =
             known.cloned().unwrap_or_else(|| User { name: request.name.clone(), ..User::default() });
@@ -69,7 +69,7 @@ impl MetaState {
             user.identities = identities.identities;
         }
         if request.owner.len() > MAX_NAME_BYTES {
-            return Err(limit_exceeded("bytes of an owner", MAX_NAME_BYTES, request.owner.len()));
+            return Err(limit_exceeded(Limit::OwnerBytes, MAX_NAME_BYTES, request.owner.len()));
         }
         let is_adopted = !request.owner.is_empty() && request.owner != user.owner;
         if request.revoke || is_adopted {
@@ -118,7 +118,7 @@ impl MetaState {
         };
         let bytes = issuer.len() + audience.len() + keys.len();
         if bytes > MAX_TOKEN_ISSUER_BYTES {
-            return Err(limit_exceeded("bytes of a token issuer", MAX_TOKEN_ISSUER_BYTES, bytes));
+            return Err(limit_exceeded(Limit::TokenIssuerBytes, MAX_TOKEN_ISSUER_BYTES, bytes));
         }
         if self.token_issuer == request.token_issuer {
             return Ok(CommandOutcome::already(Outcome::Done(MetaDone {})));
@@ -132,7 +132,7 @@ impl MetaState {
     /// An identity belongs to one user, so that a client does not need to name the user.
     fn check_identities(&self, user: &str, identities: &[Credential]) -> Result<(), Rejection> {
         if identities.len() > MAX_IDENTITIES {
-            return Err(limit_exceeded("identities of a user", MAX_IDENTITIES, identities.len()));
+            return Err(limit_exceeded(Limit::Identities, MAX_IDENTITIES, identities.len()));
         }
         for identity in identities {
             let name = match &identity.kind {
@@ -150,7 +150,7 @@ impl MetaState {
                 }
             };
             if name.len() > MAX_IDENTITY_BYTES {
-                return Err(limit_exceeded("bytes of an identity", MAX_IDENTITY_BYTES, name.len()));
+                return Err(limit_exceeded(Limit::IdentityBytes, MAX_IDENTITY_BYTES, name.len()));
             }
             let mut others = self.users.iter().flatten().filter(|(other, _)| *other != user);
             if let Some((other, _)) = others.find(|(_, other)| other.identities.contains(identity)) {
@@ -174,12 +174,12 @@ fn check_name(name: &str) -> Result<(), Rejection> {
 
 fn check_grants(grants: &[Grant]) -> Result<(), Rejection> {
     if grants.len() > MAX_GRANTS {
-        return Err(limit_exceeded("grants of a user", MAX_GRANTS, grants.len()));
+        return Err(limit_exceeded(Limit::Grants, MAX_GRANTS, grants.len()));
     }
     for grant in grants {
         let bytes = grant.table.len() + grant.prefix.len() + grant.rights.len();
         if bytes > MAX_GRANT_BYTES {
-            return Err(limit_exceeded("bytes of a grant", MAX_GRANT_BYTES, bytes));
+            return Err(limit_exceeded(Limit::GrantBytes, MAX_GRANT_BYTES, bytes));
         }
     }
     Ok(())
@@ -200,7 +200,7 @@ fn check_credential(credential: &Credential) -> Result<(), Rejection> {
     Err(Rejection::Invalid(message.to_owned()))
 }
 
-fn limit_exceeded(what: &'static str, limit: usize, actual: usize) -> Rejection {
+fn limit_exceeded(what: Limit, limit: usize, actual: usize) -> Rejection {
     Rejection::LimitExceeded { what, limit: limit as u64, actual: actual as u64 }
 }
 

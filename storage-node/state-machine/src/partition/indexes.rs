@@ -17,11 +17,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use placement::slot::partition_key;
 use placement::{Bucket, BucketRange, PartitionId};
 use prost::Message;
-use proto::Code;
+use proto::failure;
 use proto::v1::index_record::State;
 use proto::v1::{
-    BuildIndex, Failure, IndexRecord, IndexReport, OverLimit, TableSettings, error_detail::Detail,
-    index_status,
+    BuildIndex, Failure, IndexRecord, IndexReport, Limit, OverLimit, Reason, TableSettings,
+    error_detail::Detail, index_status,
 };
 
 use super::descriptor::Descriptor;
@@ -559,16 +559,16 @@ impl IndexViolation {
             Self::TooMany => {
                 let message = format!("the item has more than {MAX_VALUES} values in index {name}");
                 let limit = OverLimit {
-                    what: "values of an item in an index".to_owned(),
+                    what: Limit::IndexValues.into(),
                     limit: MAX_VALUES as u64,
                     actual: MAX_VALUES as u64 + 1,
                 };
-                Failure::new(Code::InvalidArgument, message, Some(Detail::OverLimit(limit)))
+                Failure::new(Reason::OverLimit, message).with_detail(Detail::OverLimit(limit))
             }
             Self::TooLong => {
                 let message =
                     format!("values of the unique index {name} are limited to {MAX_STRING_BYTES} bytes");
-                Failure::new(Code::InvalidArgument, message, None)
+                failure::invalid(message)
             }
             Self::Clash(key) => proto::failure::unique_violation(name, key),
         }

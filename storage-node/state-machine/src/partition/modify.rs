@@ -6,12 +6,11 @@ use commands::arguments::parse_integer;
 use commands::decimal::Decimal;
 use proto::v1::modify_request::Change;
 use proto::v1::renew::Only;
-use proto::v1::unsuitable::Why;
 use proto::v1::{
-    ContentKind, CopyRequest, CopyResponse, Failure, Item, Lifetime, ModifyRequest, ModifyResponse, Renew,
-    Replace, Unsuitable, error_detail::Detail, lifetime::Lasts,
+    ContentKind, CopyRequest, CopyResponse, Failure, Item, Lifetime, ModifyRequest, ModifyResponse, Reason,
+    Renew, Replace, lifetime::Lasts,
 };
-use proto::{Code, ResultKind};
+use proto::{ResultKind, failure};
 
 use super::operations::{Evaluation, holds, version_of};
 use super::patching;
@@ -30,7 +29,7 @@ impl Evaluation<'_> {
         let uses_value =
             return_before || !matches!(change, Some(Change::Replace(_) | Change::Take(_) | Change::Renew(_)));
         if uses_value && current.as_ref().is_some_and(|item| item.collection().is_some()) {
-            return Ok(unsuitable(Why::WrongType).into());
+            return Ok(unsuitable(Reason::WrongType).into());
         }
         let before = match (&current, return_before) {
             (Some(item), true) => match self.show(&key, item.clone()) {
@@ -76,13 +75,13 @@ impl Evaluation<'_> {
                     let changed = self.rewrite(key, current, default_ttl_ms, decimal.clone().into())?;
                     Ok(changed.map(|response| ModifyResponse { decimal, ..response }))
                 }
-                Ok(_) => Ok(Err(unsuitable(Why::TooLong))),
+                Ok(_) => Ok(Err(unsuitable(Reason::ResultTooLarge))),
                 Err(why) => Ok(Err(unsuitable(why))),
             },
             Change::Append(more) => {
                 let value = current.as_ref().map(|item| item.value.clone()).unwrap_or_default();
                 if value.len() + more.len() > max_bytes {
-                    return Ok(Err(unsuitable(Why::TooLong)));
+                    return Ok(Err(unsuitable(Reason::ResultTooLarge)));
                 }
                 let mut longer = BytesMut::with_capacity(value.len() + more.len());
                 longer.extend_from_slice(&value);
@@ -113,7 +112,7 @@ impl Evaluation<'_> {
     /// Copies or renames an item within the partition.
     pub(super) fn copy(&mut self, copy: CopyRequest) -> StateResult<ResultKind> {
         match self.item(&copy.from)? {
-            Some(item) if item.collection().is_some() => Ok(unsuitable(Why::WrongType).into()),
+            Some(item) if item.collection().is_some() => Ok(unsuitable(Reason::WrongType).into()),
             source => self.copy_item(copy, source).map(Into::into),
         }
     }
@@ -267,21 +266,21 @@ fn unchanged(current: Option<&StoredItem>) -> ModifyResponse {
     }
 }
 
-fn add_integer(current: Option<&StoredItem>, by: i64) -> Result<i64, Why> {
+fn add_integer(current: Option<&StoredItem>, by: i64) -> Result<i64, Reason> {
     let number = match current {
-        Some(item) => parse_integer(&item.value).ok_or(Why::NotAnInteger)?,
+        Some(item) => parse_integer(&item.value).ok_or(Reason::NotAnInteger)?,
         None => 0,
     };
-    number.checked_add(by).ok_or(Why::Overflow)
+    number.checked_add(by).ok_or(Reason::Overflow)
 }
 
-fn add_decimal(current: Option<&StoredItem>, by: &[u8]) -> Result<String, Why> {
+fn add_decimal(current: Option<&StoredItem>, by: &[u8]) -> Result<String, Reason> {
     let number = match current {
-        Some(item) => Decimal::parse(&item.value).ok_or(Why::NotANumber)?,
-        None => Decimal::parse(b"0").ok_or(Why::NotANumber)?,
+        Some(item) => Decimal::parse(&item.value).ok_or(Reason::NotANumber)?,
+        None => Decimal::parse(b"0").ok_or(Reason::NotANumber)?,
     };
-    let by = Decimal::parse(by).ok_or(Why::NotANumber)?;
-    number.add(&by).map(|sum| sum.show()).ok_or(Why::NotFinite)
+    let by = Decimal::parse(by).ok_or(Reason::NotANumber)?;
+    number.add(&by).map(|sum| sum.show()).ok_or(Reason::NotFinite)
 }
 
 /// The value with a part overwritten; `None` if that changes nothing.
@@ -290,11 +289,11 @@ fn overwrite(
     offset: usize,
     part: &[u8],
     most: usize,
-) -> Result<Option<Bytes>, Why> {
+) -> Result<Option<Bytes>, Reason> {
     if part.is_empty() {
         return Ok(None);
     }
-    let end = offset.checked_add(part.len()).filter(|end| *end <= most).ok_or(Why::TooLong)?;
+    let end = offset.checked_add(part.len()).filter(|end| *end <= most).ok_or(Reason::ResultTooLarge)?;
     let mut value = current.map(|item| item.value.to_vec()).unwrap_or_default();
     value.resize(value.len().max(end), 0);
     if let Some(target) = value.get_mut(offset..end) {
@@ -304,21 +303,20 @@ fn overwrite(
 }
 
 fn unknown_change() -> Failure {
-    Failure::new(Code::InvalidArgument, "this node does not know this kind of change", None)
+    failure::invalid("this node does not know this kind of change")
 }
 
-pub(super) fn unsuitable(why: Why) -> Failure {
-    let message = match why {
-        Why::NotAnInteger => "the value is not a 64-bit integer",
-        Why::NotANumber => "the value is not a number",
-        Why::Overflow => "the sum does not fit into a 64-bit integer",
-        Why::NotFinite => "the sum is not finite",
-        Why::TooLong => "the new value would exceed the size limit",
-        Why::WrongType => "the key holds a collection: use Redis commands for its elements",
+pub(super) fn unsuitable(reason: Reason) -> Failure {
+    let message = match reason {
+        Reason::NotAnInteger => "the value is not a 64-bit integer",
+        Reason::NotANumber => "the value is not a number",
+        Reason::Overflow => "the sum does not fit into a 64-bit integer",
+        Reason::NotFinite => "the sum is not finite",
+        Reason::ResultTooLarge => "the new value would exceed the size limit",
+        Reason::WrongType => "the key holds a collection: use Redis commands for its elements",
         _ => "the value has the wrong type for this operation",
     };
-    let detail = Detail::Unsuitable(Unsuitable { why: why.into() });
-    Failure::new(Code::FailedPrecondition, message, Some(detail))
+    Failure::new(reason, message)
 }
 
 #[cfg(test)]

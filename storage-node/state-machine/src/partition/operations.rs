@@ -2,13 +2,12 @@
 
 use bytes::Bytes;
 use placement::{Bucket, BucketRange};
-use proto::failure::VALUES_READ;
 use proto::v1::{
     ClearRequest, ClearResponse, Condition, DeleteRequest, DeleteResponse, ExistsResponse, Failure,
-    GetRequest, GetResponse, OverLimit, PutRequest, PutResponse, Result as OperationResult, RetryAfter,
+    GetRequest, GetResponse, Limit, OverLimit, PutRequest, PutResponse, Reason, Result as OperationResult,
     WrongEpoch, condition::Is, error_detail::Detail,
 };
-use proto::{Code, OperationKind, ResultKind};
+use proto::{OperationKind, ResultKind, failure};
 
 use super::descriptor::Descriptor;
 use super::history::History;
@@ -94,7 +93,7 @@ impl Evaluation<'_> {
             | OperationKind::Clear(_)
             | OperationKind::Execute(_) => {
                 let message = "a batch or transaction cannot contain another one";
-                Failure::new(Code::InvalidArgument, message, None).into()
+                failure::invalid(message).into()
             }
         };
         self.rewritten_bytes = before.max(self.rewritten_bytes.saturating_sub(given));
@@ -134,9 +133,8 @@ impl Evaluation<'_> {
             return Err(read_limit_failure((MAX_OPERATION_READ_BYTES - self.read_budget + bytes) as u64));
         }
         if bytes > *self.entry_read_budget {
-            let detail = Detail::RetryAfter(RetryAfter { milliseconds: 50 });
             let message = "concurrent reads exceed the byte limit of this partition: retry later";
-            return Err(Failure::new(Code::ResourceExhausted, message, Some(detail)));
+            return Err(Failure::new(Reason::ReadDeferred, message));
         }
         self.read_budget -= bytes;
         *self.entry_read_budget -= bytes;
@@ -331,8 +329,8 @@ pub fn read_limit_failure(actual: u64) -> Failure {
     let message = format!(
         "the batch or transaction reads {actual} bytes, but the limit is {limit}: split it into smaller ones"
     );
-    let what = VALUES_READ.to_owned();
-    Failure::new(Code::InvalidArgument, message, Some(Detail::OverLimit(OverLimit { what, limit, actual })))
+    let what = Limit::ReadBytes.into();
+    Failure::new(Reason::OverLimit, message).with_detail(Detail::OverLimit(OverLimit { what, limit, actual }))
 }
 
 pub(super) fn holds(condition: &Condition, current: Option<&StoredItem>) -> bool {
@@ -352,5 +350,5 @@ pub(super) fn version_of(current: Option<&StoredItem>) -> u64 {
 /// router adds the map entries that the sender needs.
 pub fn wrong_epoch(key: &[u8]) -> OperationResult {
     let message = format!("the partition does not own key {:?}", String::from_utf8_lossy(key));
-    Failure::new(Code::Aborted, message, Some(Detail::WrongEpoch(WrongEpoch::default()))).into()
+    Failure::new(Reason::WrongEpoch, message).with_detail(Detail::WrongEpoch(WrongEpoch::default())).into()
 }

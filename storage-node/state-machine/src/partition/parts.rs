@@ -1,9 +1,8 @@
 //! Reads of parts of JSON values, selected by paths.
 
 use bytes::Bytes;
-use proto::Code;
-use proto::v1::unsuitable::Why;
-use proto::v1::{ContentKind, Failure, GetRequest, Item, Unsuitable, error_detail::Detail};
+use proto::failure;
+use proto::v1::{ContentKind, Failure, GetRequest, Item, Reason};
 
 use crate::item::StoredItem;
 use crate::json::projection::{Projection, ProjectionError};
@@ -19,7 +18,7 @@ pub fn show(item: StoredItem, get: &GetRequest, clock_ms: u64, max_bytes: usize)
         return Ok(item.into_item_without_value(key, clock_ms));
     }
     if item.collection().is_some() {
-        return Err(super::modify::unsuitable(Why::WrongType));
+        return Err(super::modify::unsuitable(Reason::WrongType));
     }
     let projection = projection_of(&get.paths)?;
     match projection {
@@ -28,14 +27,13 @@ pub fn show(item: StoredItem, get: &GetRequest, clock_ms: u64, max_bytes: usize)
             if projection.steps().saturating_mul(item.value.len()) > MAX_SCANNED_BYTES {
                 let message =
                     "the paths have too many steps for a value of this size: request fewer paths at once";
-                return Err(Failure::new(Code::InvalidArgument, message, None));
+                return Err(failure::invalid(message));
             }
             let part = projection.apply(&item.value, max_bytes).map_err(|why| match why {
                 ProjectionError::NotJson(why) => {
                     let message =
                         format!("paths select parts of JSON values, and this value is not JSON: {why}");
-                    let detail = Detail::Unsuitable(Unsuitable { why: Why::NotJson.into() });
-                    Failure::new(Code::FailedPrecondition, message, Some(detail))
+                    Failure::new(Reason::NotJson, message)
                 }
                 ProjectionError::TooLarge(_) => too_large(why),
             })?;
@@ -46,7 +44,7 @@ pub fn show(item: StoredItem, get: &GetRequest, clock_ms: u64, max_bytes: usize)
 
 /// The error of a read whose paths select too much.
 pub fn too_large(why: ProjectionError) -> Failure {
-    Failure::new(Code::InvalidArgument, format!("{why}: request fewer paths at once"), None)
+    failure::invalid(format!("{why}: request fewer paths at once"))
 }
 
 /// The item with a part of its value in place of the value.
@@ -56,5 +54,5 @@ pub fn part_of(item: StoredItem, part: Vec<u8>) -> StoredItem {
 
 /// Parses the paths of a request.
 pub fn projection_of(paths: &[String]) -> Result<Option<Projection>, Failure> {
-    Projection::parse(paths).map_err(|why| Failure::new(Code::InvalidArgument, why, None))
+    Projection::parse(paths).map_err(|why| failure::invalid(why))
 }

@@ -1,10 +1,9 @@
 //! JSON patches of items, evaluated when they are applied.
 
 use bytes::Bytes;
-use proto::Code;
+use proto::failure;
 use proto::v1::modify_request::Change;
-use proto::v1::unsuitable::Why;
-use proto::v1::{Failure, Unsuitable, error_detail::Detail};
+use proto::v1::{Failure, Reason};
 
 use crate::item::StoredItem;
 use crate::json::json_patch::JsonPatch;
@@ -37,35 +36,30 @@ pub(super) fn patched(
             let patch = parse_patch(patch)?;
             value.and_then(|value| patch.apply(value.ok_or(PatchError::NoSuchKey)?, max_bytes))
         }
-        _ => return Err(invalid("the change is not a patch")),
+        _ => return Err(failure::invalid("the change is not a patch")),
     };
     done.map(Bytes::from).map_err(|error| patch_failure(&error))
 }
 
 fn parse_merge(patch: &[u8]) -> Result<Json<'_>, Failure> {
-    Json::parse(patch).map_err(|error| invalid(format!("the merge patch is not JSON: {error}")))
+    Json::parse(patch).map_err(|error| failure::invalid(format!("the merge patch is not JSON: {error}")))
 }
 
 fn parse_patch(patch: &[u8]) -> Result<JsonPatch<'_>, Failure> {
-    JsonPatch::parse(patch).map_err(invalid)
-}
-
-fn invalid(why: impl Into<String>) -> Failure {
-    Failure::new(Code::InvalidArgument, why, None)
+    JsonPatch::parse(patch).map_err(failure::invalid)
 }
 
 fn patch_failure(error: &PatchError) -> Failure {
-    let why = match error {
-        PatchError::NoSuchKey => Why::NoSuchKey,
-        PatchError::NotJson(_) => Why::NotJson,
-        PatchError::NoSuchPath { .. } => Why::NoSuchPath,
-        PatchError::TestFailed { .. } => Why::TestFailed,
-        PatchError::TooLong => Why::TooLong,
-        PatchError::TooDeep => Why::TooDeep,
-        PatchError::TooMuchWork | PatchError::TooManyParts => Why::TooMuchWork,
+    let reason = match error {
+        PatchError::NoSuchKey => Reason::NoSuchKey,
+        PatchError::NotJson(_) => Reason::NotJson,
+        PatchError::NoSuchPath { .. } => Reason::NoSuchPath,
+        PatchError::TestFailed { .. } => Reason::PatchTestFailed,
+        PatchError::TooLong => Reason::ResultTooLarge,
+        PatchError::TooDeep => Reason::ResultTooDeep,
+        PatchError::TooMuchWork | PatchError::TooManyParts => Reason::PatchTooExpensive,
     };
-    let detail = Detail::Unsuitable(Unsuitable { why: why.into() });
-    Failure::new(Code::FailedPrecondition, error.to_string(), Some(detail))
+    Failure::new(reason, error.to_string())
 }
 
 #[cfg(test)]

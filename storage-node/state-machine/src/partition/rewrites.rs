@@ -9,12 +9,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proto::v1::modify_request::Change;
-use proto::v1::{Failure, ModifyRequest};
+use proto::v1::{Failure, Limit, ModifyRequest, Reason};
 use proto::{OperationKind, failure};
 
 /// No further operation of an entry or a transaction begins after it has rewritten this much.
 pub(super) const MAX_REWRITTEN_BYTES: usize = 16 << 20;
-const DEFERRED: &str = "this partition is changing too many large values; nothing was done";
 /// The keys of smaller values are not worth a lookup.
 const MIN_TRACKED_BYTES: usize = 256;
 
@@ -44,7 +43,10 @@ impl EntryRewrites {
             return Ok(());
         }
         self.has_deferred = true;
-        Err(failure::retry_after(DEFERRED, 20))
+        Err(Failure::new(
+            Reason::WriteDeferred,
+            "this partition is changing too many large values; nothing was done",
+        ))
     }
 
     /// Counts an operation. Its value takes the place of an earlier one of the key `replaced`.
@@ -56,21 +58,12 @@ impl EntryRewrites {
     }
 }
 
-/// Whether an operation has failed only because it must wait for another entry.
-pub fn is_deferred(failure: &Failure) -> bool {
-    failure.message == DEFERRED
-}
-
 /// Rejects the rest of a transaction or an atomic batch that has rewritten this much.
 pub(super) fn check_operation(bytes: usize) -> Result<(), Failure> {
     if bytes <= MAX_REWRITTEN_BYTES {
         return Ok(());
     }
-    Err(failure::over_limit(
-        "size of the rewritten values and index entries in bytes",
-        MAX_REWRITTEN_BYTES as u64,
-        bytes as u64,
-    ))
+    Err(failure::over_limit(Limit::RewrittenBytes, MAX_REWRITTEN_BYTES as u64, bytes as u64))
 }
 
 /// The length of the new value, if the operation contains it.

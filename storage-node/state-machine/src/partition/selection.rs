@@ -4,7 +4,7 @@
 //! a limited amount of work. It then reports the last key that was examined.
 
 use bytes::Bytes;
-use proto::Code;
+use proto::failure;
 use proto::v1::{ContentKind, Failure, ScanPageRequest};
 
 use super::parts;
@@ -29,7 +29,7 @@ pub struct Selection {
 impl Selection {
     /// Parses a filter and paths.
     pub fn of(filter: &str, paths: &[String]) -> Result<Self, Failure> {
-        let invalid = |why: String| Failure::new(Code::InvalidArgument, why, None);
+        let invalid = |why: String| failure::invalid(why);
         let filter = match filter {
             "" => None,
             text => Some(Filter::parse(text).map_err(|error| invalid(error.to_string()))?),

@@ -24,9 +24,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use bytes::Bytes;
 use placement::PartitionId;
 use prost::Message;
-use proto::Code;
 use proto::v1::{
-    Failure, OutcomeUnknown, Result as OperationResult, Retry, SequenceReused, Session, StoredResponse,
+    Failure, OutcomeUnknown, Reason, Result as OperationResult, Retry, Session, StoredResponse,
     error_detail::Detail,
 };
 
@@ -395,7 +394,7 @@ impl ClientSession {
 pub fn unknown(why: &str) -> OperationResult {
     let detail = Detail::OutcomeUnknown(OutcomeUnknown { why: why.to_owned(), is_final: true });
     let message = format!("the outcome of this write is unknown: {why}; read the key to see");
-    Failure::new(Code::Unknown, message, Some(detail)).into()
+    Failure::new(Reason::OutcomeUnknown, message).with_detail(detail).into()
 }
 
 /// The result of a write whose sequence number belongs to another write.
@@ -403,8 +402,7 @@ pub fn reused() -> OperationResult {
     let message = "this request was not applied, because another write has its client id and sequence number: two \
                    processes share one client, as after a fork or where a machine was restored from a snapshot; \
                    create a client in each of them";
-    let detail = Some(Detail::SequenceReused(SequenceReused {}));
-    Failure::new(Code::FailedPrecondition, message, detail).into()
+    Failure::new(Reason::SequenceReused, message).into()
 }
 
 fn is_large(response: &[u8]) -> bool {

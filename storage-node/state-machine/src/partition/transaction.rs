@@ -8,10 +8,10 @@
 //! A rollback covers items, indexes, the history and the counter. Watchers get changes from the history.
 
 use proto::v1::{
-    BatchRequest, BatchResponse, Compare, CopyResponse, Failure, GetResponse, ModifyResponse,
-    Result as OperationResult, TxnRequest, TxnResponse, compare::That, error_detail::Detail,
+    BatchRequest, BatchResponse, Compare, CopyResponse, Failure, GetResponse, ModifyResponse, Reason,
+    Result as OperationResult, TxnRequest, TxnResponse, compare::That,
 };
-use proto::{Code, OperationKind, ResultKind, failure};
+use proto::{OperationKind, ResultKind, failure};
 
 use super::operations::Evaluation;
 use crate::engine::StateResult;
@@ -48,11 +48,8 @@ impl Evaluation<'_> {
             Ok(result) => return Ok(result),
             Err(abort) => abort,
         };
-        let failure = match cause.reason() {
-            // Only the read budget of the entry is used up, so a retry can succeed.
-            Some(Detail::RetryAfter(_)) => Failure { code: Code::Unavailable as i32, ..cause },
-            _ => cause.in_transaction(&operation),
-        };
+        // A rollback is stored as the final result, but the retry after a transient failure can succeed.
+        let failure = if cause.is_transient() { cause } else { cause.in_transaction(&operation) };
         Ok(failure.into())
     }
 
@@ -66,7 +63,7 @@ impl Evaluation<'_> {
                 results.push(result);
                 continue;
             };
-            let is_condition = matches!(cause.reason(), Some(Detail::ConditionNotMet(_)));
+            let is_condition = cause.reason() == Reason::ConditionNotMet;
             results.push(if is_condition { result } else { cause.into() });
             self.roll_back(savepoint);
             for result in &mut results {

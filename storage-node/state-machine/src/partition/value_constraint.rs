@@ -3,9 +3,7 @@
 //! Table settings arrive through the group's log, so all replicas check a write against the same
 //! constraint.
 
-use proto::Code;
-use proto::v1::unsuitable::Why;
-use proto::v1::{Failure, TableSettings, Unsuitable, error_detail::Detail, value_settings};
+use proto::v1::{Failure, Reason, TableSettings, value_settings};
 
 use crate::json::schema::Schema;
 use crate::json::text::Json;
@@ -54,8 +52,7 @@ impl ValueConstraint {
         };
         checked.map_err(|why| {
             let message = format!("rejected by the table's value constraint: {why}");
-            let detail = Detail::Unsuitable(Unsuitable { why: Why::ViolatesConstraint.into() });
-            Failure::new(Code::FailedPrecondition, message, Some(detail))
+            Failure::new(Reason::ViolatesConstraint, message)
         })
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use placement::after_prefix;
 use proto::failure;
 use proto::v1::interest::Which;
-use proto::v1::{Failure, Interest as Wire};
+use proto::v1::{Failure, Interest as Wire, Limit};
 
 /// A selection of keys in a table. Changes are matched once per distinct interest, however many
 /// watches have it.
@@ -21,8 +21,8 @@ pub enum Interest {
 impl Interest {
     /// Validates an interest of a request.
     pub fn parse(wire: &Wire, max_key_bytes: usize) -> Result<Self, Failure> {
-        let check_length = |what: &str, key: &Bytes| match key.len() > max_key_bytes {
-            true => Err(failure::over_limit(what, max_key_bytes as u64, key.len() as u64)),
+        let check_length = |key: &Bytes| match key.len() > max_key_bytes {
+            true => Err(failure::over_limit(Limit::KeyBytes, max_key_bytes as u64, key.len() as u64)),
             false => Ok(()),
         };
         match &wire.which {
@@ -30,16 +30,16 @@ impl Interest {
                 if key.is_empty() {
                     return Err(failure::invalid("a watched key must not be empty"));
                 }
-                check_length("key", key)?;
+                check_length(key)?;
                 Ok(Self::Key(key.clone()))
             }
             Some(Which::Prefix(prefix)) => {
-                check_length("prefix", prefix)?;
+                check_length(prefix)?;
                 Ok(Self::Prefix(prefix.clone()))
             }
             Some(Which::Range(range)) => {
-                check_length("start", &range.start)?;
-                check_length("end", &range.end)?;
+                check_length(&range.start)?;
+                check_length(&range.end)?;
                 if !range.end.is_empty() && range.end <= range.start {
                     return Err(failure::invalid("the end of a watched range must be after its start"));
                 }

@@ -1,13 +1,14 @@
 //! Shared parts of the OpenAPI document: common parameters, and the problems that each group of
 //! operations can return.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use axum::Router;
 use axum::extract::Path;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use proto::v1::Reason;
 use serde::Serialize;
 use utoipa::openapi::{ContentBuilder, HeaderBuilder, ObjectBuilder, Ref, RefOr, ResponseBuilder, Type};
 use utoipa::{IntoParams, IntoResponses, ToSchema};
@@ -35,6 +36,8 @@ pub struct ProblemView {
     pub results: Option<Vec<super::batch::BatchResult>>,
     /// For `command-failed`: the first word of the error, such as `WRONGTYPE`.
     pub code: Option<String>,
+    /// For `over-limit`: the name of the limit, such as `KEY_BYTES`. For `already-exists`: the object.
+    pub what: Option<String>,
     /// For an exceeded limit: the limit.
     pub limit: Option<u64>,
     /// For an exceeded limit: the value in the request.
@@ -142,25 +145,22 @@ pub struct IdempotencyKeyHeader {
     pub idempotency_key: Option<String>,
 }
 
-/// The problems that every request can have.
+const TRANSIENT_PROBLEM: &str =
+    "A transient problem, with `Retry-After`: nothing was done. `/problems` lists the types.";
+/// The problems that every request can have, besides the transient ones.
 const COMMON_PROBLEMS: &[Kind] = &[
-    Kind::InvalidRequest,
-    Kind::Unauthenticated,
-    Kind::PermissionDenied,
-    Kind::NoSuchTable,
-    Kind::NotFound,
+    Kind::Of(Reason::InvalidRequest),
+    Kind::Of(Reason::Unauthenticated),
+    Kind::Of(Reason::PermissionDenied),
+    Kind::Of(Reason::UnknownTable),
+    Kind::Of(Reason::NotFound),
     Kind::MethodNotAllowed,
-    Kind::KeyTooLong,
-    Kind::OverLimit,
-    Kind::ResourceExhausted,
-    Kind::Internal,
-    Kind::NotSupported,
-    Kind::Unavailable,
-    Kind::NotLeader,
-    Kind::NoCluster,
-    Kind::MapChanged,
-    Kind::Overloaded,
-    Kind::DeadlineExceeded,
+    Kind::Of(Reason::OverLimit),
+    Kind::Of(Reason::NotSupported),
+    Kind::Of(Reason::DataDamaged),
+    Kind::Of(Reason::ExecutionFailed),
+    Kind::Of(Reason::Incomplete),
+    Kind::Of(Reason::Internal),
 ];
 /// The additional problems of requests with a body.
 const BODY_PROBLEMS: &[Kind] = &[
@@ -170,6 +170,8 @@ const BODY_PROBLEMS: &[Kind] = &[
     Kind::BodyTooLarge,
     Kind::UnsupportedMediaType,
     Kind::OriginNotAllowed,
+    Kind::Of(Reason::DiskFull),
+    Kind::Of(Reason::StorageQuota),
 ];
 
 macro_rules! problems {
@@ -187,39 +189,60 @@ macro_rules! problems {
 
 problems!(
     /// Problems of reading a key.
-    ReadProblems, COMMON_PROBLEMS, &[Kind::NoSuchKey, Kind::ConditionNotMet, Kind::ValueNotJson]
+    ReadProblems, COMMON_PROBLEMS,
+    &[
+        Kind::Of(Reason::NoSuchKey), Kind::Of(Reason::ConditionNotMet), Kind::Of(Reason::NotJson)
+    ]
 );
 problems!(
     /// Problems of a scan.
-    RangeProblems, COMMON_PROBLEMS, &[Kind::BadCursor, Kind::SnapshotExpired]
+    RangeProblems, COMMON_PROBLEMS,
+    &[
+        Kind::Of(Reason::BadCursor), Kind::Of(Reason::SnapshotExpired)
+    ]
 );
 problems!(
     /// Problems of reading indexes, and of queries.
-    QueryProblems, COMMON_PROBLEMS, &[Kind::BadCursor, Kind::SnapshotExpired, Kind::NoSuchIndex, Kind::IndexNotReady]
+    QueryProblems, COMMON_PROBLEMS,
+    &[
+        Kind::Of(Reason::BadCursor), Kind::Of(Reason::SnapshotExpired), Kind::Of(Reason::UnknownIndex),
+        Kind::Of(Reason::IndexNotReady)
+    ]
 );
 problems!(
     /// Problems of creating or dropping an index.
-    IndexChangeProblems, COMMON_PROBLEMS, BODY_PROBLEMS, &[Kind::NoSuchIndex, Kind::FailedPrecondition, Kind::OutcomeUnknown]
+    IndexChangeProblems, COMMON_PROBLEMS, BODY_PROBLEMS,
+    &[
+        Kind::Of(Reason::UnknownIndex), Kind::Of(Reason::FailedPrecondition), Kind::Of(Reason::OutcomeUnknown)
+    ]
 );
 problems!(
     WatchProblems,
     COMMON_PROBLEMS,
-    &[Kind::BadToken, Kind::Compacted, Kind::FailedPrecondition, Kind::OriginNotAllowed]
+    &[
+        Kind::Of(Reason::BadToken),
+        Kind::Of(Reason::Compacted),
+        Kind::Of(Reason::FailedPrecondition),
+        Kind::OriginNotAllowed
+    ]
 );
 problems!(
     /// Problems of writing a key.
     WriteProblems, COMMON_PROBLEMS, BODY_PROBLEMS,
     &[
-        Kind::NoSuchKey, Kind::ConditionNotMet, Kind::ValueTooLarge, Kind::ViolatesConstraint, Kind::IdempotencyKeyReused,
-        Kind::NotUnique, Kind::OutcomeUnknown
+        Kind::Of(Reason::NoSuchKey), Kind::Of(Reason::ConditionNotMet), Kind::Of(Reason::ViolatesConstraint),
+        Kind::Of(Reason::SequenceReused), Kind::Of(Reason::UniqueViolation), Kind::Of(Reason::OutcomeUnknown)
     ]
 );
 problems!(
     /// Problems of patching a key.
     PatchProblems, COMMON_PROBLEMS, BODY_PROBLEMS,
     &[
-        Kind::NoSuchKey, Kind::ConditionNotMet, Kind::ValueTooLarge, Kind::ValueNotJson, Kind::PatchFailed,
-        Kind::ViolatesConstraint, Kind::IdempotencyKeyReused, Kind::NotUnique, Kind::OutcomeUnknown
+        Kind::Of(Reason::NoSuchKey), Kind::Of(Reason::ConditionNotMet), Kind::Of(Reason::NotJson),
+        Kind::Of(Reason::WrongType), Kind::Of(Reason::NoSuchPath), Kind::Of(Reason::PatchTestFailed),
+        Kind::Of(Reason::PatchTooExpensive), Kind::Of(Reason::ResultTooLarge),
+        Kind::Of(Reason::ResultTooDeep), Kind::Of(Reason::ViolatesConstraint),
+        Kind::Of(Reason::SequenceReused), Kind::Of(Reason::UniqueViolation), Kind::Of(Reason::OutcomeUnknown)
     ]
 );
 problems!(
@@ -227,22 +250,24 @@ problems!(
     COMMON_PROBLEMS,
     BODY_PROBLEMS,
     &[
-        Kind::CrossSlot,
-        Kind::ConditionNotMet,
-        Kind::ValueTooLarge,
-        Kind::TooManyOperations,
-        Kind::BatchTooLarge,
-        Kind::ViolatesConstraint,
-        Kind::IdempotencyKeyReused,
-        Kind::NotUnique,
-        Kind::OutcomeUnknown
+        Kind::Of(Reason::CrossSlot),
+        Kind::Of(Reason::ConditionNotMet),
+        Kind::Of(Reason::ViolatesConstraint),
+        Kind::Of(Reason::SequenceReused),
+        Kind::Of(Reason::UniqueViolation),
+        Kind::Of(Reason::OutcomeUnknown)
     ]
 );
 problems!(
     CommandProblems,
     COMMON_PROBLEMS,
     BODY_PROBLEMS,
-    &[Kind::CrossSlot, Kind::CommandFailed, Kind::IdempotencyKeyReused, Kind::OutcomeUnknown]
+    &[
+        Kind::Of(Reason::CrossSlot),
+        Kind::CommandFailed,
+        Kind::Of(Reason::SequenceReused),
+        Kind::Of(Reason::OutcomeUnknown)
+    ]
 );
 problems!(
     /// Problems of reading the state of tables or of the cluster.
@@ -250,11 +275,18 @@ problems!(
 );
 problems!(
     /// Problems of logging in and out.
-    SessionProblems, COMMON_PROBLEMS, &[Kind::OriginNotAllowed]
+    SessionProblems, COMMON_PROBLEMS,
+    &[
+        Kind::OriginNotAllowed
+    ]
 );
 problems!(
     /// Problems of changing tables or the cluster.
-    ClusterChangeProblems, COMMON_PROBLEMS, BODY_PROBLEMS, &[Kind::AlreadyExists, Kind::FailedPrecondition, Kind::OutcomeUnknown]
+    ClusterChangeProblems, COMMON_PROBLEMS, BODY_PROBLEMS,
+    &[
+        Kind::Of(Reason::AlreadyExists), Kind::Of(Reason::FailedPrecondition), Kind::Of(Reason::Conflict),
+        Kind::Of(Reason::NoRoomForReplicas), Kind::Of(Reason::TableNotReady), Kind::Of(Reason::OutcomeUnknown)
+    ]
 );
 
 /// Builds a response for each status, with a list of the problem types that have it.
@@ -263,8 +295,15 @@ fn responses_for(kinds: &[&[Kind]]) -> BTreeMap<String, RefOr<utoipa::openapi::R
     for kind in kinds.iter().copied().flatten() {
         by_status.entry(kind.status().as_u16()).or_default().push(*kind);
     }
+    // Every request has the same transient problems, so they are not listed each time.
+    let transient = Reason::ALL.iter().map(|reason| reason.row()).filter(|row| row.retry.is_transient());
+    let transient_statuses: BTreeSet<u16> = transient.map(|row| row.http_status).collect();
+    for status in &transient_statuses {
+        by_status.entry(*status).or_default();
+    }
     let response = |(status, kinds): (u16, Vec<Kind>)| {
-        let mut description = String::new();
+        let may_be_transient = transient_statuses.contains(&status);
+        let mut description = String::from(if may_be_transient { TRANSIENT_PROBLEM } else { "" });
         let content = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem")));
         for kind in kinds {
             let line = if description.is_empty() { "" } else { "\n" };
@@ -272,7 +311,7 @@ fn responses_for(kinds: &[&[Kind]]) -> BTreeMap<String, RefOr<utoipa::openapi::R
         }
         let mut response =
             ResponseBuilder::new().description(description).content(MEDIA_TYPE, content.build());
-        if matches!(status, 429 | 503) {
+        if may_be_transient {
             let seconds = ObjectBuilder::new().schema_type(Type::Integer).build();
             let header = HeaderBuilder::new().schema(seconds).description(Some("Seconds")).build();
             response = response.header("Retry-After", header);
@@ -289,16 +328,16 @@ pub fn routes() -> Router {
 
 async fn all_problems() -> String {
     let mut text = String::new();
-    for kind in Kind::ALL {
+    for kind in Kind::all() {
         let _ = writeln!(text, "{}  {:<34} {}", kind.status().as_u16(), kind.type_uri(), kind.title());
     }
     text
 }
 
 async fn one_problem(Path(name): Path<String>) -> Response {
-    match Kind::ALL.into_iter().find(|kind| kind.name() == name) {
+    match Kind::all().find(|kind| kind.name() == name) {
         Some(kind) => format!("{} ({}): {}.\n", kind.type_uri(), kind.status(), kind.title()).into_response(),
-        None => Problem::new(Kind::NotFound, "there is no such problem type: /problems lists all types")
+        None => Problem::new(Reason::NotFound, "there is no such problem type: /problems lists all types")
             .into_response(),
     }
 }

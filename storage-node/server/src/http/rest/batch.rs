@@ -9,8 +9,8 @@ use base64::Engine as _;
 use bytes::Bytes;
 use prost::Message as _;
 use proto::v1::{
-    BatchRequest, Condition, DeleteRequest, ExistsRequest, Failure, GetRequest, Operation, PutRequest,
-    condition::Is,
+    BatchRequest, Condition, DeleteRequest, ExistsRequest, Failure, GetRequest, Limit, Operation, PutRequest,
+    Reason, condition::Is,
 };
 use proto::{OperationKind, ResultKind, failure};
 use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
@@ -223,8 +223,7 @@ fn check_count(count: usize, max: usize) -> Result<(), Problem> {
     if count <= max {
         return Ok(());
     }
-    let problem = Problem::over_limit(Kind::TooManyOperations, "number of operations", max as u64);
-    Err(problem.with("actual", count))
+    Err(failure::over_limit(Limit::BatchOperations, max as u64, count as u64).into())
 }
 
 impl OperationInput<'_> {
@@ -314,7 +313,7 @@ fn rollback_problem(
     let problem = stopped_by.map_or_else(
         || {
             let detail = "a condition of the atomic batch is not met: nothing was written";
-            Problem::new(Kind::ConditionNotMet, detail)
+            Problem::new(Reason::ConditionNotMet, detail)
         },
         Problem::from,
     );
@@ -471,7 +470,7 @@ mod tests {
             ]
         );
         assert_eq!(read(r#"{"a":1,"a":2}"#), Err(Kind::InvalidJson));
-        assert_eq!(read(r#"{"a":1,"b":2,"c":3,"d":4}"#), Err(Kind::TooManyOperations));
+        assert_eq!(read(r#"{"a":1,"b":2,"c":3,"d":4}"#), Err(Kind::Of(Reason::OverLimit)));
     }
 
     #[test]
@@ -493,7 +492,7 @@ mod tests {
             r#"[{"op":"delete","key":"k","ifAbsent":true}]"#,
             r#"[{"op":"put","key":"k","value":1,"ifAbsent":true,"ifExists":true}]"#,
         ] {
-            assert_eq!(read(bad), Err(Kind::InvalidRequest), "{bad}");
+            assert_eq!(read(bad), Err(Kind::Of(Reason::InvalidRequest)), "{bad}");
         }
         for bad in [r#"[{"op":"jump","key":"k"}]"#, r#"[{"op":"get","key":"k","more":1}]"#, "[1]", "7", ""] {
             assert_eq!(read(bad), Err(Kind::InvalidJson), "{bad}");
@@ -555,6 +554,6 @@ mod tests {
         assert_eq!(problem["results"][3]["problem"]["currentVersion"], 4);
 
         let full = proto::failure::disk_nearly_full("a");
-        assert_eq!(rollback_problem(&parts, results(), Some(full)).kind, Kind::ResourceExhausted);
+        assert_eq!(rollback_problem(&parts, results(), Some(full)).kind, Kind::Of(Reason::DiskFull));
     }
 }

@@ -7,6 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
+use proto::v1::{Failure, Reason};
 use storage_node::fair_share::MIN_SHARED_BYTES;
 use storage_node::seams::clock;
 
@@ -93,8 +94,10 @@ async fn read_with_timeout(
     max_bytes: usize,
     idle_timeout: Duration,
 ) -> Result<Bytes, Problem> {
-    let too_large =
-        || Problem::over_limit(Kind::BodyTooLarge, "length of the body in bytes", max_bytes as u64);
+    let too_large = || {
+        let detail = format!("the length of the body in bytes exceeds the limit of {max_bytes}");
+        Problem::new(Kind::BodyTooLarge, detail).with("limit", max_bytes)
+    };
     let too_slow = || Problem::new(Kind::BodyTooSlow, "the body did not arrive in time");
     let announced = announced_bytes(parts);
     if announced > max_bytes {
@@ -126,7 +129,7 @@ pub fn reserve(parts: &Parts, bytes: usize) -> Result<(), Problem> {
 
 /// The problem for a request that exceeds the memory limit for connections.
 pub fn memory_limit_reached(error: &crate::connections::MemoryLimitReached) -> Problem {
-    Problem::new(Kind::Overloaded, error.to_string()).retry_after(1_000)
+    Failure::new(Reason::MemoryLimit, error.to_string()).into()
 }
 
 #[cfg(test)]

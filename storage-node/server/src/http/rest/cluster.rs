@@ -2,13 +2,12 @@
 
 use axum::extract::Request;
 use axum::http::StatusCode;
-use proto::v1::{StatusRequest, StatusSource};
+use proto::v1::{Failure, Reason, StatusRequest, StatusSource};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 use views::{NodeView, StatusView};
 
 use super::api_docs::ClusterReadProblems;
-use super::problem::{Kind, Problem};
 use super::url::Query;
 use super::{Api, ApiResult, json};
 
@@ -61,6 +60,6 @@ async fn leader(api: Api, request: Request) -> ApiResult {
     };
     match status.nodes.iter().find(|node| is_leader(node)) {
         Some(node) => json(StatusCode::OK, &NodeView::from(node.clone())),
-        None => Err(Problem::new(Kind::Unavailable, "the cluster has no metadata leader").retry_after(500)),
+        None => Err(Failure::new(Reason::NoMetadataLeader, "the cluster has no metadata leader").into()),
     }
 }

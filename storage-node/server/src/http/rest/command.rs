@@ -106,6 +106,8 @@ fn parse_arguments(body: &[u8]) -> Result<Vec<Bytes>, Problem> {
 
 #[cfg(test)]
 mod tests {
+    use proto::v1::Reason;
+
     use super::*;
 
     #[test]
@@ -115,8 +117,11 @@ mod tests {
         assert_eq!(plain, ["ZADD", "é", "-1.10", "18446744073709551616"]);
         let binary = parse(r#"{"command": ["LINDEX", "/wA=", 0], "encoding": "base64"}"#).unwrap();
         assert_eq!(binary, [&b"LINDEX"[..], &b"\xff\0"[..], &b"0"[..]]);
-        assert_eq!(parse(r#"{"command": ["SET", "k", {}]}"#), Err(Kind::InvalidRequest));
-        assert_eq!(parse(r#"{"command": ["GET", "k"], "encoding": "json"}"#), Err(Kind::InvalidRequest));
+        assert_eq!(parse(r#"{"command": ["SET", "k", {}]}"#), Err(Kind::Of(Reason::InvalidRequest)));
+        assert_eq!(
+            parse(r#"{"command": ["GET", "k"], "encoding": "json"}"#),
+            Err(Kind::Of(Reason::InvalidRequest))
+        );
     }
 
     #[test]

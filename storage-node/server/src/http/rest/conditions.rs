@@ -1,9 +1,9 @@
 //! Conditional requests (RFC 9110, section 13): the version of a key is its entity tag.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
-use proto::v1::{Condition, condition};
+use proto::v1::{Condition, Reason, condition};
 
-use super::problem::{Kind, Problem};
+use super::problem::Problem;
 
 /// The entity tags in a header.
 #[derive(Debug, PartialEq, Eq)]
@@ -114,7 +114,7 @@ fn required_version(tags: &[(bool, String)]) -> Result<u64, Problem> {
         return Err(Problem::invalid("a write supports only one entity tag in If-Match"));
     };
     version_of(tag).filter(|_| !weak).ok_or_else(|| {
-        Problem::new(Kind::ConditionNotMet, "the condition is not met: no version has this entity tag")
+        Problem::new(Reason::ConditionNotMet, "the condition is not met: no version has this entity tag")
     })
 }
 
@@ -164,6 +164,7 @@ mod tests {
     use condition::Is;
 
     use super::*;
+    use crate::http::rest::problem::Kind;
 
     fn conditions(name: &'static str, value: &str) -> Result<Conditions, Problem> {
         let mut headers = HeaderMap::new();
@@ -183,12 +184,12 @@ mod tests {
         assert_eq!(write("if-match", "\"7\""), Ok(Is::Version(7)));
         assert_eq!(write("if-match", "\"7b\""), Ok(Is::Version(7)));
         for never in ["W/\"7\"", "\"07\"", "\"7bb\"", "\"b\"", "\"x\"", "\"0\"", "\"\""] {
-            assert_eq!(write("if-match", never), Err(Kind::ConditionNotMet), "{never}");
+            assert_eq!(write("if-match", never), Err(Kind::Of(Reason::ConditionNotMet)), "{never}");
         }
         for bad in ["", "7", "\"7", "\"7\" \"8\"", "\"7\",", "*,\"7\"", "\"7\", \"8\""] {
-            assert_eq!(write("if-match", bad), Err(Kind::InvalidRequest), "{bad}");
+            assert_eq!(write("if-match", bad), Err(Kind::Of(Reason::InvalidRequest)), "{bad}");
         }
-        assert_eq!(write("if-none-match", "\"7\""), Err(Kind::InvalidRequest));
+        assert_eq!(write("if-none-match", "\"7\""), Err(Kind::Of(Reason::InvalidRequest)));
     }
 
     #[test]
@@ -206,7 +207,7 @@ mod tests {
         assert_eq!(read("if-none-match", "\"7b\"", 7), Ok(ReadResponse::Full));
         assert_eq!(read("if-match", "\"7\"", 7), Ok(ReadResponse::Full));
         assert_eq!(read("if-match", "\"7b\"", 7), Ok(ReadResponse::Full));
-        assert_eq!(read("if-match", "W/\"7\"", 7), Err(Kind::ConditionNotMet));
-        assert_eq!(read("if-match", "*", 0), Err(Kind::ConditionNotMet));
+        assert_eq!(read("if-match", "W/\"7\"", 7), Err(Kind::Of(Reason::ConditionNotMet)));
+        assert_eq!(read("if-match", "*", 0), Err(Kind::Of(Reason::ConditionNotMet)));
     }
 }

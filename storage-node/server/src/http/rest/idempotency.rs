@@ -11,13 +11,13 @@ use std::time::Duration;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, header};
 use parking_lot::Mutex;
-use proto::v1::Retry;
+use proto::v1::{Reason, Retry};
 use sha2::{Digest as _, Sha256};
 use storage_node::seams::clock;
 use storage_node::security::access::Caller;
 use tokio::time::Instant;
 
-use super::problem::{Kind, Problem};
+use super::problem::Problem;
 
 pub const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 const MAX_KEY_LEN: usize = 255;
@@ -82,7 +82,7 @@ impl IdempotencyKeys {
         match keys.requests.get(&key) {
             Some(known) if *known == request => Ok(()),
             Some(_) => Err(Problem::new(
-                Kind::IdempotencyKeyReused,
+                Reason::SequenceReused,
                 "this Idempotency-Key was already used for another request: use a new key for each request",
             )),
             None => {
@@ -123,6 +123,7 @@ mod tests {
     use axum::http::Request;
 
     use super::*;
+    use crate::http::rest::problem::Kind;
 
     fn retry(seen: &IdempotencyKeys, key: &str, path: &str, body: &str) -> Result<Retry, Kind> {
         let request = Request::put(path).header(HEADER, key).body(()).unwrap();
@@ -144,10 +145,13 @@ mod tests {
     fn another_request_with_the_same_key_is_rejected() {
         let seen = IdempotencyKeys::default();
         retry(&seen, "k1", "/api/v1/kv/a", "1").unwrap();
-        assert_eq!(retry(&seen, "k1", "/api/v1/kv/a", "2"), Err(Kind::IdempotencyKeyReused));
-        assert_eq!(retry(&seen, "k1", "/api/v1/kv/b", "1"), Err(Kind::IdempotencyKeyReused));
-        assert_eq!(retry(&seen, "", "/api/v1/kv/b", "1"), Err(Kind::InvalidRequest));
-        assert_eq!(retry(&seen, &"k".repeat(256), "/api/v1/kv/b", "1"), Err(Kind::InvalidRequest));
+        assert_eq!(retry(&seen, "k1", "/api/v1/kv/a", "2"), Err(Kind::Of(Reason::SequenceReused)));
+        assert_eq!(retry(&seen, "k1", "/api/v1/kv/b", "1"), Err(Kind::Of(Reason::SequenceReused)));
+        assert_eq!(retry(&seen, "", "/api/v1/kv/b", "1"), Err(Kind::Of(Reason::InvalidRequest)));
+        assert_eq!(
+            retry(&seen, &"k".repeat(256), "/api/v1/kv/b", "1"),
+            Err(Kind::Of(Reason::InvalidRequest))
+        );
     }
 
     #[test]

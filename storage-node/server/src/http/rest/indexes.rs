@@ -7,7 +7,7 @@ use base64::Engine as _;
 use proto::v1::query_request::Which;
 use proto::v1::{
     AlterTableRequest, DescribeTableRequest, DescribeTableResponse, IndexRange, IndexSettings, IndexType,
-    IndexValues, QueryPlan, QueryRequest,
+    IndexValues, QueryPlan, QueryRequest, Reason,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -17,7 +17,7 @@ use views::{IndexDefinition, IndexView, ValueType};
 
 use super::api_docs::{IndexChangeProblems, QueryProblems, Snapshot, Stale};
 use super::body::{self, Media};
-use super::problem::{Kind, Problem};
+use super::problem::Problem;
 use super::tables::{MAX_ADMIN_BODY_BYTES, TableInPath};
 use super::url::{self, BASE64_URL, Query};
 use super::values::{self, ItemView};
@@ -322,7 +322,7 @@ async fn list_indexes(api: &Api, name: String) -> Result<Vec<IndexView>, Problem
 
 async fn find_index(api: &Api, table: String, index: &str) -> Result<IndexView, Problem> {
     let found = list_indexes(api, table).await?.into_iter().find(|known| known.index.name == index);
-    found.ok_or_else(|| Problem::new(Kind::NoSuchIndex, format!("the table has no index {index:?}")))
+    found.ok_or_else(|| Problem::new(Reason::UnknownIndex, format!("the table has no index {index:?}")))
 }
 
 #[cfg(test)]

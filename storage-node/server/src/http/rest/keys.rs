@@ -7,8 +7,8 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use proto::v1::{
-    Condition, ContentKind, DeleteRequest, GetRequest, Item, Lifetime, ModifyRequest, PutRequest, Replace,
-    condition, lifetime::Lasts, modify_request::Change,
+    Condition, ContentKind, DeleteRequest, GetRequest, Item, Lifetime, Limit, ModifyRequest, PutRequest,
+    Replace, condition, lifetime::Lasts, modify_request::Change,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -220,9 +220,7 @@ async fn put(api: &Api, parts: &Parts, body: Body, key: Bytes, query: &Query) ->
         // The body is the value, so a body over the limit is reported as a value over the limit.
         Media::Bytes => {
             body::read_for(api, &table, parts, body, most).await.map_err(|problem| match problem.kind {
-                Kind::BodyTooLarge => {
-                    Problem::over_limit(Kind::ValueTooLarge, "length of the value in bytes", most as u64)
-                }
+                Kind::BodyTooLarge => Problem::over_limit(Limit::ValueBytes, most as u64),
                 _ => problem,
             })?
         }

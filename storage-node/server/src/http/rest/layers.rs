@@ -13,6 +13,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::BodyExt as _;
+use proto::v1::Reason;
 use storage_node::config::CorsOrigins;
 use storage_node::observability::traces;
 use storage_node::seams::runtime;
@@ -86,7 +87,7 @@ pub async fn with_memory_accounting(request: Request, next: Next) -> Response {
         // The request has been executed already.
         Err(error) => {
             let detail = format!("the request was executed, but its response cannot be sent: {error}");
-            Problem::new(Kind::OutcomeUnknown, detail).into_response()
+            Problem::new(Reason::OutcomeUnknown, detail).into_response()
         }
     }
 }

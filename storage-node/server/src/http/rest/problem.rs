@@ -3,10 +3,8 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use proto::failure;
-use proto::v1::{Failure, error_detail::Detail, unsuitable::Why};
-use serde_json::{Map, Value, json};
-use tonic::Code;
+use proto::v1::{Failure, Limit, Reason, error_detail::Detail};
+use serde_json::{Map, Value};
 
 pub use kind::Kind;
 
@@ -14,6 +12,9 @@ mod kind;
 
 /// The media type of a problem.
 pub const MEDIA_TYPE: &str = "application/problem+json";
+
+/// REST clients do not follow redirects between nodes. They retry after this time.
+const REDIRECT_DELAY_MS: u64 = 100;
 
 /// An error response.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,9 +31,9 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a problem of a type, with a sentence about this occurrence.
-    pub fn new(kind: Kind, detail: impl Into<String>) -> Self {
+    pub fn new(kind: impl Into<Kind>, detail: impl Into<String>) -> Self {
         Self {
-            kind,
+            kind: kind.into(),
             detail: detail.into(),
             members: Map::new(),
             serialized_member: None,
@@ -42,12 +43,12 @@ impl Problem {
 
     /// The request is invalid.
     pub fn invalid(detail: impl Into<String>) -> Self {
-        Self::new(Kind::InvalidRequest, detail)
+        Self::new(Reason::InvalidRequest, detail)
     }
 
     /// The key does not exist.
     pub fn no_such_key() -> Self {
-        Self::new(Kind::NoSuchKey, "there is no such key in this table")
+        Self::new(Reason::NoSuchKey, "there is no such key in this table")
     }
 
     /// A condition was not met, so nothing was changed. `version` is the current version of the
@@ -58,7 +59,7 @@ impl Problem {
             version => format!("the condition is not met: the version of the key is {version}"),
         };
         let current = if version == 0 { Value::Null } else { version.into() };
-        Self::new(Kind::ConditionNotMet, detail).with("currentVersion", current)
+        Self::new(Reason::ConditionNotMet, detail).with("currentVersion", current)
     }
 
     /// A change was made, but reading the new state failed. The plain error would make clients
@@ -66,17 +67,13 @@ impl Problem {
     #[must_use]
     pub fn after_change(self) -> Self {
         let detail = format!("the change was made, but the new state cannot be read: {}", self.detail);
-        Self::new(Kind::OutcomeUnknown, detail)
+        Self::new(Reason::OutcomeUnknown, detail)
     }
 
-    /// The node belongs to no cluster yet, so it has no data.
-    pub fn no_cluster(failure: Failure) -> Self {
-        Self { retry_after_ms: Some(1_000), ..Self::new(Kind::NoCluster, failure.message) }
-    }
-
-    /// A limit is exceeded.
-    pub fn over_limit(kind: Kind, what: &str, limit: u64) -> Self {
-        Self::new(kind, format!("the {what} exceeds the limit of {limit}")).with("limit", limit)
+    /// A limit is exceeded by an unknown amount.
+    pub fn over_limit(what: Limit, limit: u64) -> Self {
+        let detail = format!("the {} exceeds the limit of {limit}", what.description());
+        Self::new(Reason::OverLimit, detail).with("what", what.name()).with("limit", limit)
     }
 
     /// Adds a member to those of the RFC.
@@ -90,13 +87,6 @@ impl Problem {
     #[must_use]
     pub fn with_serialized(self, name: &'static str, json: String) -> Self {
         Self { serialized_member: Some((name, json)), ..self }
-    }
-
-    /// Sets the delay after which a retry can succeed.
-    #[must_use]
-    pub fn retry_after(mut self, milliseconds: u64) -> Self {
-        self.retry_after_ms = Some(milliseconds);
-        self
     }
 
     /// Removes the retry delay, because a retry cannot succeed.
@@ -130,111 +120,40 @@ impl Problem {
 }
 
 impl From<Failure> for Problem {
-    fn from(failed: Failure) -> Self {
-        let code = Code::from(failed.code);
-        let is_queue_full = failed == failure::write_queue_full();
-        let plain = |kind| Self::new(kind, failed.message.clone());
-        match failed.reason() {
+    fn from(failure: Failure) -> Self {
+        let delay_ms = failure.retry_delay().and_then(|delay| u64::try_from(delay.as_millis()).ok());
+        let problem = Self {
+            retry_after_ms: delay_ms.or(failure.is_transient().then_some(REDIRECT_DELAY_MS)),
+            ..Self::new(failure.reason(), failure.message)
+        };
+        match failure.detail.and_then(|detail| detail.detail) {
             Some(Detail::OverLimit(over)) => {
-                let problem = plain(kind_of_limit(&over.what)).with("what", over.what.clone());
-                problem.with("limit", over.limit).with("actual", over.actual)
-            }
-            Some(Detail::RetryAfter(later)) => {
-                let kind = match code {
-                    _ if is_queue_full => Kind::ResourceExhausted,
-                    Code::ResourceExhausted => Kind::ResourceExhausted,
-                    _ => Kind::Unavailable,
-                };
-                plain(kind).retry_after(later.milliseconds)
+                problem.with("what", over.what().name()).with("limit", over.limit).with("actual", over.actual)
             }
             Some(Detail::NotLeader(other)) => {
-                let leader = match other.leader_address.as_str() {
-                    "" => Value::Null,
-                    address => json!(address),
-                };
-                plain(Kind::NotLeader)
-                    .with("partition", other.partition)
-                    .with("leaderAddress", leader)
-                    .retry_after(100)
+                let leader = Some(other.leader_address).filter(|address| !address.is_empty());
+                problem.with("partition", other.partition).with("leaderAddress", leader)
             }
-            Some(Detail::WrongEpoch(_)) => plain(Kind::MapChanged).retry_after(100),
-            Some(Detail::OutcomeUnknown(unknown)) => {
-                plain(Kind::OutcomeUnknown).with("why", unknown.why.clone())
-            }
-            Some(Detail::CrossSlot(_)) => plain(Kind::CrossSlot),
-            Some(Detail::UnknownTable(unknown)) => {
-                plain(Kind::NoSuchTable).with("table", unknown.table.clone())
-            }
-            Some(Detail::SnapshotExpired(_)) => plain(Kind::SnapshotExpired),
-            Some(Detail::BadCursor(bad)) => plain(Kind::BadCursor).with("why", bad.why.clone()),
-            Some(Detail::BadToken(bad)) => plain(Kind::BadToken).with("why", bad.why.clone()),
+            Some(Detail::OutcomeUnknown(unknown)) => problem.with("why", unknown.why),
+            Some(Detail::UnknownTable(unknown)) => problem.with("table", unknown.table),
+            Some(Detail::BadCursor(bad)) => problem.with("why", bad.why),
+            Some(Detail::BadToken(bad)) => problem.with("why", bad.why),
             Some(Detail::Compacted(gone)) => {
-                plain(Kind::Compacted).with("partition", gone.partition).with("oldest", gone.oldest)
+                problem.with("partition", gone.partition).with("oldest", gone.oldest)
             }
-            Some(Detail::AlreadyExists(exists)) => {
-                plain(Kind::AlreadyExists).with("what", exists.what.clone())
-            }
+            Some(Detail::AlreadyExists(exists)) => problem.with("what", exists.what),
             Some(Detail::UniqueViolation(clash)) => {
-                let key = String::from_utf8_lossy(&clash.key).into_owned();
-                plain(Kind::NotUnique).with("index", clash.index.clone()).with("key", key)
+                problem.with("index", clash.index).with("key", String::from_utf8_lossy(&clash.key))
             }
-            Some(Detail::IndexNotReady(index)) => plain(Kind::IndexNotReady)
-                .with("index", index.index.clone())
+            Some(Detail::IndexNotReady(index)) => problem
+                .with("index", index.index)
                 .with("percent", index.percent)
                 .with("failed", !index.failed.is_empty()),
-            Some(Detail::UnknownIndex(index)) => plain(Kind::NoSuchIndex).with("index", index.index.clone()),
-            Some(Detail::Unsuitable(unsuitable)) => plain(kind_of_why(unsuitable.why())),
-            Some(Detail::SequenceReused(_)) => plain(Kind::IdempotencyKeyReused),
-            Some(Detail::ConditionNotMet(_)) => plain(Kind::ConditionNotMet),
-            Some(Detail::WrongCluster(_)) => plain(Kind::FailedPrecondition),
-            None => plain(kind_of_code(code)),
+            Some(Detail::UnknownIndex(index)) => problem.with("index", index.index),
+            Some(Detail::WrongEpoch(_) | Detail::SnapshotExpired(_) | Detail::WrongCluster(_)) | None => {
+                problem
+            }
         }
-    }
-}
-
-fn kind_of_why(why: Why) -> Kind {
-    match why {
-        Why::NotJson => Kind::ValueNotJson,
-        Why::NoSuchKey => Kind::NoSuchKey,
-        Why::NoSuchPath | Why::TestFailed | Why::TooDeep => Kind::PatchFailed,
-        Why::TooLong => Kind::ValueTooLarge,
-        Why::TooMuchWork => Kind::OverLimit,
-        Why::ViolatesConstraint => Kind::ViolatesConstraint,
-        // These have no kind of their own: the message of the failure explains them.
-        Why::Unspecified
-        | Why::WrongType
-        | Why::NotAnInteger
-        | Why::NotANumber
-        | Why::Overflow
-        | Why::NotFinite => Kind::FailedPrecondition,
-    }
-}
-
-fn kind_of_limit(what: &str) -> Kind {
-    match what {
-        "length of the key in bytes" => Kind::KeyTooLong,
-        "length of the value in bytes" => Kind::ValueTooLarge,
-        "number of operations" => Kind::TooManyOperations,
-        "size of the batch in bytes" => Kind::BatchTooLarge,
-        _ => Kind::OverLimit,
-    }
-}
-
-fn kind_of_code(code: Code) -> Kind {
-    match code {
-        Code::InvalidArgument | Code::OutOfRange => Kind::InvalidRequest,
-        Code::Unauthenticated => Kind::Unauthenticated,
-        Code::PermissionDenied => Kind::PermissionDenied,
-        Code::NotFound => Kind::NotFound,
-        Code::AlreadyExists => Kind::AlreadyExists,
-        // Data loss: a backup is damaged.
-        Code::FailedPrecondition | Code::Aborted | Code::DataLoss => Kind::FailedPrecondition,
-        Code::ResourceExhausted => Kind::ResourceExhausted,
-        Code::Unavailable | Code::Cancelled => Kind::Unavailable,
-        Code::DeadlineExceeded => Kind::DeadlineExceeded,
-        Code::Unimplemented => Kind::NotSupported,
-        // `Unknown` without a typed reason is a bug: an unknown outcome always has its own reason.
-        _ => Kind::Internal,
     }
 }
 
@@ -248,7 +167,7 @@ impl IntoResponse for Problem {
         if let Some(milliseconds) = self.retry_after_ms {
             headers.insert(header::RETRY_AFTER, milliseconds.div_ceil(1_000).max(1).into());
         }
-        if self.kind == Kind::Unauthenticated {
+        if self.kind == Kind::Of(Reason::Unauthenticated) {
             // Programs such as wget send their secret only after this challenge.
             let challenge = HeaderValue::from_static("Basic realm=\"Trilith\"");
             headers.insert(header::WWW_AUTHENTICATE, challenge);
@@ -262,43 +181,41 @@ impl IntoResponse for Problem {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use proto::failure;
+
     use super::*;
 
-    fn kind(failure: Failure) -> Kind {
-        Problem::from(failure).kind
-    }
-
     #[test]
-    fn failures_map_to_their_problem_types() {
-        assert_eq!(kind(failure::over_limit("length of the key in bytes", 8, 9)), Kind::KeyTooLong);
-        assert_eq!(kind(failure::over_limit("length of the value in bytes", 8, 9)), Kind::ValueTooLarge);
-        assert_eq!(kind(failure::over_limit("number of operations", 8, 9)), Kind::TooManyOperations);
-        assert_eq!(kind(failure::over_limit("size of the batch in bytes", 8, 9)), Kind::BatchTooLarge);
-        assert_eq!(kind(failure::unknown_table("t")), Kind::NoSuchTable);
-        assert_eq!(kind(failure::cross_slot()), Kind::CrossSlot);
-        assert_eq!(kind(failure::write_queue_full()), Kind::ResourceExhausted);
-        assert_eq!(kind(failure::disk_nearly_full("a")), Kind::ResourceExhausted);
-        assert_eq!(kind(failure::no_leader_in_time(placement::PartitionId(3))), Kind::Unavailable);
-        assert_eq!(kind(failure::bad_cursor("it is old")), Kind::BadCursor);
-        assert_eq!(kind(failure::permission_denied("ann", "write")), Kind::PermissionDenied);
-        assert_eq!(kind(failure::internal("no")), Kind::Internal);
+    fn each_shortage_has_its_own_type_and_delay() {
+        for (failure, name, delay_ms) in [
+            (failure::disk_nearly_full("a"), "disk-full", Some(5_000)),
+            (Failure::new(Reason::StorageQuota, "why"), "storage-quota", None),
+            (failure::rate_quota_exceeded("t", 1, Duration::from_secs(7)), "rate-quota", Some(7_000)),
+            (failure::write_queue_full(), "write-queue-full", Some(20)),
+        ] {
+            let problem = Problem::from(failure);
+            assert_eq!((problem.kind.name(), problem.retry_after_ms), (name, delay_ms));
+        }
     }
 
     #[test]
     fn an_unknown_outcome_is_not_reported_as_a_failure() {
         let problem = Problem::from(failure::outcome_unknown("the leader went away"));
-        assert_eq!(problem.kind, Kind::OutcomeUnknown);
+        assert_eq!(problem.kind, Kind::Of(Reason::OutcomeUnknown));
         let text = problem.to_json().to_string();
         assert!(text.contains("/problems/outcome-unknown") && !text.contains("fail"), "{text}");
     }
 
     #[test]
     fn typed_details_become_members() {
-        let problem = Problem::from(failure::over_limit("length of the key in bytes", 8, 9)).to_json();
+        let problem = Problem::from(failure::over_limit(Limit::KeyBytes, 8, 9)).to_json();
         assert_eq!(
             (&problem["limit"], &problem["actual"], &problem["status"]),
             (&8.into(), &9.into(), &413.into())
         );
+        assert_eq!(problem["what"], "KEY_BYTES");
         let response = Problem::from(failure::write_queue_full()).into_response();
         assert_eq!(response.status(), StatusCode::TOO_MANY_REQUESTS);
         assert_eq!(response.headers()[header::RETRY_AFTER], "1");

@@ -17,7 +17,7 @@ use futures::stream::{self, Stream};
 use proto::failure;
 use proto::v1::event::Kind as EventKind;
 use proto::v1::interest::Which;
-use proto::v1::{BeginWatch, Event, Failure, Interest, KeyRange, WatchResponse};
+use proto::v1::{BeginWatch, Event, Failure, Interest, KeyRange, Reason, WatchResponse};
 use serde::Serialize;
 use storage_node::watch::Watch;
 use tokio_util::sync::CancellationToken;
@@ -190,7 +190,7 @@ fn events(
             let response = tokio::select! {
                 () = closing.cancelled() => {
                     let message = "this node is shutting down: resume the watch on another node";
-                    Err(failure::retry_after(message, 50))
+                    Err(Failure::new(Reason::ShuttingDown, message))
                 }
                 response = watch.next() => response,
             };

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use commands::Error;
 use commands::arguments::is;
-use proto::{Code, failure};
+use proto::failure;
+use proto::v1::Reason;
 use storage_node::security::access::{Action, Caller};
 
 use super::Session;
@@ -68,8 +69,8 @@ impl Session {
             }
             _ => Err(failure::wrong_credentials()),
         };
-        let caller = caller.map_err(|failure| match failure.status_code() {
-            Code::Unauthenticated => Reply::Error(format!("WRONGPASS {}", failure.message)),
+        let caller = caller.map_err(|failure| match failure.reason() {
+            Reason::Unauthenticated => Reply::Error(format!("WRONGPASS {}", failure.message)),
             _ => errors::from_failure(&failure),
         })?;
         self.connection.record_request(&self.server.operations.node().access, &caller);

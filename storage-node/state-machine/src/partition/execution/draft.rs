@@ -11,14 +11,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use placement::Bucket;
-use proto::v1::{Failure, ItemWrite, PageWrite, TableSettings};
+use proto::v1::{Failure, ItemWrite, PageWrite, Reason, TableSettings};
 
 use super::ReadView;
 use crate::engine::StateResult;
 use crate::item::StoredItem;
 use crate::partition::history::{effective_retention, has_continuous_backup};
 use crate::partition::indexes::{Indexes, PartitionView, Replacement};
-use crate::partition::modify::unsuitable;
 use crate::partition::overlay::Overlay;
 use crate::partition::value_constraint::ValueConstraint;
 
@@ -294,6 +293,6 @@ impl Write {
 }
 
 fn collections_not_allowed() -> Failure {
-    let message = "rejected by the table's value constraint: a collection is not JSON".to_owned();
-    Failure { message, ..unsuitable(proto::v1::unsuitable::Why::ViolatesConstraint) }
+    let message = "rejected by the table's value constraint: a collection is not JSON";
+    Failure::new(Reason::ViolatesConstraint, message)
 }

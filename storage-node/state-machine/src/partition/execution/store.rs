@@ -156,7 +156,7 @@ impl<'a> PartitionStore<'a> {
     /// The error for a write that the table rejects. It names no key that the caller may not read.
     fn rejection(&self, failure: Failure) -> Error {
         let readable = super::granted(self.environment, &self.environment.readable);
-        Error::Aborted(Reply::err(match failure.reason() {
+        Error::Aborted(Reply::err(match failure.details() {
             Some(Detail::UniqueViolation(violation)) if !commands::has_prefix(&violation.key, readable) => {
                 failure::unique_violation(&violation.index, Bytes::new()).message
             }

@@ -50,11 +50,11 @@ fn atomic(kinds: Vec<OperationKind>) -> OperationKind {
     OperationKind::Batch(BatchRequest { operations, atomic: true, ..BatchRequest::default() })
 }
 
-fn clash(outcome: ResultKind) -> (Code, Option<Bytes>) {
+fn clash(outcome: ResultKind) -> (Reason, Option<Bytes>) {
     match outcome {
-        ResultKind::Failure(failure) => match failure.reason() {
-            Some(Detail::UniqueViolation(clash)) => (failure.status_code(), Some(clash.key.clone())),
-            _ => (failure.status_code(), None),
+        ResultKind::Failure(failure) => match failure.details() {
+            Some(Detail::UniqueViolation(clash)) => (failure.reason(), Some(clash.key.clone())),
+            _ => (failure.reason(), None),
         },
         other => panic!("{other:?}"),
     }
@@ -156,7 +156,7 @@ fn a_unique_clash_names_the_other_key_and_changes_nothing() {
     let mut it = fixture();
     it.entry(1, vec![configure(1, vec![unique(1, "$.m")])]);
     it.run(2, put("{t}1", r#"{"m":"x"}"#));
-    assert_eq!(clash(it.run(3, put("{t}2", r#"{"m":"x"}"#))), (Code::AlreadyExists, Some("{t}1".into())));
+    assert_eq!(clash(it.run(3, put("{t}2", r#"{"m":"x"}"#))), (Reason::UniqueViolation, Some("{t}1".into())));
     let counter = it.partition().progress.counter;
     assert_eq!(counter, 1, "the rejected write took no version");
     assert!(it.value(b"{t}2").is_none());
@@ -210,9 +210,9 @@ fn items_that_cannot_be_indexed_are_rejected() {
     let mut it = fixture();
     it.entry(1, vec![configure(1, vec![index(1, "$.t[*]", IndexType::Number), unique(2, "$.m")])]);
     let many = serde_json::json!({ "t": (0..=MAX_VALUES).collect::<Vec<_>>() }).to_string();
-    assert_eq!(clash(it.run(2, put("a", &many))).0, Code::InvalidArgument);
+    assert_eq!(clash(it.run(2, put("a", &many))).0, Reason::OverLimit);
     let long = serde_json::json!({ "m": "x".repeat(MAX_STRING_BYTES + 1) }).to_string();
-    assert_eq!(clash(it.run(2, put("a", &long))).0, Code::InvalidArgument);
+    assert_eq!(clash(it.run(2, put("a", &long))).0, Reason::InvalidRequest);
     assert!(it.value(b"a").is_none());
 }
 
@@ -520,7 +520,7 @@ fn no_entry_writes_index_entries_without_a_limit() {
         apply(1, vec![command::Command::BuildIndex(BuildIndex { index: 1, items: 1000, bytes: 8 << 20 })]);
     }
     assert!(apply(2, vec![operation(atomic(puts.clone().collect()))]).contains("OverLimit"));
-    assert!(apply(2, puts.map(operation).collect()).contains("RetryAfter"));
+    assert!(apply(2, puts.map(operation).collect()).contains("WriteDeferred"));
     for more in [true, true, true, false] {
         let expired = apply(20, vec![command::Command::Expire(Expire { due_ms: 20, up_to: None })]);
         assert!(expired.contains(&format!("more: {more}")), "{expired}");

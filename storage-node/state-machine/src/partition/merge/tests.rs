@@ -9,8 +9,8 @@ use prost::Message;
 use proto::ResultKind;
 use proto::v1::index_record::State;
 use proto::v1::{
-    BuildIndex, CommandBatch, Configure, Expire, HistorySettings, IndexSettings, PutRequest, Retry,
-    TableSettings, Tick, TrimHistory, TrimSessions, error_detail::Detail, history_settings::Keep,
+    BuildIndex, CommandBatch, Configure, Expire, HistorySettings, IndexSettings, PutRequest, Reason, Retry,
+    TableSettings, Tick, TrimHistory, TrimSessions, history_settings::Keep,
 };
 
 use super::*;
@@ -223,7 +223,7 @@ fn a_frozen_partition_does_not_change_until_it_is_thawed() {
     let progress = it.upper.progress;
     let refused = of_operation(it.entry(UPPER, 5_000, put(key, "after", 3)));
     let ResultKind::Failure(refused) = refused else { panic!("{refused:?}") };
-    assert!(matches!(refused.reason(), Some(Detail::WrongEpoch(_))), "{refused:?}");
+    assert_eq!(refused.reason(), Reason::WrongEpoch, "{refused:?}");
     for command in [
         command::Command::Tick(Tick {}),
         command::Command::Expire(Expire { due_ms: u64::MAX, up_to: None }),

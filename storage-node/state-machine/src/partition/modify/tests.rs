@@ -1,6 +1,7 @@
 use proto::OperationKind;
 use proto::v1::{
-    BatchRequest, ClearRequest, GetRequest, ModifyResponse, Operation, Overwrite, PutRequest, TxnRequest,
+    BatchRequest, ClearRequest, GetRequest, ModifyResponse, Operation, Overwrite, PutRequest, Reason,
+    TxnRequest,
 };
 
 use super::*;
@@ -18,12 +19,9 @@ fn changed(it: &mut Fixture, clock_ms: u64, request: ModifyRequest) -> ModifyRes
     }
 }
 
-fn refused(it: &mut Fixture, request: ModifyRequest) -> Why {
+fn refused(it: &mut Fixture, request: ModifyRequest) -> Reason {
     match it.run(1, request) {
-        ResultKind::Failure(failure) => match failure.reason() {
-            Some(Detail::Unsuitable(unsuitable)) => unsuitable.why(),
-            other => panic!("{other:?}"),
-        },
+        ResultKind::Failure(failure) => failure.reason(),
         other => panic!("{other:?}"),
     }
 }
@@ -51,10 +49,10 @@ fn sums_are_computed_when_they_are_applied() {
     assert_eq!(changed(&mut it, 1, modify("n", Change::Add(-7))).number, -2);
     assert_eq!(it.value(b"n").unwrap(), "-2");
     put(&mut it, "n", "9223372036854775807", 0);
-    assert_eq!(refused(&mut it, modify("n", Change::Add(1))), Why::Overflow);
+    assert_eq!(refused(&mut it, modify("n", Change::Add(1))), Reason::Overflow);
     for bad in ["", " 1", "1 ", "01", "+1", "1.0", "-0", "x"] {
         put(&mut it, "n", bad, 0);
-        assert_eq!(refused(&mut it, modify("n", Change::Add(1))), Why::NotAnInteger, "{bad:?}");
+        assert_eq!(refused(&mut it, modify("n", Change::Add(1))), Reason::NotAnInteger, "{bad:?}");
         assert_eq!(it.value(b"n").unwrap(), bad, "a failed change has no effect");
     }
     put(&mut it, "n", "10.50", 0);
@@ -70,9 +68,9 @@ fn values_grow_up_to_their_limit() {
     let over = |offset, value: &'static str| Change::Overwrite(Overwrite { offset, value: value.into() });
     assert_eq!(changed(&mut it, 1, modify("v", over(6, "x"))).size, 7);
     assert_eq!(it.value(b"v").unwrap(), "abcd\0\0x");
-    assert_eq!(refused(&mut it, modify("v", over(100, "x"))), Why::TooLong);
-    assert_eq!(refused(&mut it, modify("v", over(u64::MAX, "x"))), Why::TooLong);
-    assert_eq!(refused(&mut it, modify("v", Change::Append(vec![b'x'; 94].into()))), Why::TooLong);
+    assert_eq!(refused(&mut it, modify("v", over(100, "x"))), Reason::ResultTooLarge);
+    assert_eq!(refused(&mut it, modify("v", over(u64::MAX, "x"))), Reason::ResultTooLarge);
+    assert_eq!(refused(&mut it, modify("v", Change::Append(vec![b'x'; 94].into()))), Reason::ResultTooLarge);
     let nothing = changed(&mut it, 1, modify("absent", over(3, "")));
     assert!(!nothing.applied && it.value(b"absent").is_none());
 }

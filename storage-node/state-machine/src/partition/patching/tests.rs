@@ -1,8 +1,8 @@
 use proto::v1::value_settings::Constraint;
 use proto::v1::{
     BatchRequest, Condition, Configure, ContentKind, CopyRequest, GetRequest, Lifetime, ModifyRequest,
-    ModifyResponse, Operation, PutRequest, Renew, Replace, Result as OperationResult, ScanPageRequest,
-    TableSettings, TxnRequest, ValueSettings, command, condition::Is, lifetime::Lasts,
+    ModifyResponse, Operation, PutRequest, Reason, Renew, Replace, Result as OperationResult,
+    ScanPageRequest, TableSettings, TxnRequest, ValueSettings, command, condition::Is, lifetime::Lasts,
 };
 use proto::{OperationKind, ResultKind};
 
@@ -25,12 +25,9 @@ fn done(it: &mut Fixture, request: ModifyRequest) -> ModifyResponse {
     }
 }
 
-fn why(outcome: ResultKind) -> (Why, String) {
+fn why(outcome: ResultKind) -> (Reason, String) {
     match outcome {
-        ResultKind::Failure(failure) => match failure.reason() {
-            Some(Detail::Unsuitable(unsuitable)) => (unsuitable.why(), failure.message),
-            other => panic!("{other:?}"),
-        },
+        ResultKind::Failure(failure) => (failure.reason(), failure.message),
         other => panic!("{other:?}"),
     }
 }
@@ -87,12 +84,12 @@ fn a_patch_that_fails_changes_nothing() {
     let test = r#"[{"op":"add","path":"/b","value":2},{"op":"test","path":"/a","value":2}]"#;
     let path = r#"[{"op":"add","path":"/b","value":2},{"op":"remove","path":"/c"}]"#;
     for (request, expected) in [
-        (merge("text", "{}"), Why::NotJson),
-        (patch("text", "[]"), Why::NotJson),
-        (patch("absent", "[]"), Why::NoSuchKey),
-        (patch("k", test), Why::TestFailed),
-        (patch("k", path), Why::NoSuchPath),
-        (ModifyRequest { max_bytes: 8, ..merge("k", r#"{"b":1}"#) }, Why::TooLong),
+        (merge("text", "{}"), Reason::NotJson),
+        (patch("text", "[]"), Reason::NotJson),
+        (patch("absent", "[]"), Reason::NoSuchKey),
+        (patch("k", test), Reason::PatchTestFailed),
+        (patch("k", path), Reason::NoSuchPath),
+        (ModifyRequest { max_bytes: 8, ..merge("k", r#"{"b":1}"#) }, Reason::ResultTooLarge),
     ] {
         let (found, message) = why(it.run(1, request));
         assert_eq!(found, expected, "{message}");
@@ -155,7 +152,7 @@ fn a_table_rejects_values_that_violate_its_constraint() {
     ];
     for change in changes {
         let (found, message) = why(it.run(1, change));
-        assert_eq!(found, Why::ViolatesConstraint, "{message}");
+        assert_eq!(found, Reason::ViolatesConstraint, "{message}");
     }
     let (_, message) = why(it.run(1, put("k", r#"{"nam":"Ann"}"#)));
     assert!(message.contains("\"name\" is a required property"), "{message}");
@@ -171,7 +168,7 @@ fn a_table_rejects_values_that_violate_its_constraint() {
     it.reload();
     assert_eq!(
         why(it.run(1, put("k", "{}"))).0,
-        Why::ViolatesConstraint,
+        Reason::ViolatesConstraint,
         "the constraint survives a restart"
     );
     configure(&mut it, 2, ValueSettings::default());
@@ -188,12 +185,12 @@ fn a_batch_or_transaction_with_an_invalid_value_is_rejected_as_a_whole() {
     let batch = BatchRequest { operations: both(), atomic: true, ..BatchRequest::default() };
     assert!(matches!(it.run(1, batch), ResultKind::Batch(batch) if !batch.applied));
     let txn = TxnRequest { then: both(), ..TxnRequest::default() };
-    assert_eq!(why(it.run(1, txn.clone())).0, Why::ViolatesConstraint);
+    assert_eq!(why(it.run(1, txn.clone())).0, Reason::ViolatesConstraint);
     let outer = TxnRequest {
         then: operations(vec![put("{t}a", "1"), OperationKind::Txn(txn)]),
         ..TxnRequest::default()
     };
-    assert_eq!(why(it.run(1, outer)).0, Why::ViolatesConstraint);
+    assert_eq!(why(it.run(1, outer)).0, Reason::ViolatesConstraint);
     assert!(it.value(b"{t}a").is_none() && it.value(b"{t}b").is_none());
 }
 
@@ -202,7 +199,7 @@ fn an_invalid_constraint_rejects_all_writes() {
     let mut it = fixture();
     configure(&mut it, 1, json_only("{"));
     let (found, message) = why(it.run(1, put("k", "{}")));
-    assert_eq!(found, Why::ViolatesConstraint);
+    assert_eq!(found, Reason::ViolatesConstraint);
     assert!(message.contains("cannot be checked"), "{message}");
 }
 

@@ -1,8 +1,7 @@
 use placement::{Bucket, BucketCount, BucketRange, Epoch, TableId};
 use proto::v1::{
     BatchRequest, Compare, Condition, DeleteRequest, Expire, ExpireResult, GetRequest, Operation, PutRequest,
-    Retry, ScanPage, ScanPageRequest, Tick, TrimSessions, TxnRequest, compare::That, condition::Is,
-    error_detail::Detail,
+    Reason, Retry, ScanPage, ScanPageRequest, Tick, TrimSessions, TxnRequest, compare::That, condition::Is,
 };
 
 use super::*;
@@ -224,7 +223,7 @@ fn a_transaction_that_cannot_return_all_its_reads_changes_nothing() {
     let txn = TxnRequest { then, ..TxnRequest::default() };
     let counter = it.partition.progress.counter;
     let ResultKind::Failure(failure) = it.run(1, txn) else { panic!() };
-    assert!(matches!(failure.reason(), Some(Detail::OverLimit(_))), "{failure:?}");
+    assert_eq!(failure.reason(), Reason::OverLimit, "{failure:?}");
     assert!(it.value(b"{t}b").is_some());
     assert_eq!(it.partition.progress.counter, counter);
 }
@@ -237,7 +236,7 @@ fn a_write_to_a_key_of_another_partition_is_rejected() {
         .into_iter()
         .find(|key| it.partition.descriptor.bucket_of(key.as_bytes()).is_none());
     let ResultKind::Failure(failure) = it.run(1, put(foreign.unwrap(), "1")) else { panic!() };
-    assert!(matches!(failure.reason(), Some(Detail::WrongEpoch(_))));
+    assert_eq!(failure.reason(), Reason::WrongEpoch);
     assert_eq!(it.partition.progress.counter, 0);
 }
 
@@ -302,7 +301,7 @@ fn a_dropped_session_makes_the_outcome_of_a_retry_unknown() {
     it.reload();
     assert_eq!(it.partition().session_usage(), SessionUsage::default());
     let ResultKind::Failure(unknown) = it.run(1_000, write(1)) else { panic!("the write was repeated") };
-    assert!(matches!(unknown.reason(), Some(Detail::OutcomeUnknown(_))));
+    assert_eq!(unknown.reason(), Reason::OutcomeUnknown);
 }
 
 #[test]
@@ -315,7 +314,7 @@ fn a_write_with_the_sequence_number_of_another_one_is_rejected() {
     let first = it.run(1, write("1", 7));
     it.reload();
     let ResultKind::Failure(failure) = it.run(1, write("2", 8)) else { panic!() };
-    assert!(matches!(failure.reason(), Some(Detail::SequenceReused(_))), "{failure:?}");
+    assert_eq!(failure.reason(), Reason::SequenceReused, "{failure:?}");
     assert_eq!(it.value(b"a").unwrap(), "1");
     assert_eq!(it.run(1, write("1", 7)), first);
 }

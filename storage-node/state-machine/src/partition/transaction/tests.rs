@@ -1,7 +1,7 @@
 use proto::v1::modify_request::Change;
 use proto::v1::{
     Condition, Configure, CopyRequest, DeleteRequest, IndexSettings, ModifyRequest, Operation, PutRequest,
-    PutResponse, Renew, Replace, Retry, TableSettings, command, condition::Is, renew::Only,
+    PutResponse, Reason, Renew, Replace, Retry, TableSettings, command, condition::Is, renew::Only,
 };
 
 use super::*;
@@ -142,7 +142,7 @@ fn the_work_of_filters_is_limited() {
     it.run(1, PutRequest { value: "1".repeat(1 << 20).into(), ..put("{b}large", "") });
     let failure = failure_of(it.run(1, if_matches("{b}large", &["$ < 1"; 16].join(" or "))));
     assert_eq!(failure.failed_operation(), Some("compares[0]"));
-    assert!(matches!(failure.reason(), Some(Detail::OverLimit(_))), "{failure:?}");
+    assert_eq!(failure.reason(), Reason::OverLimit, "{failure:?}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::http::StatusCode;
 use proto::v1::{
-    BackupSource, ListBackupsRequest, RestoreTableRequest, StartBackupRequest, TestBackupRequest,
+    BackupSource, ListBackupsRequest, Reason, RestoreTableRequest, StartBackupRequest, TestBackupRequest,
 };
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -13,7 +13,7 @@ use views::{BackupDetails, Backups, JobView, StartedRestore};
 
 use crate::http::rest::api_docs::ClusterChangeProblems;
 use crate::http::rest::body::{self, Media};
-use crate::http::rest::problem::{Kind, Problem};
+use crate::http::rest::problem::Problem;
 use crate::http::rest::tables::MAX_ADMIN_BODY_BYTES;
 use crate::http::rest::url::{self, Query};
 use crate::http::rest::{Api, ApiResult, json, values};
@@ -88,7 +88,7 @@ async fn describe(api: Api, request: Request) -> ApiResult {
     Query::parse(&parts, &[])?;
     let request = ListBackupsRequest { source: Some(source_in(url::full_path(&parts))?) };
     let listed = api.admin(request).await?;
-    let missing = || Problem::new(Kind::NotFound, "there is no such backup");
+    let missing = || Problem::new(Reason::NotFound, "there is no such backup");
     let backup = listed.backups.into_iter().next().ok_or_else(missing)?;
     json(StatusCode::OK, &BackupDetails::from(backup))
 }

@@ -3,14 +3,14 @@
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
-use proto::v1::{CancelMoveRequest, ListMovesRequest, PlanRebalanceRequest, StartMovesRequest};
+use proto::v1::{CancelMoveRequest, ListMovesRequest, PlanRebalanceRequest, Reason, StartMovesRequest};
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 use views::{MoveView, Moves, Plan, StartedRebalance};
 
 use crate::http::rest::api_docs::{ClusterChangeProblems, ClusterReadProblems};
-use crate::http::rest::problem::{Kind, Problem};
+use crate::http::rest::problem::Problem;
 use crate::http::rest::url::{self, Query};
 use crate::http::rest::{Api, ApiResult, json};
 
@@ -92,7 +92,7 @@ async fn apply(api: Api, request: Request) -> ApiResult {
             "the partition map has changed from revision {expected} to {}: review the new plan and try again",
             plan.map_revision
         );
-        return Err(Problem::new(Kind::FailedPrecondition, detail).with("mapRevision", plan.map_revision));
+        return Err(Problem::new(Reason::Conflict, detail).with("mapRevision", plan.map_revision));
     }
     let mut applied =
         StartedRebalance { map_revision: plan.map_revision, moves: plan.lines, started: Vec::new() };

@@ -4,7 +4,7 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use proto::v1::{
-    CanRestartRequest, DrainNodeRequest, ListNodesRequest, NodeResponse, RemoveNodeRequest,
+    CanRestartRequest, DrainNodeRequest, ListNodesRequest, NodeResponse, Reason, RemoveNodeRequest,
     UndrainNodeRequest,
 };
 use utoipa::IntoParams;
@@ -13,7 +13,7 @@ use utoipa_axum::routes;
 use views::{CanRestart, DrainProgress, NodeView, Nodes};
 
 use crate::http::rest::api_docs::{ClusterChangeProblems, ClusterReadProblems};
-use crate::http::rest::problem::{Kind, Problem};
+use crate::http::rest::problem::Problem;
 use crate::http::rest::url::{self, Query};
 use crate::http::rest::{Api, ApiResult, json};
 
@@ -62,7 +62,7 @@ async fn one(api: Api, request: Request) -> ApiResult {
     let found = fetch_nodes(&api).await?.into_iter().find(|node| node.id == wanted || node.name == wanted);
     let found = found.ok_or_else(|| {
         Problem::new(
-            Kind::NotFound,
+            Reason::NotFound,
             format!("there is no node {wanted:?}: /api/v1/cluster/nodes lists all nodes"),
         )
     })?;

@@ -205,13 +205,14 @@ final class Attempts {
 
     private void learn(String node, Failure failure) {
         lastNode = node;
-        Kv.ErrorDetail detail = failure.error().getDetail();
-        if (detail.hasNotLeader() || detail.hasWrongEpoch() || detail.hasUnknownTable()) {
+        Reason reason = failure.reason();
+        if (reason == Reason.NOT_LEADER || reason == Reason.WRONG_EPOCH || reason == Reason.UNKNOWN_TABLE) {
             cluster.expireMap();
         }
+        boolean isBusy = reason != null && reason.verdict == RetryPolicy.Verdict.BUSY;
         // Another node would forward the call to an overloaded one, which costs both of them more.
-        avoidsLastNode = (detail.hasRetryAfter() && !Throttle.isOverload(failure)) || detail.hasWrongEpoch();
-        String leader = detail.getNotLeader().getLeaderAddress();
+        avoidsLastNode = (isBusy && reason != Reason.OVERLOADED) || reason == Reason.WRONG_EPOCH;
+        String leader = failure.error().getDetail().getNotLeader().getLeaderAddress();
         boolean isUsable = !leader.isEmpty() && !cluster.options.isLocalOnly();
         redirect = isUsable && !cluster.connections.isSuspect(leader) ? leader : null;
     }

@@ -25,8 +25,6 @@ final class Batch {
     private static final int MAX_OPERATIONS = 1000;
     /** Well below the limit of the nodes, so that one request does not delay others for long. */
     private static final int MAX_BYTES = 4 << 20;
-    /** The limit that is reported if a value was left out because others filled the response. */
-    private static final String VALUES_READ = "values read by a batch or transaction";
 
     private final AsyncTable table;
     private final List<Operation> operations;
@@ -131,8 +129,8 @@ final class Batch {
         Effect effect = Effect.of(operation.isWrite());
         Decision decision = RetryPolicy.decide(effect, own, failure);
         Kv.ErrorDetail detail = failure.error().getDetail();
-        boolean isLeftOut = detail.getOverLimit().getWhat().equals(VALUES_READ);
-        boolean mayWork = isLeftOut || (decision.error() == null && !detail.hasUnknownTable());
+        boolean isLeftOut = detail.getOverLimit().getWhat() == Kv.Limit.LIMIT_READ_BYTES;
+        boolean mayWork = isLeftOut || (decision.error() == null && failure.reason() != Reason.UNKNOWN_TABLE);
         if (mayWork && !isOrdered && (own.ambiguous() == 0 || !operation.isWrite())) {
             long backoff = Attempts.backoffMillis(round);
             long delay = isLeftOut ? 0 : Math.max(backoff, decision.minDelayMillis());

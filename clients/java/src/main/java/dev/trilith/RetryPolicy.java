@@ -4,7 +4,6 @@ import com.google.protobuf.Any;
 import com.google.protobuf.InvalidProtocolBufferException;
 import io.grpc.Status;
 import trilith.v1.Kv;
-import trilith.v1.Kv.ErrorDetail.DetailCase;
 
 /**
  * Decides what follows a failed attempt. Pure functions: no clock, no randomness, no network.
@@ -71,6 +70,15 @@ final class RetryPolicy {
             return new Failure(FailureKind.REJECTED, error.build());
         }
 
+        /** Returns null if the failure is not from a node, or has a newer reason. */
+        Reason reason() {
+            return Reason.of(error);
+        }
+
+        long retryDelayMillis() {
+            return Integer.toUnsignedLong(error.getDetail().getRetryAfterMs());
+        }
+
         /** Whether the attempt may have been applied. */
         boolean isAmbiguous() {
             Verdict verdict = verdict();
@@ -79,7 +87,9 @@ final class RetryPolicy {
 
         /** Whether the node got no result in time. It may be cut off, so another one should be tried. */
         boolean isWithoutResult() {
-            return kind != FailureKind.REJECTED || verdict() == Verdict.AMBIGUOUS;
+            return kind != FailureKind.REJECTED
+                    || verdict() == Verdict.AMBIGUOUS
+                    || reason() == Reason.DEADLINE_EXCEEDED;
         }
 
         private Verdict verdict() {
@@ -90,24 +100,16 @@ final class RetryPolicy {
                 // The partition gives this answer to every attempt.
                 return Verdict.INVALID;
             }
-            return switch (error.getDetail().getDetailCase()) {
-                case NOT_LEADER -> {
-                    Kv.NotLeader hint = error.getDetail().getNotLeader();
-                    boolean isNamed = !hint.getLeaderAddress().isEmpty() || !hint.getLeaderNode().isEmpty();
-                    yield isNamed ? Verdict.REDIRECTED : Verdict.BUSY;
-                }
-                case WRONG_EPOCH -> Verdict.REDIRECTED;
-                case RETRY_AFTER -> Verdict.BUSY;
-                case OUTCOME_UNKNOWN -> Verdict.AMBIGUOUS;
-                case UNKNOWN_TABLE -> Verdict.UNKNOWN_TABLE;
-                case CROSS_SLOT, BAD_CURSOR, BAD_TOKEN, COMPACTED -> Verdict.INVALID;
-                case DETAIL_NOT_SET -> switch (Status.fromCodeValue(error.getCode()).getCode()) {
+            if (reason() == null) {
+                return switch (Status.fromCodeValue(error.getCode()).getCode()) {
                     case UNAVAILABLE, DEADLINE_EXCEEDED, CANCELLED, ABORTED -> Verdict.AMBIGUOUS;
                     case OK, UNKNOWN, INTERNAL, DATA_LOSS -> Verdict.FAILED;
                     default -> Verdict.REJECTED;
                 };
-                default -> Verdict.REJECTED;
-            };
+            }
+            Kv.NotLeader hint = error.getDetail().getNotLeader();
+            boolean isNamed = !hint.getLeaderAddress().isEmpty() || !hint.getLeaderNode().isEmpty();
+            return reason() == Reason.NOT_LEADER && !isNamed ? Verdict.BUSY : reason().verdict;
         }
 
         private String why() {
@@ -117,7 +119,7 @@ final class RetryPolicy {
     }
 
     /** What a failure says about whether the attempt was applied. */
-    private enum Verdict {
+    enum Verdict {
         /** Not applied. Every node would reject it again, whatever the state and the settings. */
         INVALID,
         /** This attempt was not applied, but an earlier one at another node may have been. */
@@ -146,10 +148,10 @@ final class RetryPolicy {
             if (failure.isAmbiguous()) {
                 ambiguous++;
             }
-            DetailCase detail = failure.error().getDetail().getDetailCase();
-            if (detail == DetailCase.NOT_LEADER || detail == DetailCase.WRONG_EPOCH) {
+            Reason reason = failure.reason();
+            if (reason == Reason.NOT_LEADER || reason == Reason.WRONG_EPOCH) {
                 redirects++;
-            } else if (detail == DetailCase.UNKNOWN_TABLE) {
+            } else if (reason == Reason.UNKNOWN_TABLE) {
                 unknownTable++;
             }
         }
@@ -195,7 +197,7 @@ final class RetryPolicy {
             // Another endpoint may accept the connection.
             case BUSY -> failure.kind() == FailureKind.NOT_SENT && history.failed == 1
                     ? Decision.RETRY_IMMEDIATELY
-                    : new Decision(null, true, failure.error().getDetail().getRetryAfter().getMilliseconds());
+                    : new Decision(null, true, failure.retryDelayMillis());
             case UNKNOWN_TABLE -> history.unknownTable <= MAX_UNKNOWN_TABLE_RETRIES
                     ? Decision.RETRY_WITH_BACKOFF
                     : Decision.giveUp(finalError(effect, history, failure));
@@ -226,7 +228,7 @@ final class RetryPolicy {
         }
         // A read has no unknown outcome.
         boolean isUnavailable = failure.kind() == FailureKind.NOT_SENT
-                || failure.error().getDetail().hasOutcomeUnknown();
+                || failure.reason() == Reason.OUTCOME_UNKNOWN;
         return isUnavailable
                 ? new TrilithException.Unavailable(failure.why())
                 : TrilithException.of(failure.error());

@@ -1,7 +1,6 @@
 package dev.trilith;
 
 import dev.trilith.RetryPolicy.Failure;
-import io.grpc.Status;
 import java.util.concurrent.TimeUnit;
 
 /**
@@ -9,8 +8,6 @@ import java.util.concurrent.TimeUnit;
  * one the client repeats it for further calls, without sending them.
  */
 final class Throttle {
-    /** A node that is unavailable for at least this long is overloaded. */
-    private static final long MIN_OVERLOAD_DELAY_MILLIS = 1000;
     /** The node still gets this many calls at a time. It accepts twice as many. */
     private static final int MAX_CALLS_IN_OVERLOAD = 8;
 
@@ -30,19 +27,9 @@ final class Throttle {
     /** Ends a call. {@code failure} is null if it had none. */
     synchronized void end(Failure failure) {
         calls--;
-        if (failure != null && isOverload(failure)) {
+        if (failure != null && failure.reason() == Reason.OVERLOADED) {
             rejection = failure;
-            rejectsUntil = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(delayMillis(failure));
+            rejectsUntil = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(failure.retryDelayMillis());
         }
-    }
-
-    /** Whether a failure says that its node is overloaded. */
-    static boolean isOverload(Failure failure) {
-        return failure.error().getCode() == Status.Code.UNAVAILABLE.value()
-                && delayMillis(failure) >= MIN_OVERLOAD_DELAY_MILLIS;
-    }
-
-    private static long delayMillis(Failure failure) {
-        return failure.error().getDetail().getRetryAfter().getMilliseconds();
     }
 }

@@ -13,9 +13,15 @@ import trilith.v1.Kv;
  */
 public abstract class TrilithException extends RuntimeException {
     private String operation = "";
+    private Reason reason;
 
     private TrilithException(String message) {
         super(message);
+    }
+
+    /** The cause. Empty: the error is not from a node, or this client does not know its reason. */
+    public Optional<Reason> reason() {
+        return Optional.ofNullable(this instanceof OutcomeUnknown ? Reason.OUTCOME_UNKNOWN : reason);
     }
 
     /** The operation at which a transaction was rolled back, such as {@code then[1]}. */
@@ -40,8 +46,10 @@ public abstract class TrilithException extends RuntimeException {
         }
 
         /** What exceeds its limit. */
-        public String what() {
-            return detail.getWhat();
+        public Limit what() {
+            return detail.getWhat() == Kv.Limit.UNRECOGNIZED
+                    ? Limit.UNSPECIFIED
+                    : Limit.valueOf(detail.getWhat().name().substring("LIMIT_".length()));
         }
 
         /** The limit. */
@@ -151,7 +159,7 @@ public abstract class TrilithException extends RuntimeException {
         }
     }
 
-    /** The cluster is overloaded or out of space. */
+    /** A quota or the capacity of the cluster is reached. */
     public static final class ResourceExhausted extends TrilithException {
         ResourceExhausted(String message) {
             super(message);
@@ -252,6 +260,7 @@ public abstract class TrilithException extends RuntimeException {
     /** Converts the error of a node, without the history of the call. */
     static TrilithException of(Kv.Failure failure) {
         TrilithException error = ofReason(failure);
+        error.reason = Reason.of(failure);
         error.operation = failure.getDetail().getFailedOperation();
         return error;
     }
@@ -259,7 +268,11 @@ public abstract class TrilithException extends RuntimeException {
     private static TrilithException ofReason(Kv.Failure failure) {
         String message = failure.getMessage();
         Kv.ErrorDetail detail = failure.getDetail();
-        return switch (detail.getDetailCase()) {
+        Reason reason = Reason.of(failure);
+        if (reason == null) {
+            return of(Status.fromCodeValue(failure.getCode()).getCode(), message);
+        }
+        return switch (reason.kind) {
             case OVER_LIMIT -> new OverLimit(message, detail.getOverLimit());
             case UNKNOWN_TABLE -> new UnknownTable(message, detail.getUnknownTable().getTable());
             case CROSS_SLOT -> new CrossSlot(message);
@@ -269,16 +282,19 @@ public abstract class TrilithException extends RuntimeException {
             case COMPACTED -> new Compacted(message, detail.getCompacted());
             case ALREADY_EXISTS -> new AlreadyExists(message);
             case OUTCOME_UNKNOWN -> new OutcomeUnknown(detail.getOutcomeUnknown().getWhy());
-            case NOT_LEADER, WRONG_EPOCH, RETRY_AFTER -> new Unavailable(message);
             case CONDITION_NOT_MET -> new ConditionNotMet(message);
-            case UNSUITABLE -> detail.getUnsuitable().getWhy() == Kv.Unsuitable.Why.WRONG_TYPE
-                    ? new WrongType(message)
-                    : new Unsuitable(message);
-            case WRONG_CLUSTER, INDEX_NOT_READY -> new FailedPrecondition(message);
             case UNIQUE_VIOLATION -> new UniqueViolation(message, detail.getUniqueViolation());
-            case UNKNOWN_INDEX -> new NotFound(message);
             case SEQUENCE_REUSED -> new SequenceReused(message);
-            case DETAIL_NOT_SET -> of(Status.fromCodeValue(failure.getCode()).getCode(), message);
+            case UNAVAILABLE -> new Unavailable(message);
+            case UNSUITABLE -> new Unsuitable(message);
+            case WRONG_TYPE -> new WrongType(message);
+            case FAILED_PRECONDITION -> new FailedPrecondition(message);
+            case NOT_FOUND -> new NotFound(message);
+            case INVALID_ARGUMENT -> new InvalidArgument(message);
+            case PERMISSION_DENIED -> new PermissionDenied(message);
+            case RESOURCE_EXHAUSTED -> new ResourceExhausted(message);
+            case DEADLINE_EXCEEDED -> new DeadlineExceeded(message);
+            case INTERNAL -> new Internal(message);
         };
     }
 

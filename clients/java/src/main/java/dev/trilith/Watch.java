@@ -120,7 +120,7 @@ public final class Watch implements AutoCloseable {
             Failure failure = outcome.failure() == null
                     ? Failure.withoutResponse(FailureKind.NO_RESPONSE, open.address + " closed the watch")
                     : outcome.failure();
-            if (restartsIfCompacted && failure.error().getDetail().hasCompacted()) {
+            if (restartsIfCompacted && failure.reason() == Reason.COMPACTED) {
                 token = ByteString.EMPTY;
                 areItemsComplete = false;
                 hasItems = false;
