@@ -22,6 +22,7 @@ use proto::{OperationKind, TypedOperation, failure};
 use storage_node::observability::traces::Trace;
 use storage_node::router::context::DEFAULT_TIMEOUT;
 use storage_node::router::{Context, PagedRead};
+use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
@@ -152,9 +153,12 @@ impl KvCall {
             }
             // A task counts the values when they arrive. The stream does not run while its client reads nothing.
             let connection = connection.clone();
-            let task = tokio::spawn(async move { count_result(running.await, writes, &connection) });
-            let stopped = |_| OperationResult::from(failure::outcome_unknown("the node is stopping")).into();
-            task.map(move |result| result.unwrap_or_else(stopped)).right_future().right_future()
+            // The set aborts it with the stream, so that no attempt begins for a client that has left.
+            let mut task = JoinSet::new();
+            task.spawn(async move { count_result(running.await, writes, &connection) });
+            let stopped = || OperationResult::from(failure::outcome_unknown("the node is stopping")).into();
+            let result = async move { task.join_next().await.and_then(Result::ok).unwrap_or_else(stopped) };
+            result.boxed().right_future().right_future()
         };
         let requests = requests.map(|next| {
             let (message, memory) = next?;

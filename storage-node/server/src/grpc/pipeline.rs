@@ -5,6 +5,9 @@
 //! conflict if they use the same key and at least one of them writes it. Results that are ready at
 //! the same time are sent as one message.
 //!
+//! A client repeats an operation after a transient failure or an unknown outcome. So the later
+//! operations of its message that conflict with it are not executed: they would overtake it.
+//!
 //! Results that wait for an earlier one have a size limit. Over the limit, values of reads are
 //! dropped, and read again when they are due.
 
@@ -17,7 +20,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use prost::Message;
 use proto::v1::{GetRequest, Operation, Result as OperationResult, StreamRequest, StreamResponse};
-use proto::{OperationKind, failure};
+use proto::{OperationKind, ResultKind, failure};
 use tonic::Status;
 
 use crate::connection_memory::MemoryReservation;
@@ -73,6 +76,10 @@ pub struct Pipeline<I, B> {
     /// The number of dropped values. No operation starts until they have been read again.
     dropped: usize,
     keys_in_use: HashMap<Bytes, KeyUse>,
+    /// The number of the first operation of the message that `arrived` is from.
+    first_of_message: u64,
+    /// The keys of the failed operations of that message, and whether they write them.
+    failed_keys: HashMap<Bytes, bool>,
     /// The error that ended the input.
     input_error: Option<Status>,
 }
@@ -129,6 +136,8 @@ where
             waiting_bytes: 0,
             dropped: 0,
             keys_in_use: HashMap::new(),
+            first_of_message: 0,
+            failed_keys: HashMap::new(),
             input_error: None,
         }
     }
@@ -142,6 +151,8 @@ where
             match input.poll_next_unpin(context) {
                 Poll::Ready(Some(Ok(Counted { value, memory }))) => {
                     self.arrived = value.operations.into();
+                    self.first_of_message = self.first_number + self.pending.len() as u64;
+                    self.failed_keys.clear();
                     self.pending.reserve(self.arrived.len().min(MAX_IN_FLIGHT));
                     self.keys_in_use.reserve(self.arrived.len().min(MAX_IN_FLIGHT));
                     if let Some(memory) = memory.filter(|_| !self.arrived.is_empty()) {
@@ -189,6 +200,8 @@ where
                 self.arrived.push_front(Operation::from(kind));
                 return;
             }
+            let follows_failure =
+                keys.iter().filter_map(|key| self.failed_keys.get(key)).any(|was_write| *was_write || writes);
             for key in &keys {
                 let used = self.keys_in_use.entry(key.clone()).or_default();
                 *(if writes { &mut used.writers } else { &mut used.readers }) += 1;
@@ -204,7 +217,11 @@ where
                 repeatable_read: read,
                 state: State::Running,
             });
-            self.run(number, kind);
+            if follows_failure {
+                self.record_result(number, OperationResult::from(failure::earlier_request_failed()).into());
+            } else {
+                self.run(number, kind);
+            }
         }
     }
 
@@ -250,6 +267,11 @@ where
             }
             State::Done(result, bytes) => {
                 self.waiting_bytes -= bytes;
+                if self.first_number >= self.first_of_message && may_be_repeated(&result.value) {
+                    for key in &oldest.keys {
+                        *self.failed_keys.entry(key.clone()).or_default() |= oldest.writes;
+                    }
+                }
                 self.release_oldest();
                 Some((result.value, bytes))
             }
@@ -308,6 +330,7 @@ where
         if this.pending.is_empty() && this.arrived.is_empty() {
             // An idle stream has no memory reserved for these.
             this.arrived = VecDeque::new();
+            this.failed_keys = HashMap::new();
             this.pending.shrink_to(IDLE_CAPACITY);
             this.requests.shrink_to(IDLE_CAPACITY);
             this.keys_in_use.shrink_to(IDLE_CAPACITY);
@@ -319,6 +342,15 @@ where
             return Poll::Ready(this.input_error.take().map(Err));
         }
         Poll::Pending
+    }
+}
+
+/// Whether an operation, or a part of a batch, has a transient failure or an unknown outcome.
+fn may_be_repeated(result: &OperationResult) -> bool {
+    match &result.result {
+        Some(ResultKind::Failure(failure)) => failure.is_transient() || failure.is_unknown(),
+        Some(ResultKind::Batch(batch)) => batch.results.iter().any(may_be_repeated),
+        _ => false,
     }
 }
 
@@ -405,6 +437,20 @@ mod tests {
         assert!(futures::poll!(responses.next()).is_pending());
         started.try_recv().unwrap().1.send(numbered(2)).unwrap();
         assert_eq!(responses.next().await.unwrap().unwrap().results, [numbered(2)]);
+    }
+
+    #[tokio::test]
+    async fn no_operation_of_a_message_overtakes_a_failed_one_on_its_key() {
+        for failure in [failure::write_queue_full(), failure::outcome_unknown("no response")] {
+            let messages = [vec![put("a"), put("a"), put("b"), get("a")], vec![put("a")]];
+            let messages = messages.map(|operations| Ok(StreamRequest { operations }.into()));
+            let mut first = Some(OperationResult::from(failure.clone()));
+            let start = move |_| std::future::ready(first.take().unwrap_or_else(|| value(1)).into());
+            let responses = Pipeline::new(stream::iter(messages), start);
+            let results = responses.map(|response| response.unwrap().results).concat().await;
+            let refused = || OperationResult::from(failure::earlier_request_failed());
+            assert_eq!(results, [failure.into(), refused(), value(1), refused(), value(1)]);
+        }
     }
 
     #[tokio::test]

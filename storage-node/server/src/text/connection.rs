@@ -171,6 +171,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
     /// Starts received commands while the pipeline accepts them.
     fn start_received(&mut self) {
         while !self.closing && self.unsent_bytes() < MAX_UNSENT_BYTES && self.pipeline.has_room() {
+            if self.pipeline.must_close() {
+                return self.start_closing(None);
+            }
             if let Some(arrived) = self.blocked.take()
                 && let Err(arrived) = self.pipeline.start(arrived)
             {

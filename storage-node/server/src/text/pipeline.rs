@@ -4,8 +4,13 @@
 //! conflicts with an earlier one starts after the earlier one has finished. Two commands conflict
 //! if they use the same key and at least one of them writes it. A range read and an authentication
 //! run alone.
+//!
+//! After a transient failure or an unknown outcome, the connection starts no further command. That
+//! command would overtake the repetition of the failed one.
 
 use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -14,7 +19,7 @@ use futures::stream::{FuturesOrdered, StreamExt};
 use proto::v1::{
     BatchRequest, DeleteRequest, DeleteResponse, Failure, GetRequest, PutRequest, Result as OperationResult,
 };
-use proto::{ResultKind, TypedOperation};
+use proto::{ResultKind, TypedOperation, failure};
 
 use super::cluster;
 use super::command::Command;
@@ -48,6 +53,13 @@ pub struct Pipeline<S> {
     exclusive: bool,
     /// An estimate of the response size, from recent responses.
     response_estimate: usize,
+    failures: Failures,
+}
+
+/// Encodes failures, and records whether one of them ends the connection. Clones share the record.
+#[derive(Clone, Default)]
+struct Failures {
+    must_close: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Default)]
@@ -88,12 +100,18 @@ impl<S: Store> Pipeline<S> {
             keys_in_use: HashMap::new(),
             exclusive: false,
             response_estimate: INITIAL_RESPONSE_ESTIMATE,
+            failures: Failures::default(),
         }
     }
 
     /// Whether no command is running.
     pub fn is_empty(&self) -> bool {
         self.running.is_empty()
+    }
+
+    /// Whether a command has had a transient failure or an unknown outcome, so that no other may start.
+    pub fn must_close(&self) -> bool {
+        self.failures.must_close.load(Ordering::Relaxed)
     }
 
     /// Whether another command may start.
@@ -117,7 +135,7 @@ impl<S: Store> Pipeline<S> {
     pub fn start(&mut self, mut arrived: PendingCommand) -> Result<(), PendingCommand> {
         // Accounted for before the command starts, because a waiting command takes memory too.
         if arrived.portion.resize(arrived.bytes).is_err() {
-            self.push_response(busy());
+            self.push_response(self.failures.encode(&failure::memory_limit_reached()));
             return Ok(());
         }
         let command = &arrived.command;
@@ -133,7 +151,7 @@ impl<S: Store> Pipeline<S> {
         if !matches!(command, Command::Auth(..))
             && let Err(failure) = self.store.check_access()
         {
-            self.push_response(response::from_failure(&failure));
+            self.push_response(self.failures.encode(&failure));
             return Ok(());
         }
         for key in &keys {
@@ -141,7 +159,12 @@ impl<S: Store> Pipeline<S> {
             *(if writes { &mut used.writers } else { &mut used.readers }) += 1;
         }
         self.exclusive = alone;
-        let response = self.run(arrived.command, arrived.portion);
+        let mut response = self.run(arrived.command, arrived.portion);
+        // Polled once, so that an immediate refusal is known before the next command starts.
+        let response = match (&mut response).now_or_never() {
+            Some(response) => std::future::ready(response).left_future(),
+            None => response.right_future(),
+        };
         let finished = response.map(move |answer| FinishedCommand { answer, keys, writes });
         self.running.push_back(finished.boxed());
         Ok(())
@@ -173,24 +196,18 @@ impl<S: Store> Pipeline<S> {
     }
 
     fn run(&self, command: Command, mut portion: MemoryReservation) -> BoxFuture<'static, Response> {
+        let failures = self.failures.clone();
         match command {
             Command::Auth(name, secret) => {
                 let login = self.store.log_in(name, secret);
-                async move {
-                    let answer = match login.await {
-                        Ok(()) => OK.to_vec(),
-                        Err(failure) => response::from_failure(&failure),
-                    };
-                    complete(answer, portion)
-                }
-                .boxed()
+                async move { failures.complete(login.await.map(|()| OK.to_vec()), portion) }.boxed()
             }
-            Command::Ping => std::future::ready(complete(PONG.to_vec(), portion)).boxed(),
+            Command::Ping => std::future::ready(failures.complete(Ok(PONG.to_vec()), portion)).boxed(),
             Command::Range(first, end) => {
                 let store = self.store.clone();
                 async move {
                     let answer = range::range(&store, first, end, &mut portion).await;
-                    complete(answer, portion)
+                    failures.complete(answer, portion)
                 }
                 .boxed()
             }
@@ -206,13 +223,13 @@ impl<S: Store> Pipeline<S> {
                             if item.value.len() > SHORT_RESPONSE_BYTES
                                 && portion.resize(escaped_len(&item.value)).is_err() =>
                         {
-                            busy()
+                            Err(failure::memory_limit_reached())
                         }
-                        Ok(Some(item)) => response::found([&item.value]),
-                        Ok(None) => NOT_FOUND.to_vec(),
-                        Err(failure) => response::from_failure(&failure),
+                        Ok(Some(item)) => Ok(response::found([&item.value])),
+                        Ok(None) => Ok(NOT_FOUND.to_vec()),
+                        Err(failure) => Err(failure),
                     };
-                    complete(answer, portion)
+                    failures.complete(answer, portion)
                 }
                 .boxed()
             }
@@ -224,7 +241,7 @@ impl<S: Store> Pipeline<S> {
             Command::Batch(pairs) => {
                 let operations = pairs.into_iter().map(|(key, value)| put(key, value).into()).collect();
                 let batch = BatchRequest { operations, ..BatchRequest::default() };
-                self.operation(batch, |batch| encode_batch(&batch.results), portion)
+                self.operation(batch, move |batch| encode_batch(&batch.results, &failures), portion)
             }
         }
     }
@@ -232,16 +249,13 @@ impl<S: Store> Pipeline<S> {
     fn operation<O: TypedOperation + 'static>(
         &self,
         operation: O,
-        encode: fn(O::Response) -> Vec<u8>,
+        encode: impl FnOnce(O::Response) -> Vec<u8> + Send + 'static,
         portion: MemoryReservation,
     ) -> BoxFuture<'static, Response> {
         // Started here and not at the first poll, so that writes keep their order.
         let started = self.store.begin(operation.into());
-        async move {
-            let response = O::response(started.await);
-            complete(response.map_or_else(|failure| response::from_failure(&failure), encode), portion)
-        }
-        .boxed()
+        let failures = self.failures.clone();
+        async move { failures.complete(O::response(started.await).map(encode), portion) }.boxed()
     }
 
     fn cluster_status(
@@ -250,14 +264,8 @@ impl<S: Store> Pipeline<S> {
         portion: MemoryReservation,
     ) -> BoxFuture<'static, Response> {
         let status = self.store.status();
-        async move {
-            let bytes = match status.await {
-                Ok(status) => encode(&status),
-                Err(failure) => response::from_failure(&failure),
-            };
-            complete(bytes, portion)
-        }
-        .boxed()
+        let failures = self.failures.clone();
+        async move { failures.complete(status.await.map(|status| encode(&status)), portion) }.boxed()
     }
 }
 
@@ -270,18 +278,26 @@ impl Response {
     }
 }
 
-/// A complete response. If the node's connections exceed their memory limit, a long response is
-/// replaced by an error: only reads have long responses, and a read can be repeated.
-fn complete(bytes: Vec<u8>, mut portion: MemoryReservation) -> Response {
-    // The request is already freed, so most writes take less memory now than before.
-    match portion.resize(bytes.capacity()) {
-        Err(_) if bytes.len() > SHORT_RESPONSE_BYTES => Response { bytes: busy(), portion },
-        _ => Response { bytes, portion },
+impl Failures {
+    fn record(&self, failure: &Failure) {
+        self.must_close.fetch_or(failure.is_transient() || failure.is_unknown(), Ordering::Relaxed);
     }
-}
 
-fn busy() -> Vec<u8> {
-    response::error(Code::Busy, "the node's connections exceed their memory limit; nothing was changed")
+    fn encode(&self, failure: &Failure) -> Vec<u8> {
+        self.record(failure);
+        response::from_failure(failure)
+    }
+
+    /// A complete response. If the node's connections exceed their memory limit, a long response is
+    /// replaced by an error: only reads have long responses, and a read can be repeated.
+    fn complete(&self, result: Result<Vec<u8>, Failure>, mut portion: MemoryReservation) -> Response {
+        let mut bytes = result.unwrap_or_else(|failure| self.encode(&failure));
+        // The request is already freed, so most writes take less memory now than before.
+        if portion.resize(bytes.capacity()).is_err() && bytes.len() > SHORT_RESPONSE_BYTES {
+            bytes = self.encode(&failure::memory_limit_reached());
+        }
+        Response { bytes, portion }
+    }
 }
 
 fn put(key: Bytes, value: Bytes) -> PutRequest {
@@ -299,7 +315,7 @@ fn keys_of(command: &Command) -> Vec<Bytes> {
 /// The response to a batch, whose pairs were written separately. An unknown outcome takes
 /// precedence over all others, because a client must not take it for a failure. A partial success
 /// comes second.
-fn encode_batch(results: &[OperationResult]) -> Vec<u8> {
+fn encode_batch(results: &[OperationResult], record: &Failures) -> Vec<u8> {
     let failures: Vec<&Failure> = results
         .iter()
         .filter_map(|result| match &result.result {
@@ -307,6 +323,7 @@ fn encode_batch(results: &[OperationResult]) -> Vec<u8> {
             _ => None,
         })
         .collect();
+    failures.iter().for_each(|failure| record.record(failure));
     let written = results.len() - failures.len();
     let unknown = failures.iter().filter(|failure| failure.is_unknown()).count();
     let Some(first) = failures.first() else { return OK.to_vec() };

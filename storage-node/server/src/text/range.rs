@@ -2,7 +2,8 @@
 //! the number of items.
 
 use bytes::Bytes;
-use proto::v1::ScanRequest;
+use proto::failure;
+use proto::v1::{Failure, ScanRequest};
 
 use super::line::{escape, escaped_len};
 use super::response::{self, Code, put_line};
@@ -20,28 +21,22 @@ pub async fn range<S: Store>(
     first: Bytes,
     end: Bytes,
     portion: &mut MemoryReservation,
-) -> Vec<u8> {
+) -> Result<Vec<u8>, Failure> {
     // The items are encoded only if all of them fit, because lines can be four times as long.
     let (mut items, mut bytes) = (Vec::new(), 0);
     let mut request = ScanRequest { start: first, end, ..ScanRequest::default() };
     loop {
-        let page = match store.scan(request.clone()).await {
-            Ok(page) => page,
-            Err(failure) => return response::from_failure(&failure),
-        };
+        let page = store.scan(request.clone()).await?;
         for item in page.items {
             let value = item.display_value();
             bytes += escaped_len(&item.key) + escaped_len(&value) + 2;
             if !items.is_empty() && (items.len() >= MAX_ITEMS || bytes > MAX_RESPONSE_BYTES) {
-                return too_large(items.len(), &item.key);
+                return Ok(too_large(items.len(), &item.key));
             }
             items.push((item.key, value));
         }
         if portion.resize(bytes + size_of_val(items.as_slice())).is_err() {
-            return response::error(
-                Code::Busy,
-                "the node's connections exceed their memory limit: try again later",
-            );
+            return Err(failure::memory_limit_reached());
         }
         if page.cursor.is_empty() {
             break;
@@ -53,7 +48,7 @@ pub async fn range<S: Store>(
     for (key, value) in items {
         put_line(&mut lines, [&key, &value]);
     }
-    lines
+    Ok(lines)
 }
 
 /// The error for a range that is too large. It ends with the key at which to split the range.

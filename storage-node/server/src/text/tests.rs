@@ -259,9 +259,15 @@ async fn every_line_of_a_long_pipeline_gets_a_response() {
 }
 
 #[tokio::test]
-async fn a_batch_reports_its_exact_outcome() {
-    let input = b"PUT|unknown|1\nPUT|refused|1\nBATCH|a|1|refused|1\nBATCH|b|1|refused|1|unknown|1\nBATCH|refused|1\n";
-    let output = connect(&MemoryStore::default(), rules()).exchange(input).await;
+async fn a_failed_write_reports_its_exact_outcome_and_ends_the_connection() {
+    let input =
+        "PUT|unknown|1\nPUT|refused|1\nBATCH|a|1|refused|1\nBATCH|b|1|refused|1|unknown|1\nBATCH|refused|1\n";
+    let mut output = String::new();
+    for line in input.lines() {
+        let store = MemoryStore::default();
+        output += &connect(&store, rules()).exchange(format!("{line}\nPUT|later|1\n").as_bytes()).await;
+        assert!(!store.items.lock().contains_key(&b"later"[..]), "a command ran behind {line}");
+    }
     let codes: Vec<_> = output.lines().map(|line| line.split('|').nth(1).unwrap()).collect();
     assert_eq!(codes, ["OUTCOME_UNKNOWN", "TRY_AGAIN", "PARTLY_DONE", "OUTCOME_UNKNOWN", "TRY_AGAIN"]);
     assert!(output.contains("1 of 3 pairs were written and the outcome of 1 is unknown"), "{output}");
