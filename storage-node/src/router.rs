@@ -41,7 +41,7 @@ mod touch;
 pub mod whole_table;
 
 pub use admission::Admission;
-pub use context::Context;
+pub use context::{ClientPresence, Context};
 pub use limits::Limits;
 pub use map_refresh::MapRefresh;
 pub use operations::Router;

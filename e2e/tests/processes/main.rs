@@ -33,6 +33,7 @@ mod redis_atomicity;
 mod redis_bad_input;
 mod redis_clients;
 mod redis_differential;
+mod redis_failures;
 mod redis_import;
 mod redis_jobs;
 mod redis_pub_sub;

@@ -12,7 +12,7 @@ use proto::v1::{Failure, QueryRequest, QueryResponse, Result as OperationResult,
 use proto::{OperationKind, TypedOperation};
 use storage_node::node::{Member, Node, ReceivedCall};
 use storage_node::observability::Protocol;
-use storage_node::router::Context;
+use storage_node::router::{ClientPresence, Context};
 use storage_node::security::access::Caller;
 
 /// The operations of a node, for the requests of one protocol and one caller.
@@ -21,18 +21,31 @@ pub struct Operations {
     node: Arc<Node>,
     protocol: Protocol,
     caller: Caller,
+    client: Option<ClientPresence>,
 }
 
 impl Operations {
     /// Creates the operations of `node` for the anonymous requests of one protocol.
     pub fn new(node: Arc<Node>, protocol: Protocol) -> Self {
-        Self { node, protocol, caller: Caller::Anonymous }
+        Self { node, protocol, caller: Caller::Anonymous, client: None }
     }
 
     /// The same operations for another caller.
     #[must_use]
     pub fn with_caller(&self, caller: Caller) -> Self {
-        Self { node: Arc::clone(&self.node), protocol: self.protocol, caller }
+        Self { node: Arc::clone(&self.node), protocol: self.protocol, caller, client: self.client.clone() }
+    }
+
+    /// The same operations for a connection that reports when its client has left.
+    #[must_use]
+    pub fn with_client(self, client: ClientPresence) -> Self {
+        Self { client: Some(client), ..self }
+    }
+
+    /// Whether no further attempt may begin: the client has left, or this node accepts no more requests.
+    pub fn is_abandoned(&self) -> bool {
+        self.client.as_ref().is_some_and(ClientPresence::has_left)
+            || self.member().is_ok_and(|member| member.router.in_flight.is_closed())
     }
 
     /// The caller of the requests.
@@ -61,7 +74,8 @@ impl Operations {
 
     /// The context of a request that times out after this duration.
     pub fn context(&self, timeout: Duration) -> Context {
-        Context::with_timeout(self.protocol, timeout, self.caller.clone())
+        let context = Context::with_timeout(self.protocol, timeout, self.caller.clone());
+        Context { client: self.client.clone(), ..context }
     }
 
     /// Starts an operation: see [`storage_node::router::Router::begin`].

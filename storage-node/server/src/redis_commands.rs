@@ -38,6 +38,7 @@ pub async fn run(
     let table = TableName::parse(&table).map_err(|error| failure::invalid(error.to_string()))?;
     let (table, spec) = (table.as_str(), find(&words)?);
     check(operations, table, &spec, &words)?;
+    check_pairs(&spec, &words).map_err(invalid)?;
     let size = size_of_words(&words);
     if size > MAX_REQUEST_BYTES {
         return Err(failure::over_limit(Limit::CommandBytes, MAX_REQUEST_BYTES as u64, size as u64));
@@ -70,9 +71,6 @@ pub fn check(operations: &Operations, table: &str, spec: &Spec, words: &[Bytes])
     if matches!(operations.caller(), Caller::User(_)) {
         operations.node().access.check_command(operations.protocol(), operations.caller(), table, words)?;
     }
-    if matches!(spec.keys, Keys::Range(_, _, 2)) && words.len().is_multiple_of(2) {
-        return Err(invalid(commands::Error::arity(spec.name)));
-    }
     if words.len() > MAX_COMMAND_KEYS && keys.clone().count() > MAX_COMMAND_KEYS {
         return Err(failure::invalid(format!("a command has at most {MAX_COMMAND_KEYS} keys")));
     }
@@ -84,17 +82,19 @@ pub fn check(operations: &Operations, table: &str, spec: &Spec, words: &[Bytes])
     Ok(())
 }
 
+/// Fails if a key lacks its value, as in MSET. In a transaction of Redis, only this command fails.
+pub fn check_pairs(spec: &Spec, words: &[Bytes]) -> commands::Result<()> {
+    let lacks_value = matches!(spec.keys, Keys::Range(_, _, 2)) && words.len().is_multiple_of(2);
+    if lacks_value { Err(commands::Error::arity(spec.name)) } else { Ok(()) }
+}
+
 /// The size of a command in a request.
 pub fn size_of_words(words: &[Bytes]) -> usize {
     words.iter().map(|word| word.len() + 5).sum()
 }
 
 /// Fails unless the table allows transactions over any keys.
-pub async fn require_any_keys(
-    operations: &Operations,
-    context: &Context,
-    table: &str,
-) -> Result<(), Failure> {
+async fn require_any_keys(operations: &Operations, context: &Context, table: &str) -> Result<(), Failure> {
     let table = operations.member()?.router.find_table_or_refresh(context, table).await?;
     if table.allows_any_keys() { Ok(()) } else { Err(failure::cross_slot()) }
 }

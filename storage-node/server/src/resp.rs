@@ -11,9 +11,13 @@
 //! those on keys.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use storage_node::node::Node;
 use storage_node::observability::Protocol;
+use storage_node::seams::clock;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::clients::Clients;
@@ -31,6 +35,7 @@ mod databases;
 pub mod errors;
 mod info;
 mod reply_writer;
+mod retry;
 mod script_commands;
 mod server_commands;
 mod session;
@@ -44,6 +49,8 @@ pub mod parse;
 const DEFAULT_TABLE: &str = "default";
 /// The Redis version that the commands are compatible with.
 const REDIS_VERSION: &str = "7.0.15";
+/// The log names at most one connection in this time that a failure has closed.
+const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_CLIENTS_REACHED: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// State that all Redis listeners of a node share.
@@ -52,12 +59,27 @@ pub struct Shared {
     connections: Arc<Connections>,
     clients: Arc<Clients>,
     cursors: Arc<Cursors>,
+    failure_logged_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Shared {
     /// Creates the state. Other protocols may count their connections in `connections` too.
     pub fn new(connections: Arc<Connections>) -> Self {
-        Self { connections, clients: Arc::default(), cursors: Arc::default() }
+        Self {
+            connections,
+            clients: Arc::default(),
+            cursors: Arc::default(),
+            failure_logged_at: Arc::default(),
+        }
+    }
+
+    fn may_log_failure(&self) -> bool {
+        let mut logged_at = self.failure_logged_at.lock();
+        let is_due = logged_at.is_none_or(|at| at.elapsed() >= FAILURE_LOG_INTERVAL);
+        if is_due {
+            *logged_at = Some(clock::now());
+        }
+        is_due
     }
 }
 

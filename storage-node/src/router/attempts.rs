@@ -27,6 +27,8 @@ use crate::seams::{clock, runtime};
 const FORWARDED_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a forwarded write that can be retried checks whether its node is still the leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The timeout of one attempt at a blocking command. Its deadline is minutes away, but its client may leave.
+const BLOCKING_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const MIN_RETRY_DELAY_MS: u64 = 4;
 const MAX_RETRY_DELAY_MS: u64 = 100;
 
@@ -46,6 +48,8 @@ enum Attempt {
     Retry(Option<NodeId>),
     /// Nothing was done. The map was stale.
     MapChanged,
+    /// The attempt did not begin, because its client has left.
+    Abandoned,
     Failed(Failure),
 }
 
@@ -120,7 +124,10 @@ impl Router {
                         self.leader_hints.lock().remove(&id);
                         *unknown = Some(failure);
                     }
+                    // The caller cannot retry this itself: only this number finds the earlier attempt.
+                    Attempt::Failed(failure) if unknown.is_some() && failure.is_transient() => {}
                     Attempt::Failed(failure) => return Err(failure),
+                    Attempt::Abandoned => return Err(failure::no_leader_in_time(id)),
                     Attempt::Retry(Some(leader)) => {
                         self.note_leader(id, leader);
                         redirects += 1;
@@ -228,14 +235,23 @@ impl Router {
         target: Target,
         kind: &OperationKind,
     ) -> BoxFuture<'static, Attempt> {
+        if context.has_client_left() {
+            return std::future::ready(Attempt::Abandoned).boxed();
+        }
+        let deadline = match kind {
+            OperationKind::Execute(request) if request.blocked_since_ms > 0 => {
+                context.deadline.min(clock::now() + BLOCKING_ATTEMPT_TIMEOUT)
+            }
+            _ => context.deadline,
+        };
         let kind = || retry::with_waiting_time(kind, context.received_at.elapsed());
         match target {
             Target::Unknown => std::future::ready(Attempt::Retry(None)).boxed(),
-            Target::Local(group) => {
-                self.begin_local(&group, kind(), context.deadline).map(from_local).boxed()
-            }
+            Target::Local(group) => self.begin_local(&group, kind(), deadline).map(from_local).boxed(),
             Target::Remote(node) => {
-                let (router, context, kind) = (Arc::clone(self), context.clone(), kind());
+                let router = Arc::clone(self);
+                let context = context.clone().with_deadline(deadline);
+                let kind = kind();
                 let (operation, writes) = (encoded(&kind), kind.is_write());
                 let can_be_abandoned = writes && retries_unknown(&context, &kind);
                 async move {

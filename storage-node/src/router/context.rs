@@ -1,5 +1,7 @@
 //! The context of an operation: caller, protocol, deadline and trace.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proto::v1::Failure;
@@ -9,6 +11,7 @@ use tonic::metadata::MetadataMap;
 use crate::observability::Protocol;
 use crate::observability::traces::Trace;
 use crate::seams::clock;
+use crate::seams::simulation::{self, Rule};
 use crate::security::access::{AccessControl, Action, Caller};
 
 /// Timeout of a request without a deadline.
@@ -26,6 +29,25 @@ pub struct Context {
     pub deadline: Instant,
     /// The trace of the request.
     pub trace: Trace,
+    /// Absent in protocols that drop the request of a client that leaves.
+    pub client: Option<ClientPresence>,
+}
+
+/// Whether the client of a connection still waits for its request. Clones share the state.
+#[derive(Debug, Clone, Default)]
+pub struct ClientPresence {
+    has_left: Arc<AtomicBool>,
+}
+
+impl ClientPresence {
+    pub fn set_left(&self, has_left: bool) {
+        self.has_left.store(has_left, Ordering::Relaxed);
+    }
+
+    /// Whether no further attempt may begin.
+    pub fn has_left(&self) -> bool {
+        self.has_left.load(Ordering::Relaxed) && simulation::is_enabled(Rule::AttemptsNeedTheirClient)
+    }
 }
 
 impl Context {
@@ -42,7 +64,7 @@ impl Context {
     pub fn with_timeout(protocol: Protocol, timeout: Duration, caller: Caller) -> Self {
         let received_at = clock::now();
         let deadline = received_at + timeout;
-        Self { caller, protocol, received_at, deadline, trace: Trace::None }
+        Self { caller, protocol, received_at, deadline, trace: Trace::None, client: None }
     }
 
     /// Checks whether the caller may do this. The rights of anonymous clients depend on the security mode
@@ -65,6 +87,11 @@ impl Context {
     #[must_use]
     pub fn with_deadline(self, deadline: Instant) -> Self {
         Self { deadline, ..self }
+    }
+
+    /// Whether the client has closed its connection, so that no attempt may begin.
+    pub fn has_client_left(&self) -> bool {
+        self.client.as_ref().is_some_and(ClientPresence::has_left)
     }
 
     /// The time until the deadline.

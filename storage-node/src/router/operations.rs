@@ -337,7 +337,7 @@ impl Router {
         if context.protocol != Protocol::Grpc && kind.is_write() && kind.retry().is_none() {
             let partition = kind.first_key().and_then(|key| Some(self.map().route(table, key)?.id));
             let responses = if kind.may_span_partitions() { kind.count() } else { 1 };
-            let may_block = matches!(kind, OperationKind::Execute(execute) if execute.block_ms > 0);
+            let may_block = matches!(kind, OperationKind::Execute(execute) if execute.blocked_since_ms > 0);
             if let (Some(field), Some(partition)) = (kind.retry_mut(), partition) {
                 let (retry, next) = self.numbering.next(partition, responses, may_block);
                 (*field, number) = (Some(retry), Some(next));

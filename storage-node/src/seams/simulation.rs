@@ -23,6 +23,12 @@ pub struct Network {
 pub enum Rule {
     /// A restarted follower is bound by the lease of its last leader.
     RestartedFollowersKeepLease,
+    /// A Redis connection does not continue in its old table after a transient failure of SELECT.
+    FailedSelectClosesConnection,
+    /// No Redis command runs behind one that had a transient failure or an unknown outcome.
+    PipelinesEndAtFailure,
+    /// No attempt begins for a client that has left.
+    AttemptsNeedTheirClient,
     /// A node compares its clock with those of other nodes.
     ClocksAreCompared,
     /// A leader's lease is no longer than the time that its followers report.
@@ -102,7 +108,7 @@ pub(crate) fn check(assertions: impl FnOnce()) {
 }
 
 /// Whether a rule is enabled. Only a simulation can disable one.
-pub(crate) fn is_enabled(rule: Rule) -> bool {
+pub fn is_enabled(rule: Rule) -> bool {
     DISABLED_RULE.get() != Some(rule)
 }
 

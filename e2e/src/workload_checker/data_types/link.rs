@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::client::TlsStream;
 use trilith_client::{Error, PutOptions, QueryFilter, QueryOptions, Table};
 
@@ -111,11 +111,17 @@ impl RedisLink {
             Some(stream) => stream,
             None => self.connect().await?,
         };
+        let began = Instant::now();
         let reply = timeout(self.deadline, exchange(&mut stream, command)).await;
         let reply = reply.map_err(|_| Failure::Unknown("there was no reply in time".to_owned()))?;
+        // A node that stops closes its connections at once. One that cannot serve lets the command wait first.
+        if reply.is_err() && began.elapsed() > self.deadline / 2 {
+            return Err(Failure::Unknown(
+                "the command has waited until the node closed the connection".to_owned(),
+            ));
+        }
         match reply.map_err(|_| Failure::Closed)? {
             // The connection is dropped after an error, because another node may work.
-            Reply::Error(error) if error.starts_with("TRYAGAIN") => Err(Failure::Rejected(error)),
             Reply::Error(error) => Err(Failure::Unknown(error)),
             reply => {
                 self.stream = Some(stream);

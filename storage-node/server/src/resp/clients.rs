@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::RespServer;
+use super::errors::CommandError;
 
 /// CLIENT LIST omits the newest connections of a node once its lines have this size.
 const MAX_LIST_BYTES: usize = 4 << 20;
@@ -205,7 +206,7 @@ impl Drop for Registration {
 
 /// CLIENT LIST [TYPE type | ID id ...], with the connections of this node first. Nodes that do not respond
 /// are omitted.
-pub async fn list(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
+pub async fn list(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
     let mut request = ListClientsRequest::default();
     match words.get(2..).unwrap_or_default() {
         [] => {}
@@ -216,17 +217,22 @@ pub async fn list(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> 
             () if is(kind, "master") || is(kind, "replica") || is(kind, "slave") => {
                 return Ok(Reply::Text(String::new()));
             }
-            () => return Err(Reply::err(format!("Unknown client type '{}'", String::from_utf8_lossy(kind)))),
+            () => {
+                return Err(CommandError::new(format!(
+                    "Unknown client type '{}'",
+                    String::from_utf8_lossy(kind)
+                )));
+            }
         },
         [option, ids @ ..] if is(option, "ID") && !ids.is_empty() => {
             if ids.len() > MAX_LISTED_IDS {
-                return Err(Reply::err(format!("CLIENT LIST accepts at most {MAX_LISTED_IDS} ids")));
+                return Err(CommandError::new(format!("CLIENT LIST accepts at most {MAX_LISTED_IDS} ids")));
             }
             for id in ids {
                 request.ids.push(parse_integer(id).ok_or_else(|| Reply::err("Invalid client ID"))? as u64);
             }
         }
-        _ => return Err(Reply::err("syntax error")),
+        _ => return Err(CommandError::new("syntax error")),
     }
     let mut lines = server.shared.clients.list(&request).lines;
     if let Ok(member) = server.operations.member() {

@@ -16,7 +16,8 @@ use proto::v1::Failure;
 use storage_node::node::Member;
 
 use super::command_batch::OPERATION_TIMEOUT;
-use super::{DEFAULT_TABLE, RespServer, errors, table_commands};
+use super::errors::CommandError;
+use super::{DEFAULT_TABLE, RespServer, table_commands};
 use commands::arguments::{integer, is, word};
 use commands::reply::Reply;
 use commands::spec::unknown_subcommand;
@@ -45,12 +46,10 @@ struct ClusterNode {
     port: u16,
 }
 
-/// The `MOVED` error for a slot; `None` if this node serves the slot.
-pub fn redirect(server: &RespServer, slot: Slot) -> Option<Reply> {
-    match remote_owner(server, slot) {
-        Ok(node) => node.map(|to| Reply::Error(format!("MOVED {} {}:{}", slot.number(), to.host, to.port))),
-        Err(failure) => Some(errors::from_failure(&failure)),
-    }
+/// Fails with `MOVED` unless this node serves the slot.
+pub fn check_owner(server: &RespServer, slot: Slot) -> Result<(), CommandError> {
+    let Some(owner) = remote_owner(server, slot)? else { return Ok(()) };
+    Err(CommandError::with_code(format!("MOVED {} {}:{}", slot.number(), owner.host, owner.port)))
 }
 
 fn remote_owner(server: &RespServer, slot: Slot) -> Result<Option<ClusterNode>, Failure> {
@@ -77,30 +76,29 @@ fn owner_of(member: &Member, partition: PartitionId) -> SlotOwner {
 }
 
 /// CLUSTER and its subcommands.
-pub async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
+pub async fn execute(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
     let subcommand = word(words, 1);
     if is(subcommand, "KEYSLOT") {
         return Ok(Reply::Integer(Slot::of_key(word(words, 2)).number().into()));
     }
     if !server.redirects() {
-        return Err(Reply::err("This instance has cluster support disabled"));
+        return Err(CommandError::new("This instance has cluster support disabled"));
     }
-    let to_reply = |failure: Failure| errors::from_failure(&failure);
-    let member = server.operations.member().map_err(to_reply)?;
+    let member = server.operations.member()?;
     if !is(subcommand, "MYID") {
         let context = server.operations.context(OPERATION_TIMEOUT);
-        member.router.find_table_or_refresh(&context, DEFAULT_TABLE).await.map_err(to_reply)?;
+        member.router.find_table_or_refresh(&context, DEFAULT_TABLE).await?;
     }
     match () {
         () if is(subcommand, "MYID") => Ok(Reply::bulk(id(member.node))),
-        () if is(subcommand, "SLOTS") => slots(&member).map_err(to_reply),
-        () if is(subcommand, "SHARDS") => shards(&member).map_err(to_reply),
-        () if is(subcommand, "NODES") => nodes(&member).map_err(to_reply),
-        () if is(subcommand, "INFO") => info(&member).map_err(to_reply),
+        () if is(subcommand, "SLOTS") => slots(&member).map_err(CommandError::from),
+        () if is(subcommand, "SHARDS") => shards(&member).map_err(CommandError::from),
+        () if is(subcommand, "NODES") => nodes(&member).map_err(CommandError::from),
+        () if is(subcommand, "INFO") => info(&member).map_err(CommandError::from),
         () if is(subcommand, "COUNTKEYSINSLOT") => {
             let number = u16::try_from(integer(word(words, 2))?).ok();
             let slot = number.and_then(Slot::new).ok_or_else(|| Reply::err("Invalid slot"))?;
-            let count = table_commands::count_of_slot(server, DEFAULT_TABLE, slot).await.map_err(to_reply)?;
+            let count = table_commands::count_of_slot(server, DEFAULT_TABLE, slot).await?;
             Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))
         }
         () => Err(unknown_subcommand("cluster", subcommand).into()),

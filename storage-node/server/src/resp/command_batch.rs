@@ -20,16 +20,21 @@ use commands::{Command, Spec};
 use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use placement::PartitionId;
+use proto::failure;
 use proto::v1::{CommandLine, ExecuteRequest, ExecuteResponse, Failure, WatchedKey};
+use storage_node::seams::simulation::{self, Rule};
 
-use super::errors;
+use super::errors::CommandError;
 use super::parse::Request;
-use super::reply_writer::{ReplyWriter, SendError};
+use super::reply_writer::{ConnectionError, ReplyWriter};
+use super::retry::{COMMAND_TIMEOUT, retry};
 use crate::Operations;
-use crate::connections::{ALLOWANCE_BYTES, MemoryLimitReached};
+use crate::channels::publish_for_scripts;
+use crate::connection_memory::ConnectionMemory;
+use crate::connections::ALLOWANCE_BYTES;
 use crate::redis_commands::size_of_words;
 
-/// Timeout of an operation. Redis clients do not send one.
+/// Timeout of one attempt to look up or create a table.
 pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A batch is executed when it has this many commands or about this many bytes. No round has more.
 const MAX_BATCH_COMMANDS: usize = 1000;
@@ -84,11 +89,19 @@ pub struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// Runs the first commands of a request on the partition of its first key.
-    pub async fn execute(self, request: ExecuteRequest) -> Result<ExecuteResponse, Failure> {
-        let request =
-            ExecuteRequest { table: self.table.to_owned(), resp3: self.version == Version::Resp3, ..request };
-        self.operations.member()?.router.execute(&self.operations.context(OPERATION_TIMEOUT), request).await
+    /// Runs the first commands of a request on the partition of its first key. `request` creates it for each attempt.
+    pub async fn execute(
+        self,
+        timeout: Duration,
+        request: impl Fn() -> ExecuteRequest,
+    ) -> Result<ExecuteResponse, CommandError> {
+        let attempt = |deadline| {
+            let resp3 = self.version == Version::Resp3;
+            let request = ExecuteRequest { table: self.table.to_owned(), resp3, ..request() };
+            let context = self.operations.context(timeout).with_deadline(deadline);
+            async move { self.operations.member()?.router.execute(&context, request).await }
+        };
+        retry(self.operations, timeout, attempt).await
     }
 }
 
@@ -127,43 +140,55 @@ impl CommandBatch {
             || self.request_bytes >= MAX_BATCH_BYTES
     }
 
-    /// Sends the next commands to their partitions. At least the first one gets its reply. Returns what scripts
-    /// have published: a channel and a message in turn.
-    ///
-    /// `hold` reserves memory for replies that wait for other partitions. After its error, the batch is empty.
+    /// Sends the next commands to their partitions, and publishes the messages of scripts. At least the first command
+    /// gets its reply. After a failure, the connection must close behind the replies that are complete.
     pub async fn run_round(
         &mut self,
         target: Target<'_>,
-        mut hold: impl FnMut(usize) -> Result<(), MemoryLimitReached>,
-    ) -> (Vec<Bytes>, Result<(), MemoryLimitReached>) {
-        let (mut published, mut held) = (Vec::new(), Ok(()));
-        if self.lines.len() == self.answered + 1 {
-            // Most clients send one command at a time, which needs no grouping.
-            let positions = [self.answered];
-            let response = target.execute(self.request(&positions, 1)).await;
-            self.receive(&positions, response, target.version, &mut published);
+        memory: &ConnectionMemory,
+    ) -> Result<(), Box<Failure>> {
+        let mut published = Vec::new();
+        let first = [self.answered];
+        // Most clients send one command at a time, which needs no grouping.
+        let groups =
+            if self.lines.len() > self.answered + 1 { self.next_by_partition(target) } else { Vec::new() };
+        let done = if groups.len() > 1 {
+            self.run_in_parallel(&groups, target, memory, &mut published).await
         } else {
-            let groups = self.next_by_partition(target);
-            let execute = |group: usize| {
-                target
-                    .execute(self.request(&groups[group], groups.len()))
-                    .map(move |response| (group, response))
-            };
-            let mut responses: FuturesUnordered<_> = (0..groups.len()).map(execute).collect();
-            while let Some((group, response)) = responses.next().await {
-                self.receive(&groups[group], response, target.version, &mut published);
-                if held.is_ok() && self.reply_bytes > ALLOWANCE_BYTES && !responses.is_empty() {
-                    held = hold(self.reply_bytes);
-                }
-                // The other responses are still awaited, because they may have messages to publish.
-                if held.is_err() {
-                    *self = Self::default();
-                }
-            }
-        }
+            let positions = groups.first().map_or(&first[..], Vec::as_slice);
+            let response = target.execute(round_timeout(), || self.request(positions, 1)).await;
+            self.receive(positions, response, target.version, &mut published)
+        };
+        publish_for_scripts(target.operations, target.table, &published).await;
         self.give_up_large_reply(target.version);
         self.answered += self.lines.range(self.answered..).take_while(|line| line.reply.is_some()).count();
-        (published, held)
+        done
+    }
+
+    /// All responses are awaited, also after an error, because they may have messages to publish.
+    async fn run_in_parallel(
+        &mut self,
+        groups: &[Vec<usize>],
+        target: Target<'_>,
+        memory: &ConnectionMemory,
+        published: &mut Vec<Bytes>,
+    ) -> Result<(), Box<Failure>> {
+        let execute = |group: usize| {
+            let request = self.request(&groups[group], groups.len());
+            target.execute(round_timeout(), move || request.clone()).map(move |response| (group, response))
+        };
+        let mut responses: FuturesUnordered<_> = (0..groups.len()).map(execute).collect();
+        let mut waiting_replies = memory.empty_reservation();
+        let mut done = Ok(());
+        while let Some((group, response)) = responses.next().await {
+            done = done.and(self.receive(&groups[group], response, target.version, published));
+            let must_reserve = self.reply_bytes > ALLOWANCE_BYTES && !responses.is_empty();
+            if must_reserve && waiting_replies.resize(self.reply_bytes).is_err() {
+                *self = Self::default();
+                done = Err(Box::new(failure::response_dropped()));
+            }
+        }
+        done
     }
 
     /// The next reply, if it is complete.
@@ -189,7 +214,7 @@ impl CommandBatch {
         &mut self,
         version: Version,
         out: &mut ReplyWriter<'_>,
-    ) -> Result<(), SendError> {
+    ) -> Result<(), ConnectionError> {
         // Before the replies are copied.
         if self.reply_bytes > ALLOWANCE_BYTES {
             out.hold(self.reply_bytes)?;
@@ -223,17 +248,21 @@ impl CommandBatch {
     fn receive(
         &mut self,
         positions: &[usize],
-        response: Result<ExecuteResponse, Failure>,
+        response: Result<ExecuteResponse, CommandError>,
         version: Version,
         published: &mut Vec<Bytes>,
-    ) {
-        let mut response = response.unwrap_or_else(|failure| {
-            let replies = vec![errors::from_failure(&failure).encode(version); positions.len()];
-            ExecuteResponse { replies, ..ExecuteResponse::default() }
-        });
+    ) -> Result<(), Box<Failure>> {
+        let mut response = match response {
+            Ok(response) => response,
+            Err(error) => {
+                let reply = error.into_reply()?.encode(version);
+                ExecuteResponse { replies: vec![reply; positions.len()], ..ExecuteResponse::default() }
+            }
+        };
         published.append(&mut response.published);
         self.watched.append(&mut response.watched);
         positions.iter().zip(response.replies).for_each(|(position, reply)| self.answer(*position, reply));
+        Ok(())
     }
 
     fn answer(&mut self, position: usize, reply: Bytes) {
@@ -293,8 +322,13 @@ impl PendingReply {
     }
 }
 
-/// The reply of a split command. If some parts were or may have been applied, the error says that, and not why the
-/// others failed. A client must not take such a command for one that had no effect.
+/// With the injected bug of the simulation, a round fails before a node that is cut off closes its connections.
+fn round_timeout() -> Duration {
+    if simulation::is_enabled(Rule::PipelinesEndAtFailure) { COMMAND_TIMEOUT } else { OPERATION_TIMEOUT }
+}
+
+/// The reply of a split command. If some parts were applied, the error says that first. A client must not take such
+/// a command for one that had no effect.
 fn merged((merge, writes): Split, parts: Vec<Bytes>) -> Reply {
     let number = |part: &Bytes| parse_integer(part.strip_prefix(b":")?.strip_suffix(b"\r\n")?);
     let Some(error) = parts.iter().find(|part| part.starts_with(b"-")) else {
@@ -307,13 +341,13 @@ fn merged((merge, writes): Split, parts: Vec<Bytes>) -> Reply {
         };
     };
     let is_applied = |part: &&Bytes| writes && (part.starts_with(b"+") || number(part) > Some(0));
-    match (parts.iter().find(|part| part.starts_with(b"-UNKNOWN")), parts.iter().filter(is_applied).count()) {
-        (Some(unknown), _) => Reply::Encoded(unknown.clone()),
-        (None, 0) => Reply::Encoded(error.clone()),
-        (None, done) => Reply::Error(format!(
-            "UNKNOWN only {done} of {} keys were changed: read them to see which",
-            parts.len()
-        )),
+    match parts.iter().filter(is_applied).count() {
+        0 => Reply::Encoded(error.clone()),
+        applied => {
+            let cause = String::from_utf8_lossy(error);
+            let cause = cause.trim_start_matches('-').trim_end();
+            Reply::err(format!("only {applied} of {} keys were changed: {cause}", parts.len()))
+        }
     }
 }
 
@@ -322,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_split_command_that_was_partly_applied_has_an_unknown_outcome() {
+    fn a_split_command_that_was_partly_applied_says_so() {
         let reply = |merge, parts: &[&'static str]| {
             merged((merge, true), parts.iter().copied().map(Bytes::from).collect()).encode(Version::Resp2)
         };
@@ -331,9 +365,9 @@ mod tests {
             reply(Merge::Concatenate, &["*1\r\n$1\r\na\r\n", "*1\r\n$-1\r\n"]),
             "*2\r\n$1\r\na\r\n$-1\r\n"
         );
-        assert_eq!(reply(Merge::Sum, &[":0\r\n", "-TRYAGAIN x\r\n"]), "-TRYAGAIN x\r\n");
-        assert!(reply(Merge::Sum, &[":1\r\n", "-TRYAGAIN x\r\n"]).starts_with(b"-UNKNOWN only 1 of 2"));
-        assert!(reply(Merge::AllOk, &["-OOM x\r\n", "+OK\r\n"]).starts_with(b"-UNKNOWN only 1 of 2"));
-        assert_eq!(reply(Merge::AllOk, &["-OOM x\r\n", "-UNKNOWN y\r\n"]), "-UNKNOWN y\r\n");
+        assert_eq!(reply(Merge::Sum, &[":0\r\n", "-OOM x\r\n"]), "-OOM x\r\n");
+        let partly_applied = "-ERR only 1 of 2 keys were changed: OOM x\r\n";
+        assert_eq!(reply(Merge::Sum, &[":1\r\n", "-OOM x\r\n"]), partly_applied);
+        assert_eq!(reply(Merge::AllOk, &["-OOM x\r\n", "+OK\r\n"]), partly_applied);
     }
 }

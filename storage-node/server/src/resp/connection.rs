@@ -8,14 +8,17 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use proto::failure;
+use proto::v1::Failure;
 use storage_node::fair_share::MIN_SHARED_BYTES;
+use storage_node::router::ClientPresence;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::yield_now;
 use tokio_util::sync::CancellationToken;
 
 use super::RespServer;
 use super::parse::{Parser, Request};
-use super::reply_writer::{READ_BUFFER_BYTES, ReplyTarget, ReplyWriter, SendError};
+use super::reply_writer::{ConnectionError, READ_BUFFER_BYTES, ReplyTarget, ReplyWriter};
 use super::session::Session;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
 use crate::connections::{ConnectionPermit, Duplex, MemoryLimitReached};
@@ -34,11 +37,13 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Serves a client until it disconnects, is killed, or `stop` is cancelled. Commands that have
 /// arrived before are still executed, and their replies sent.
 pub async fn serve(
-    server: RespServer,
+    mut server: RespServer,
     stream: Box<dyn Duplex>,
     slot: ConnectionPermit,
     stop: CancellationToken,
 ) {
+    let presence = ClientPresence::default();
+    server.operations = server.operations.with_client(presence.clone());
     let config = &server.operations.node().config;
     let idle = server.operations.node().config.connection_idle_timeout;
     let client = &slot.client;
@@ -48,6 +53,7 @@ pub async fn serve(
     let memory = ConnectionMemory::new(slot);
     let mut connection = Connection {
         stream,
+        presence,
         slot: memory.empty_reservation(),
         request_memory: memory.empty_reservation(),
         deferred: None,
@@ -71,6 +77,7 @@ pub async fn serve(
 
 struct Connection {
     stream: Box<dyn Duplex>,
+    presence: ClientPresence,
     /// The memory of the buffers and the session.
     slot: MemoryReservation,
     /// The memory of the requests that are executed.
@@ -89,7 +96,7 @@ async fn execute_requests(
     session: &mut Session,
     requests: Vec<Request>,
     out: &mut ReplyWriter<'_>,
-) -> Result<(), SendError> {
+) -> Result<(), ConnectionError> {
     for request in requests {
         session.handle(request, out).await?;
         if session.is_closing() {
@@ -153,7 +160,7 @@ impl Connection {
             return self.close_over_memory_limit().await;
         }
         let held = self.parser.held_bytes() + self.session.held_bytes();
-        let Self { session, output, stream, slot, input, .. } = self;
+        let Self { session, output, stream, slot, input, presence, .. } = self;
         input.reserve(READ_BUFFER_BYTES);
         // Not biased: a client that sends requests all the time must get its messages too.
         tokio::select! {
@@ -163,12 +170,9 @@ impl Connection {
         }
         // Input is read while sending. Otherwise a client that sends many requests before it reads
         // would deadlock.
-        match ReplyWriter::new(output, ReplyTarget { stream, slot, input, held_bytes: held }).flush(0).await {
-            Ok(()) if self.session.is_closing() => self.close().await,
-            Ok(()) => Ok(()),
-            Err(SendError::Broken) => Err(Disconnect::Broken),
-            Err(SendError::MemoryLimit) => self.close_over_memory_limit().await,
-        }
+        let client = ReplyTarget { stream, slot, input, held_bytes: held, presence };
+        let sent = ReplyWriter::new(output, client).flush(0).await;
+        self.close_unless_ok(sent).await
     }
 
     /// Parses the complete requests in the buffer. Their number is limited, because a parsed
@@ -201,6 +205,11 @@ impl Connection {
                     } else if is_large || requests.is_empty() {
                         drop(request);
                         self.execute(requests).await?;
+                        if bytes > self.session.server.shared.connections.max_bytes() {
+                            let error =
+                                Reply::err("the command exceeds the memory limit of the node's connections");
+                            return self.close_with_error(&error).await;
+                        }
                         return self.close_over_memory_limit().await;
                     } else {
                         self.deferred = Some(request);
@@ -224,24 +233,30 @@ impl Connection {
 
     async fn execute(&mut self, requests: Vec<Request>) -> Result<(), Disconnect> {
         let held = self.parser.held_bytes() + self.session.held_bytes();
-        let Self { session, stream, slot, input, output, .. } = self;
-        let client = ReplyTarget { stream, slot, input, held_bytes: held };
-        let done = execute_requests(session, requests, &mut ReplyWriter::new(output, client)).await;
+        let Self { session, stream, slot, input, output, presence, .. } = self;
+        let client = ReplyTarget { stream, slot, input, held_bytes: held, presence };
+        let mut out = ReplyWriter::new(output, client);
+        let mut done = execute_requests(session, requests, &mut out).await;
+        if let Err(ConnectionError::CommandFailed(_)) = done {
+            // The commands before the failed one get their replies.
+            done = out.flush(0).await.and(done);
+        }
         if output.capacity() > MAX_IDLE_BUFFER_BYTES {
             *output = BytesMut::new();
         }
         // Releasing memory never fails.
         let _ = self.request_memory.resize(0);
+        self.close_unless_ok(done).await
+    }
+
+    async fn close_unless_ok(&mut self, done: Result<(), ConnectionError>) -> Result<(), Disconnect> {
         match done {
-            Ok(()) if self.session.is_closing() => Err(Disconnect::Closed),
+            Ok(()) if self.session.is_closing() => self.close().await,
             Ok(()) => Ok(()),
-            Err(SendError::Broken) => Err(Disconnect::Broken),
+            Err(ConnectionError::Broken) => Err(Disconnect::Broken),
             // Replies that were not sent yet are lost, including those of writes.
-            Err(SendError::MemoryLimit) => {
-                let message = "UNKNOWN the node's connections exceed their memory limit: this connection is \
-                               closed, and commands without a reply may have been executed";
-                self.close_with_error(&Reply::Error(message.to_owned())).await
-            }
+            Err(ConnectionError::MemoryLimit) => self.close_after(&failure::response_dropped()).await,
+            Err(ConnectionError::CommandFailed(failure)) => self.close_after(&failure).await,
         }
     }
 
@@ -273,16 +288,31 @@ impl Connection {
     }
 
     async fn close_over_memory_limit<T>(&mut self) -> Result<T, Disconnect> {
-        let message = "the node's connections exceed their memory limit: this connection is closed";
-        self.close_with_error(&Reply::err(message)).await
+        self.close_after(&failure::memory_limit_reached()).await
+    }
+
+    /// Closes the connection without a reply. So only the log can name the cause.
+    async fn close_after<T>(&mut self, failure: &Failure) -> Result<T, Disconnect> {
+        if self.session.server.shared.may_log_failure() {
+            let client = &self.slot.connection().client().address;
+            tracing::warn!(client, cause = failure.message, "a Redis connection is closed");
+        }
+        self.release_memory();
+        self.close().await
+    }
+
+    fn release_memory(&mut self) {
+        self.input = BytesMut::new();
+        self.output = BytesMut::new();
+        self.parser = Parser::new(0, 0);
+        self.session.reset();
+        let _ = self.report_memory();
     }
 
     /// Sends an error and closes the connection.
     async fn close_with_error<T>(&mut self, reply: &Reply) -> Result<T, Disconnect> {
         // The client may never read the error.
-        (self.input, self.output, self.parser) = (BytesMut::new(), BytesMut::new(), Parser::new(0, 0));
-        self.session.reset();
-        let _ = self.report_memory();
+        self.release_memory();
         let mut bytes = BytesMut::new();
         reply.write(Version::Resp2, &mut bytes);
         self.stream.write_all(&bytes).await?;

@@ -21,6 +21,7 @@ pub async fn find_or_create(server: &RespServer, name: &str) -> Result<(), Failu
     let context = operations.context(OPERATION_TIMEOUT);
     match member.router.find_table_or_refresh(&context, name).await {
         Ok(_) => Ok(()),
+        Err(failure) if failure.is_transient() => Err(failure),
         Err(failure) => created.and(Err(failure)),
     }
 }

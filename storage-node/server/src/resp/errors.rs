@@ -1,11 +1,11 @@
-//! Maps failures of operations to errors of the Redis protocol. This happens only here.
+//! Decides what a failure means for a Redis connection. This happens only here.
 //!
-//! The first word of an error is its code, for programs. Redis' own codes are used where they fit,
-//! so that clients react correctly: `TRYAGAIN` means that nothing was done and the command can be
-//! retried. `UNKNOWN` is specific to Trilith: the write may or may not have been applied.
+//! Redis has no reply for a transient failure or an unknown outcome, so its clients expect none. The command waits
+//! instead ([`super::retry`]), or the connection closes (decision 0084).
 
 use proto::failure::Redis;
 use proto::v1::{Failure, Reason};
+use storage_node::seams::simulation::{self, Rule};
 
 use commands::reply::Reply;
 
@@ -13,17 +13,71 @@ const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot"
 const CROSS_SLOT_REMEDIES: &str =
     "give them a common {tag}, or allow any keys with `trilith table alter NAME --transactions any-keys`";
 
-/// The error for a failure.
-pub fn from_failure(failure: &Failure) -> Reply {
-    if failure.reason() == Reason::CrossSlot {
-        return Reply::Error(format!("{CROSS_SLOT}: {CROSS_SLOT_REMEDIES}"));
+/// Why a command did not succeed.
+#[derive(Debug)]
+pub enum CommandError {
+    /// The client gets this error, and the connection continues.
+    Reply(Reply),
+    /// Nothing was done. The command must run again, or the connection must close.
+    Transient(Box<Failure>),
+    /// The connection must close.
+    Close(Box<Failure>),
+}
+
+impl CommandError {
+    /// An error with the code `ERR`.
+    pub fn new(message: impl AsRef<str>) -> Self {
+        Self::Reply(Reply::err(message.as_ref()))
     }
-    let code = match failure.row().redis {
-        Redis::Error(code) => code,
-        Redis::Wait => "TRYAGAIN",
-        Redis::Close => "UNKNOWN",
-    };
-    Reply::Error(format!("{code} {}", failure.message))
+
+    /// An error whose first word is its code.
+    pub fn with_code(message: String) -> Self {
+        Self::Reply(Reply::Error(message))
+    }
+
+    /// The reply, or the failure that closes the connection.
+    pub fn into_reply(self) -> Result<Reply, Box<Failure>> {
+        match self {
+            Self::Reply(reply) => Ok(reply),
+            Self::Transient(failure) | Self::Close(failure) => Err(failure),
+        }
+    }
+
+    /// Turns any error into a reply if a simulation has disabled the rule.
+    #[must_use]
+    pub fn under_rule(self, rule: Rule) -> Self {
+        match self {
+            Self::Transient(failure) | Self::Close(failure) if !simulation::is_enabled(rule) => {
+                Self::new(failure.message)
+            }
+            error => error,
+        }
+    }
+}
+
+impl From<Failure> for CommandError {
+    fn from(failure: Failure) -> Self {
+        if failure.reason() == Reason::CrossSlot {
+            return Self::with_code(format!("{CROSS_SLOT}: {CROSS_SLOT_REMEDIES}"));
+        }
+        match failure.row().redis {
+            Redis::Error(code) => Self::with_code(format!("{code} {}", failure.message)),
+            Redis::Wait => Self::Transient(Box::new(failure)),
+            Redis::Close => Self::Close(Box::new(failure)),
+        }
+    }
+}
+
+impl From<Reply> for CommandError {
+    fn from(reply: Reply) -> Self {
+        Self::Reply(reply)
+    }
+}
+
+impl From<commands::Error> for CommandError {
+    fn from(error: commands::Error) -> Self {
+        Self::Reply(error.into_reply())
+    }
 }
 
 /// The error for an atomic command whose keys are in different slots, in cluster mode. No option of the

@@ -2,8 +2,13 @@
 //! of a long pipeline are never all held at once.
 
 use std::io;
+use std::task::Poll;
+use std::time::Duration;
 
 use bytes::BytesMut;
+use futures::FutureExt as _;
+use proto::v1::Failure;
+use storage_node::router::ClientPresence;
 use tokio::io::AsyncReadExt;
 
 use crate::connection_memory::MemoryReservation;
@@ -15,13 +20,17 @@ const FLUSH_THRESHOLD_BYTES: usize = 256 << 10;
 pub const READ_BUFFER_BYTES: usize = 16 << 10;
 /// The most input that is read while the client has not read its replies.
 const MAX_READ_AHEAD_BYTES: usize = 8 << 20;
+/// A client that has closed only its side, as `nc -N` does, cannot be told from one that has left. So a command
+/// that does not block has this time to find its leader.
+const HALF_CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A buffered writer of replies to a client.
 pub struct ReplyWriter<'a> {
     /// Encoded replies that were not sent yet.
     pub bytes: &'a mut BytesMut,
-    /// `None` if the replies are discarded.
-    client: Option<ReplyTarget<'a>>,
+    client: ReplyTarget<'a>,
+    /// Whether the client has closed the connection while a command waited.
+    has_input_ended: bool,
 }
 
 /// The connection that replies are sent to.
@@ -33,24 +42,34 @@ pub struct ReplyTarget<'a> {
     pub input: &'a mut BytesMut,
     /// Other memory that the connection uses, in bytes.
     pub held_bytes: usize,
+    /// Tells the router that the client has left.
+    pub presence: &'a ClientPresence,
 }
 
-/// Why replies cannot be sent.
+/// Why a connection runs no further command.
 #[derive(Debug)]
-pub enum SendError {
+pub enum ConnectionError {
     /// The stream failed.
     Broken,
     /// The node's connections exceed their memory limit.
     MemoryLimit,
+    /// A command has a failure for which Redis has no reply.
+    CommandFailed(Box<Failure>),
 }
 
-impl From<MemoryLimitReached> for SendError {
+impl From<MemoryLimitReached> for ConnectionError {
     fn from(_: MemoryLimitReached) -> Self {
         Self::MemoryLimit
     }
 }
 
-impl From<std::io::Error> for SendError {
+impl From<Box<Failure>> for ConnectionError {
+    fn from(failure: Box<Failure>) -> Self {
+        Self::CommandFailed(failure)
+    }
+}
+
+impl From<std::io::Error> for ConnectionError {
     fn from(_: std::io::Error) -> Self {
         Self::Broken
     }
@@ -59,48 +78,68 @@ impl From<std::io::Error> for SendError {
 impl<'a> ReplyWriter<'a> {
     /// A writer that sends replies to a client.
     pub fn new(bytes: &'a mut BytesMut, client: ReplyTarget<'a>) -> Self {
-        Self { bytes, client: Some(client) }
-    }
-
-    /// A writer that discards replies.
-    pub fn discarding(bytes: &'a mut BytesMut) -> Self {
-        Self { bytes, client: None }
+        Self { bytes, client, has_input_ended: false }
     }
 
     /// Sends the buffered replies if there are many. `waiting` is the size of results that will
     /// still become replies.
-    pub async fn flush_if_large(&mut self, waiting: usize) -> Result<(), SendError> {
+    pub async fn flush_if_large(&mut self, waiting: usize) -> Result<(), ConnectionError> {
         if self.bytes.len() >= FLUSH_THRESHOLD_BYTES { self.flush(waiting).await } else { Ok(()) }
     }
 
     /// Reserves memory for results that will become replies.
     pub fn hold(&mut self, waiting: usize) -> Result<(), MemoryLimitReached> {
-        self.client.as_mut().map_or(Ok(()), |client| client.hold(self.bytes.len() + waiting))
+        self.client.hold(self.bytes.len() + waiting)
     }
 
-    /// Completes when the client closes the connection. Its input is read meanwhile, up to a limit. Beyond it, a
-    /// close is not noticed.
-    pub async fn disconnected(&mut self) {
-        while let Some(client) = &mut self.client
-            && client.input.len() < MAX_READ_AHEAD_BYTES
-            && client.hold(0).is_ok()
-        {
-            client.input.reserve(READ_BUFFER_BYTES / 4);
-            if !client.stream.read_buf(client.input).await.is_ok_and(|more| more > 0) {
-                return;
-            }
+    /// Runs a command, and prevents its further attempts once the client has left.
+    pub fn run_command<F: Future + Unpin>(&mut self, command: F) -> impl Future<Output = F::Output> {
+        self.client.presence.set_left(false);
+        self.watch_client(command, Some(HALF_CLOSE_TIMEOUT))
+    }
+
+    /// The same for a blocking command, which would pop an element that is pushed after the client has left.
+    pub fn run_blocking_command<F: Future + Unpin>(&mut self, command: F) -> impl Future<Output = F::Output> {
+        self.client.presence.set_left(self.has_input_ended);
+        self.watch_client(command, None)
+    }
+
+    /// Whether the client has closed the connection.
+    pub fn has_client_left(&mut self) -> bool {
+        self.has_input_ended || self.client.end_of_input(self.bytes.len()).now_or_never().is_some()
+    }
+
+    /// The running attempt is awaited in any case: a client that has closed only its side gets the reply.
+    async fn watch_client<F: Future + Unpin>(
+        &mut self,
+        mut command: F,
+        delay: Option<Duration>,
+    ) -> F::Output {
+        if let Poll::Ready(output) = futures::poll!(&mut command) {
+            return output;
         }
-        std::future::pending::<()>().await;
+        let end_of_input = async {
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
+            }
+            self.client.end_of_input(self.bytes.len()).await;
+        };
+        tokio::select! {
+            biased;
+            () = end_of_input => {}
+            output = &mut command => return output,
+        }
+        self.has_input_ended = true;
+        self.client.presence.set_left(true);
+        command.await
     }
 
     /// Sends the buffered replies.
-    pub async fn flush(&mut self, waiting: usize) -> Result<(), SendError> {
-        if let Some(client) = &mut self.client
-            && !self.bytes.is_empty()
-        {
+    pub async fn flush(&mut self, waiting: usize) -> Result<(), ConnectionError> {
+        if !self.bytes.is_empty() {
             let replies = self.bytes.len() + waiting;
-            client.hold(replies)?;
-            client.send(self.bytes, replies).await?;
+            self.client.hold(replies)?;
+            self.client.send(self.bytes, replies).await?;
         }
         if self.bytes.len() > 2 * FLUSH_THRESHOLD_BYTES {
             *self.bytes = BytesMut::new();
@@ -113,6 +152,26 @@ impl<'a> ReplyWriter<'a> {
 impl ReplyTarget<'_> {
     fn hold(&mut self, replies: usize) -> Result<(), MemoryLimitReached> {
         self.slot.resize(self.held_bytes + self.input.capacity() + replies)
+    }
+
+    /// Input is read ahead only while half of the memory for connections is free.
+    fn may_read_ahead(&mut self, replies: usize) -> bool {
+        let all = self.slot.connection().connections();
+        self.input.len() < MAX_READ_AHEAD_BYTES
+            && all.reserved_bytes() < all.max_bytes() / 2
+            && self.hold(replies).is_ok()
+    }
+
+    /// Completes when the client closes the connection. Its input is read meanwhile, up to a limit. Beyond it, a
+    /// close is not noticed.
+    async fn end_of_input(&mut self, replies: usize) {
+        while self.input.len() < READ_BUFFER_BYTES / 2 || self.may_read_ahead(replies) {
+            self.input.reserve(READ_BUFFER_BYTES / 4);
+            if !self.stream.read_buf(self.input).await.is_ok_and(|more| more > 0) {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
     }
 
     /// Sends `bytes` and reads input meanwhile. Many clients send a whole pipeline before they read
@@ -131,12 +190,7 @@ impl ReplyTarget<'_> {
                     Some(more) => sent += more,
                 },
                 read = from.read_buf(self.input), if reads => {
-                    // Read ahead only while half of the memory for connections is free.
-                    let all = self.slot.connection().connections();
-                    reads = read.is_ok_and(|more| more > 0)
-                        && self.input.len() < MAX_READ_AHEAD_BYTES
-                        && all.reserved_bytes() < all.max_bytes() / 2
-                        && self.hold(replies).is_ok();
+                    reads = read.is_ok_and(|more| more > 0) && self.may_read_ahead(replies);
                     if reads {
                         self.input.reserve(READ_BUFFER_BYTES);
                     }
@@ -172,7 +226,13 @@ mod tests {
             replies
         };
         let (mut replies, mut input) = (BytesMut::from(&vec![b'r'; SENT][..]), BytesMut::new());
-        let target = ReplyTarget { stream: &mut stream, slot: &mut slot, input: &mut input, held_bytes: 0 };
+        let target = ReplyTarget {
+            stream: &mut stream,
+            slot: &mut slot,
+            input: &mut input,
+            held_bytes: 0,
+            presence: &ClientPresence::default(),
+        };
         let mut out = ReplyWriter::new(&mut replies, target);
         let both = async { tokio::join!(out.flush(0), client) };
         let (sent, received) = tokio::time::timeout(Duration::from_mins(4), both).await.unwrap();

@@ -1,16 +1,16 @@
 //! SCRIPT, which manages the cache of scripts. EVAL is a command of the interpreter.
 
 use bytes::Bytes;
+use commands::Reply;
 use commands::arguments::{is, rest, word};
 use commands::spec::unknown_subcommand;
-use commands::{Error, Reply};
 use futures::future::join_all;
 use proto::Right;
-use proto::v1::Failure;
 use storage_node::security::access::Action;
 
+use super::RespServer;
 use super::command_batch::OPERATION_TIMEOUT;
-use super::{RespServer, errors};
+use super::errors::CommandError;
 
 /// The number of digests in SCRIPT EXISTS. Each unknown one is a request to all nodes.
 const MAX_DIGESTS: usize = 1000;
@@ -18,17 +18,16 @@ const MAX_DIGESTS: usize = 1000;
 const MAX_PARALLEL_LOOKUPS: usize = 32;
 
 /// SCRIPT LOAD, EXISTS, FLUSH and KILL
-pub async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, Reply> {
-    let to_reply = |failure: Failure| errors::from_failure(&failure);
+pub async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
     let operations = &server.operations;
-    let member = operations.member().map_err(to_reply)?;
+    let member = operations.member()?;
     let (scripts, subcommand, arguments) = (member.router.scripts(), word(words, 1), rest(words, 2));
     if is(subcommand, "LOAD") {
-        member.router.admit_script(&operations.context(OPERATION_TIMEOUT), table).map_err(to_reply)?;
-        scripts.load(word(words, 2).clone()).await.map(Reply::Bulk).map_err(Error::into_reply)
+        member.router.admit_script(&operations.context(OPERATION_TIMEOUT), table)?;
+        scripts.load(word(words, 2).clone()).await.map(Reply::Bulk).map_err(CommandError::from)
     } else if is(subcommand, "EXISTS") {
         if arguments.len() > MAX_DIGESTS {
-            return Err(Reply::err(format!("SCRIPT EXISTS accepts at most {MAX_DIGESTS} digests")));
+            return Err(CommandError::new(format!("SCRIPT EXISTS accepts at most {MAX_DIGESTS} digests")));
         }
         let mut found = Vec::new();
         for digests in arguments.chunks(MAX_PARALLEL_LOOKUPS) {
@@ -38,20 +37,16 @@ pub async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result
         Ok(Reply::Array(found.into_iter().map(|exists| Reply::Integer(exists.into())).collect()))
     } else if is(subcommand, "FLUSH") {
         if arguments.len() > 1 || !arguments.iter().all(|mode| is(mode, "SYNC") || is(mode, "ASYNC")) {
-            return Err(Reply::err("SCRIPT FLUSH only support SYNC|ASYNC option"));
+            return Err(CommandError::new("SCRIPT FLUSH only support SYNC|ASYNC option"));
         }
         let action = Action::Keys { table, prefix: &[], right: Right::Write };
-        operations
-            .node()
-            .access
-            .check(operations.protocol(), operations.caller(), action)
-            .map_err(to_reply)?;
+        operations.node().access.check(operations.protocol(), operations.caller(), action)?;
         scripts.flush().await;
         Ok(Reply::OK)
     } else if is(subcommand, "KILL") {
         // A script ends at its own time limit.
-        Err(Reply::Error("NOTBUSY No scripts in execution right now.".to_owned()))
+        Err(CommandError::with_code("NOTBUSY No scripts in execution right now.".to_owned()))
     } else {
-        Err(unknown_subcommand("script", subcommand).into_reply())
+        Err(unknown_subcommand("script", subcommand).into())
     }
 }

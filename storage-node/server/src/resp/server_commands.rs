@@ -7,21 +7,21 @@ use bytes::Bytes;
 use commands::arguments::{integer, is, word};
 use commands::spec::{Access, Keys, unknown_subcommand};
 use commands::{Error, Spec, glob};
-use proto::v1::Failure;
 use storage_node::security::access::Action;
 
 use super::clients::Client;
 use super::command_batch::OPERATION_TIMEOUT;
 use super::command_table::{self, Found};
-use super::{REDIS_VERSION, RespServer, errors};
+use super::errors::CommandError;
+use super::{REDIS_VERSION, RespServer};
 use commands::reply::Reply;
 
 /// PING [message]
-pub fn ping(words: &[Bytes]) -> Result<Reply, Reply> {
+pub fn ping(words: &[Bytes]) -> Result<Reply, CommandError> {
     match words {
         [_] => Ok(Reply::Status("PONG")),
         [_, message] => Ok(Reply::Bulk(message.clone())),
-        _ => Err(Reply::err("wrong number of arguments for 'ping' command")),
+        _ => Err(CommandError::new("wrong number of arguments for 'ping' command")),
     }
 }
 
@@ -46,16 +46,16 @@ pub fn hello(version: u8, id: u64, cluster: bool) -> Reply {
 }
 
 /// Checks the name that a client gives its connection.
-pub fn client_name(name: &[u8]) -> Result<String, Reply> {
+pub fn client_name(name: &[u8]) -> Result<String, CommandError> {
     let plain = name.iter().all(|byte| (b'!'..=b'~').contains(byte));
     match std::str::from_utf8(name) {
         Ok(name) if plain && name.len() <= 256 => Ok(name.to_owned()),
-        _ => Err(Reply::err("Client names cannot contain spaces, newlines or special characters.")),
+        _ => Err(CommandError::new("Client names cannot contain spaces, newlines or special characters.")),
     }
 }
 
 /// CLIENT, except CLIENT REPLY.
-pub async fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> Result<Reply, Reply> {
+pub async fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> Result<Reply, CommandError> {
     let subcommand = word(words, 1);
     match () {
         () if is(subcommand, "ID") => Ok(Reply::Integer(i64::try_from(own.id).unwrap_or(i64::MAX))),
@@ -77,7 +77,7 @@ pub async fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> 
                 name if is(name, "LIB-VER") => state.library_version = value,
                 other => {
                     let other = String::from_utf8_lossy(other);
-                    return Err(Reply::err(format!("Unrecognized option '{other}'")));
+                    return Err(CommandError::new(format!("Unrecognized option '{other}'")));
                 }
             }
             Ok(Reply::OK)
@@ -90,11 +90,11 @@ pub async fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> 
     }
 }
 
-fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, Reply> {
+fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, CommandError> {
     let operations = &server.operations;
     let access = &operations.node().access;
     let permitted = access.check(operations.protocol(), operations.caller(), Action::Administer);
-    permitted.map_err(|failure| errors::from_failure(&failure))?;
+    permitted?;
     let all = server.shared.clients.all();
     let old_form = words.len() == 3;
     let chosen: Vec<_> = if old_form {
@@ -129,17 +129,17 @@ fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, Rep
     };
     chosen.iter().for_each(|client| client.kill.cancel());
     match (old_form, chosen.len()) {
-        (true, 0) => Err(Reply::err("No such client")),
+        (true, 0) => Err(CommandError::new("No such client")),
         (true, _) => Ok(Reply::OK),
         (false, count) => Ok(Reply::count(count)),
     }
 }
 
 /// CONFIG GET
-pub fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
+pub fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
     if !is(word(words, 1), "GET") {
         let message = "only CONFIG GET is supported: settings cannot be changed through the Redis protocol";
-        return Err(Reply::err(message));
+        return Err(CommandError::new(message));
     }
     let config = &server.operations.node().config;
     let settings = [
@@ -168,20 +168,19 @@ pub fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, Reply> {
 
 /// WAIT replicas timeout. Returns at once with the other replicas of a quorum: an acknowledged
 /// write is already on them, and acknowledgements of further replicas are not counted.
-pub async fn wait(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, Reply> {
+pub async fn wait(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
     integer(word(words, 1))?;
     if integer(word(words, 2))? < 0 {
-        return Err(Reply::err("timeout is negative"));
+        return Err(CommandError::new("timeout is negative"));
     }
-    let to_reply = |failure: Failure| errors::from_failure(&failure);
-    let member = server.operations.member().map_err(to_reply)?;
+    let member = server.operations.member()?;
     let context = server.operations.context(OPERATION_TIMEOUT);
-    let table = member.router.find_table_or_refresh(&context, table).await.map_err(to_reply)?;
+    let table = member.router.find_table_or_refresh(&context, table).await?;
     Ok(Reply::Integer((table.replicas / 2).into()))
 }
 
 /// COMMAND and its subcommands. Without DOCS, redis-cli uses its own help.
-pub fn command(words: &[Bytes]) -> Result<Reply, Reply> {
+pub fn command(words: &[Bytes]) -> Result<Reply, CommandError> {
     let (subcommand, arguments) = (word(words, 1), words.get(2..).unwrap_or_default());
     let find = |name| command_table::find(name).map(Found::spec);
     let all = command_table::all().into_iter();
@@ -192,11 +191,11 @@ pub fn command(words: &[Bytes]) -> Result<Reply, Reply> {
             let spec =
                 arguments.first().and_then(find).ok_or_else(|| Reply::err("Invalid command specified"))?;
             if spec.check_arity(arguments).is_err() {
-                return Err(Reply::err("Invalid number of arguments specified for command"));
+                return Err(CommandError::new("Invalid number of arguments specified for command"));
             }
             let keys: Vec<_> = spec.keys.of(arguments).cloned().map(Reply::Bulk).collect();
             if keys.is_empty() && spec.access != Access::Script {
-                return Err(Reply::err("The command has no key arguments"));
+                return Err(CommandError::new("The command has no key arguments"));
             }
             Ok(Reply::Array(keys))
         }

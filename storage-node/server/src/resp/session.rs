@@ -1,5 +1,6 @@
 //! The session of a connection: its state, and the execution of its requests.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -10,6 +11,7 @@ use commands::spec::unknown_command;
 use proto::v1::WatchedKey;
 use state_machine::access::AccessPolicy;
 use storage_node::seams::clock;
+use storage_node::seams::simulation::Rule;
 use storage_node::security::access::Caller;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -18,13 +20,14 @@ use self::transaction_commands::Queue;
 use super::clients::Registration;
 use super::command_batch::CommandBatch;
 use super::command_table::{self, ConnectionCommand, Found};
+use super::errors::CommandError;
 use super::parse::Request;
-use super::reply_writer::{ReplyWriter, SendError};
+use super::reply_writer::{ConnectionError, ReplyWriter};
+use super::retry::{COMMAND_TIMEOUT, Retries};
 use super::subscription_watch::SubscriptionWatch;
 use super::subscriptions::Subscriptions;
 use super::{
-    DEFAULT_TABLE, RespServer, cluster, databases, errors, info, script_commands, server_commands,
-    table_commands,
+    DEFAULT_TABLE, RespServer, cluster, databases, info, script_commands, server_commands, table_commands,
 };
 use crate::connection_memory::ConnectionMemory;
 use crate::connections::ClientConnection;
@@ -60,6 +63,8 @@ pub struct Session {
     reply_mode: ReplyMode,
     queue: Option<Queue>,
     watched: Vec<WatchedKey>,
+    /// Whether a WATCH has failed. Clients ignore its reply, so the next EXEC must not commit unchecked.
+    has_failed_watch: bool,
     batch: CommandBatch,
     subscriptions: Subscriptions,
     subscription_watch: Option<SubscriptionWatch>,
@@ -88,6 +93,7 @@ impl Session {
             reply_mode: ReplyMode::On,
             queue: None,
             watched: Vec::new(),
+            has_failed_watch: false,
             batch: CommandBatch::default(),
             subscriptions: Subscriptions::default(),
             subscription_watch: None,
@@ -115,16 +121,14 @@ impl Session {
     }
 
     /// Executes a request, or adds it to the current batch.
-    pub async fn handle(&mut self, words: Request, out: &mut ReplyWriter<'_>) -> Result<(), SendError> {
+    pub async fn handle(&mut self, words: Request, out: &mut ReplyWriter<'_>) -> Result<(), ConnectionError> {
         self.server.shared.clients.count_commands(1);
         let found = words.first().and_then(command_table::find);
         self.record_command(found);
         let verb = found.and_then(Found::on_connection);
         if found.is_some() && !verb.is_some_and(ConnectionCommand::is_allowed_without_access) {
             if let Err(error) = self.check_access() {
-                let reply = self.reject(error);
-                self.write_reply(reply, out.bytes);
-                return Ok(());
+                return self.refuse(error, out).await;
             }
             let operations = &self.server.operations;
             self.connection.record_request(&operations.node().access, operations.caller());
@@ -152,19 +156,39 @@ impl Session {
             (Some(found), None)
                 if self.queue.is_some() && !verb.is_some_and(ConnectionCommand::is_never_queued) =>
             {
-                self.enqueue(found, &words)
+                match self.enqueue(found, &words) {
+                    Ok(reply) => reply,
+                    Err(error) => return self.refuse(error, out).await,
+                }
             }
             (Some(Found::Keys(command)), None) => return self.run_on_keys(command, words, out).await,
             (Some(Found::Connection(command)), None) => {
                 self.execute_batch(out).await?;
-                match self.execute_connection_command(command.handler, &words).await {
-                    Ok(Some(reply)) | Err(reply) => reply,
+                match out.run_command(pin!(self.retry_connection_command(command.handler, &words))).await {
+                    Ok(Some(reply)) => reply,
+                    Err(error) => error.into_reply()?,
                     Ok(None) => return Ok(()),
                 }
             }
         };
         self.write_reply(reply, out.bytes);
         Ok(())
+    }
+
+    /// Ends a command that has failed its checks. The commands before it run, even if the connection must close.
+    async fn refuse(
+        &mut self,
+        error: CommandError,
+        out: &mut ReplyWriter<'_>,
+    ) -> Result<(), ConnectionError> {
+        match error.into_reply() {
+            Ok(reply) => {
+                let reply = self.reject(reply);
+                self.write_reply(reply, out.bytes);
+                Ok(())
+            }
+            Err(failure) => Box::pin(self.execute_batch(out)).await.and(Err(failure.into())),
+        }
     }
 
     fn write_reply(&mut self, reply: Reply, out: &mut BytesMut) {
@@ -206,11 +230,26 @@ impl Session {
     }
 
     /// Executes a command that the connection handles itself. Returns `None` if there is no reply.
+    async fn retry_connection_command(
+        &mut self,
+        verb: ConnectionCommand,
+        words: &[Bytes],
+    ) -> Result<Option<Reply>, CommandError> {
+        let mut retries = Retries::new(COMMAND_TIMEOUT);
+        loop {
+            match self.execute_connection_command(verb, words).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => retries.wait(&self.server.operations, error).await?,
+            }
+        }
+    }
+
+    /// One attempt. After a transient error, the session must be unchanged.
     async fn execute_connection_command(
         &mut self,
         verb: ConnectionCommand,
         words: &[Bytes],
-    ) -> Result<Option<Reply>, Reply> {
+    ) -> Result<Option<Reply>, CommandError> {
         let server = &self.server;
         let reply = match verb {
             ConnectionCommand::Ping if self.is_limited_to_subscriptions() => {
@@ -234,7 +273,7 @@ impl Session {
             ConnectionCommand::Acl => self.who_am_i(),
             ConnectionCommand::Auth => self.auth(words).await?,
             ConnectionCommand::Ignored => Reply::OK,
-            ConnectionCommand::Unsupported(message) => return Err(Reply::err(message)),
+            ConnectionCommand::Unsupported(message) => return Err(CommandError::new(message)),
             ConnectionCommand::Command => server_commands::command(words)?,
             ConnectionCommand::Config => server_commands::config(server, words)?,
             ConnectionCommand::Info => info::info(server, words).await,
@@ -265,7 +304,7 @@ impl Session {
         Ok(Some(reply))
     }
 
-    async fn hello(&mut self, words: &[Bytes]) -> Result<Reply, Reply> {
+    async fn hello(&mut self, words: &[Bytes]) -> Result<Reply, CommandError> {
         let mut options = words.iter().skip(1);
         let mut version = self.version;
         if let Some(requested) = options.next() {
@@ -273,9 +312,9 @@ impl Session {
                 b"2" => Version::Resp2,
                 b"3" => Version::Resp3,
                 other if integer(other).is_ok() => {
-                    return Err(Reply::Error("NOPROTO unsupported protocol version".to_owned()));
+                    return Err(CommandError::with_code("NOPROTO unsupported protocol version".to_owned()));
                 }
-                _ => return Err(Reply::err("Protocol version is not an integer or out of range")),
+                _ => return Err(CommandError::new("Protocol version is not an integer or out of range")),
             };
         }
         let (mut name, mut credentials) = (None, None);
@@ -286,13 +325,13 @@ impl Session {
                 credentials = Some(options.next().zip(options.next()).ok_or_else(Error::syntax)?);
             } else {
                 let option = String::from_utf8_lossy(option);
-                return Err(Reply::err(format!("Syntax error in HELLO option '{option}'")));
+                return Err(CommandError::new(format!("Syntax error in HELLO option '{option}'")));
             }
         }
         if let Some((user, secret)) = credentials {
             self.log_in(user, secret).await?;
         } else if !self.has_access() {
-            return Err(Reply::Error(
+            return Err(CommandError::with_code(
                 "NOAUTH HELLO must be called with the client already authenticated, or with AUTH <user> <secret>"
                     .to_owned(),
             ));
@@ -306,26 +345,29 @@ impl Session {
         Ok(server_commands::hello(state.version, self.registration.client.id, self.server.redirects()))
     }
 
-    async fn select(&mut self, words: &[Bytes]) -> Result<Reply, Reply> {
+    async fn select(&mut self, words: &[Bytes]) -> Result<Reply, CommandError> {
         let name = String::from_utf8_lossy(word(words, 1)).into_owned();
         let name = if name == "0" { DEFAULT_TABLE.to_owned() } else { name };
         if name[..] != self.table[..] && !self.watched.is_empty() {
-            return Err(Reply::err(
+            return Err(CommandError::new(
                 "SELECT of another table is not allowed while keys are watched: UNWATCH first",
             ));
         }
         if name != DEFAULT_TABLE {
             if self.server.redirects() {
-                return Err(Reply::err("SELECT is not allowed in cluster mode"));
+                return Err(CommandError::new("SELECT is not allowed in cluster mode"));
             }
-            if let Err(failure) = databases::find_or_create(&self.server, &name).await {
-                let out_of_range =
-                    integer(name.as_bytes()).is_ok() && !placement::TableName::is_created_on_demand(&name);
-                return Err(if out_of_range {
-                    Reply::err("DB index is out of range")
-                } else {
-                    errors::from_failure(&failure)
-                });
+            match databases::find_or_create(&self.server, &name).await.map_err(CommandError::from) {
+                Ok(()) => {}
+                // Libraries do not expect this error, and would continue in the previous table.
+                Err(error @ CommandError::Reply(_)) if placement::TableName::is_created_on_demand(&name) => {
+                    self.closing = true;
+                    return Err(error);
+                }
+                Err(CommandError::Reply(_)) if integer(name.as_bytes()).is_ok() => {
+                    return Err(CommandError::new("DB index is out of range"));
+                }
+                Err(error) => return Err(error.under_rule(Rule::FailedSelectClosesConnection)),
             }
         }
         self.registration.client.state.lock().table.clone_from(&name);
@@ -350,7 +392,7 @@ impl Session {
         Reply::Status("RESET")
     }
 
-    async fn client(&mut self, words: &[Bytes]) -> Result<Option<Reply>, Reply> {
+    async fn client(&mut self, words: &[Bytes]) -> Result<Option<Reply>, CommandError> {
         if is(word(words, 1), "REPLY") {
             let mode = word(words, 2);
             self.reply_mode = match () {

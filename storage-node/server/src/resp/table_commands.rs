@@ -16,7 +16,8 @@ use storage_node::seams::runtime;
 use super::RespServer;
 use super::cluster;
 use super::cursors::at_bucket;
-use super::errors;
+use super::errors::CommandError;
+use super::retry::{COMMAND_TIMEOUT, Retries, retry};
 use crate::connection_memory::ConnectionMemory;
 use commands::arguments::{integer, is, word};
 use commands::reply::Reply;
@@ -34,7 +35,7 @@ const MAX_KEYS_REPLY_BYTES: usize = 64 << 20;
 const RANDOM_KEY_SAMPLE: u64 = 64;
 
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
-pub async fn scan(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, Reply> {
+pub async fn scan(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
     let bad_cursor = || Reply::err("invalid cursor");
     let cursor: u64 =
         std::str::from_utf8(word(words, 1)).ok().and_then(|text| text.parse().ok()).ok_or_else(bad_cursor)?;
@@ -54,9 +55,7 @@ pub async fn scan(server: &RespServer, table: &str, words: &[Bytes]) -> Result<R
         }
     }
     let (bucket, from) = server.shared.cursors.position(table, cursor).ok_or_else(bad_cursor)?;
-    let (next, items) = scan_page(server, table, bucket, from, count.min(MAX_SCAN_KEYS))
-        .await
-        .map_err(|f| errors::from_failure(&f))?;
+    let (next, items) = scan_page(server, table, bucket, from, count.min(MAX_SCAN_KEYS)).await?;
     let matches = |item: &Item| {
         kind.is_none_or(|kind| is(kind, kind_of(item.content()).name()))
             && pattern.is_none_or(|pattern| glob::matches(pattern, &item.key))
@@ -71,7 +70,7 @@ async fn scan_page(
     first: u16,
     mut from: FromKey,
     count: u64,
-) -> Result<(u64, Vec<Item>), Failure> {
+) -> Result<(u64, Vec<Item>), CommandError> {
     let member = server.operations.member()?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let buckets = member.router.table_or_refresh(&context, table, &[], Right::Read).await?.buckets.get();
@@ -83,7 +82,9 @@ async fn scan_page(
             limit: count + 1,
             ..ScanRequest::default()
         };
-        let page = server.operations.scan(&context, &request).await?;
+        // This counts for a rate limit too, so the lookup above must not be repeated with it.
+        let page = retry(&server.operations, COMMAND_TIMEOUT, |_| server.operations.scan(&context, &request))
+            .await?;
         if page.cursor.is_empty() && page.items.len() as u64 <= count {
             return Ok((0, page.items));
         }
@@ -128,17 +129,22 @@ pub async fn keys(
     table: &str,
     words: &[Bytes],
     memory: &ConnectionMemory,
-) -> Result<Reply, Reply> {
+) -> Result<Reply, CommandError> {
     let pattern = word(words, 1);
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
-    let member = server.operations.member().map_err(|failure| errors::from_failure(&failure))?;
-    let mut scan = KeyScan::begin(&member.router, &context, table)
-        .await
-        .map_err(|failure| errors::from_failure(&failure))?;
+    let member = server.operations.member()?;
+    let mut scan = KeyScan::begin(&member.router, &context, table).await?;
     let (mut found, mut bytes) = (Vec::new(), 0);
     let mut memory = memory.empty_reservation();
     loop {
-        let page = scan.next_page().await.map_err(|failure| errors::from_failure(&failure))?;
+        // Each page counts for a rate limit. A command that began again might never reach its end.
+        let mut retries = Retries::new(COMMAND_TIMEOUT);
+        let page = loop {
+            match scan.next_page().await {
+                Ok(page) => break page,
+                Err(failure) => retries.wait(&server.operations, failure.into()).await?,
+            }
+        };
         if page.is_first {
             found.clear();
             bytes = 0;
@@ -146,8 +152,7 @@ pub async fn keys(
         let mut keys = page.keys;
         keys.retain(|key| glob::matches(pattern, key));
         if server.redirects() {
-            retain_served_here(server, &context, table, &mut keys)
-                .map_err(|failure| errors::from_failure(&failure))?;
+            retain_served_here(server, &context, table, &mut keys)?;
         }
         for key in keys {
             bytes += key.len() + std::mem::size_of::<Reply>();
@@ -155,7 +160,7 @@ pub async fn keys(
             found.push(Reply::Bulk(Bytes::copy_from_slice(&key)));
         }
         if bytes > MAX_KEYS_REPLY_BYTES || memory.resize(bytes).is_err() {
-            return Err(Reply::err("the matching keys exceed the size limit of a reply: use SCAN"));
+            return Err(CommandError::new("the matching keys exceed the size limit of a reply: use SCAN"));
         }
         if page.is_last {
             return Ok(Reply::Array(found));
@@ -180,8 +185,8 @@ fn retain_served_here(
 }
 
 /// RANDOMKEY. The keys are not equally likely.
-pub async fn random_key(server: &RespServer, table: &str) -> Result<Reply, Reply> {
-    choose_random_key(server, table).await.map_err(|failure| errors::from_failure(&failure))
+pub async fn random_key(server: &RespServer, table: &str) -> Result<Reply, CommandError> {
+    choose_random_key(server, table).await.map_err(CommandError::from)
 }
 
 async fn choose_random_key(server: &RespServer, table: &str) -> Result<Reply, Failure> {
@@ -213,25 +218,25 @@ async fn choose_random_key(server: &RespServer, table: &str) -> Result<Reply, Fa
 }
 
 /// DBSIZE: the number of items in the table; in cluster mode, of those that this node leads.
-pub async fn count(server: &RespServer, table: &str) -> Result<Reply, Reply> {
+pub async fn count(server: &RespServer, table: &str) -> Result<Reply, CommandError> {
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let count = async {
         let member = server.operations.member()?;
         member.router.count(&context, table, server.redirects()).await
     };
-    let count = count.await.map_err(|failure| errors::from_failure(&failure))?;
+    let count = count.await?;
     Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))
 }
 
 /// FLUSHDB [ASYNC|SYNC]
-pub async fn clear(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, Reply> {
+pub async fn clear(server: &RespServer, table: &str, words: &[Bytes]) -> Result<Reply, CommandError> {
     let option = word(words, 1);
     if words.len() > 2 || !(option.is_empty() || is(option, "ASYNC") || is(option, "SYNC")) {
         return Err(Error::syntax().into());
     }
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let clear = async { server.operations.member()?.router.clear(&context, table).await };
-    clear.await.map(|()| Reply::OK).map_err(|failure| errors::from_failure(&failure))
+    clear.await.map(|()| Reply::OK).map_err(CommandError::from)
 }
 
 /// The number of keys in a slot.

@@ -35,6 +35,8 @@ use crate::seams::{clock, runtime, threads};
 const MAX_READ_TIME: Duration = Duration::from_millis(100);
 /// The same on a thread that serves other requests.
 const MAX_READ_TIME_WITHOUT_BLOCKING: Duration = Duration::from_millis(2);
+/// A blocking command pops nothing after a longer wait for a majority. Its client may have left meanwhile.
+const MAX_WAIT_BEFORE_POP: Duration = Duration::from_secs(1);
 
 /// The result of a read on a thread that must not block.
 enum Read {
@@ -75,7 +77,9 @@ pub(super) fn begin(
         let waiters = group.applied().waiters();
         let waiter =
             (!awaited_keys.is_empty()).then(|| waiters.register(&awaited_keys, request.blocked_since_ms));
-        let wait_until = deadline.min(clock::now() + Duration::from_millis(request.block_ms));
+        let blocking_line = waiter.as_ref().and_then(|_| request.commands.first().cloned());
+        let began = clock::now();
+        let wait_until = deadline.min(began + Duration::from_millis(request.block_ms));
         // An earlier attempt may have popped an element. Only the log tells.
         let is_first_attempt = request.retry.as_ref().is_none_or(|retry| retry.attempt == 0);
         let mut outcome = None;
@@ -84,6 +88,9 @@ pub(super) fn begin(
             outcome = read
                 .map_err(|_| LocalError::Failed(deadline_exceeded()))?
                 .map_err(|error| error.or_other_replica(&group))?;
+            if outcome.is_none() && waiter.is_some() && began.elapsed() > MAX_WAIT_BEFORE_POP {
+                return Err(LocalError::NoLeader);
+            }
         }
         let outcome = match outcome {
             Some(outcome) => outcome,
@@ -112,7 +119,10 @@ pub(super) fn begin(
         };
         match (waiter, &outcome) {
             (Some(waiter), ResultKind::Execute(response)) if response.blocked.is_some() => {
-                let _ = timeout_at(wait_until, waiter.woken()).await;
+                // The node of the client needs a resolved `$` at once. Another leader would resolve it again.
+                if response.blocked == blocking_line {
+                    let _ = timeout_at(wait_until, waiter.woken()).await;
+                }
             }
             (Some(waiter), _) => {
                 drop(waiter);

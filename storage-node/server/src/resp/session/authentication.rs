@@ -8,7 +8,7 @@ use proto::v1::Reason;
 use storage_node::security::access::{Action, Caller};
 
 use super::Session;
-use crate::resp::errors;
+use crate::resp::errors::CommandError;
 use commands::reply::Reply;
 
 /// The user for clients that send only a password.
@@ -22,7 +22,7 @@ impl Session {
 
     /// Checks whether the caller may use this node. Other rights are checked by the router. A
     /// permission is valid until the access policy or the caller changes.
-    pub(super) fn check_access(&mut self) -> Result<(), Reply> {
+    pub(super) fn check_access(&mut self) -> Result<(), CommandError> {
         // The certificate is known with the first command, but not yet when the connection is accepted.
         let is_unidentified = self.connection.transport.has_certificate()
             && matches!(self.server.operations.caller(), Caller::Anonymous);
@@ -32,20 +32,20 @@ impl Session {
         if is_unidentified {
             let access = &self.server.operations.node().access;
             let caller = access.caller_without_secret(&self.connection.transport);
-            self.set_caller(caller.map_err(|failure| errors::from_failure(&failure))?);
+            self.set_caller(caller?);
         }
         let caller = self.server.operations.caller();
         let access = &self.server.operations.node().access;
         let checked = self.connection.check_access(access, &self.policy.borrow_and_update(), caller);
         self.is_permitted = checked.is_ok();
-        checked.map_err(|failure| errors::from_failure(&failure))
+        checked.map_err(CommandError::from)
     }
 
     /// AUTH [name] secret
-    pub(super) async fn auth(&mut self, words: &[Bytes]) -> Result<Reply, Reply> {
+    pub(super) async fn auth(&mut self, words: &[Bytes]) -> Result<Reply, CommandError> {
         match words {
             [_, _] if self.needs_no_password() => {
-                return Err(Reply::err(
+                return Err(CommandError::new(
                     "AUTH <password> called without any password configured for the default user. \
                      Are you sure your configuration is correct?",
                 ));
@@ -58,7 +58,7 @@ impl Session {
     }
 
     /// Authenticates the client. On an error it remains who it was.
-    pub(super) async fn log_in(&mut self, name: &[u8], secret: &[u8]) -> Result<(), Reply> {
+    pub(super) async fn log_in(&mut self, name: &[u8], secret: &[u8]) -> Result<(), CommandError> {
         let caller = match (std::str::from_utf8(name), std::str::from_utf8(secret)) {
             // Some clients always send a name and a password.
             _ if is(name, DEFAULT_USER) && self.needs_no_password() => Ok(Caller::Anonymous),
@@ -70,8 +70,8 @@ impl Session {
             _ => Err(failure::wrong_credentials()),
         };
         let caller = caller.map_err(|failure| match failure.reason() {
-            Reason::Unauthenticated => Reply::Error(format!("WRONGPASS {}", failure.message)),
-            _ => errors::from_failure(&failure),
+            Reason::Unauthenticated => CommandError::with_code(format!("WRONGPASS {}", failure.message)),
+            _ => failure.into(),
         })?;
         self.connection.record_request(&self.server.operations.node().access, &caller);
         self.set_caller(caller);

@@ -1,25 +1,30 @@
 //! Commands on keys: their checks, their batch, and the wait of blocking commands.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use commands::reply::Reply;
 use commands::{Command, Spec};
 use placement::Slot;
 use proto::failure;
 use proto::v1::{CommandLine, ExecuteRequest};
+use state_machine::partition::sessions::MAX_RETRY_AGE_MS;
 use storage_node::seams::clock;
 
 use super::{ReplyMode, Session};
-use crate::channels::publish_for_scripts;
-use crate::redis_commands::{self, MAX_REQUEST_BYTES, require_any_keys, size_of_words};
+use crate::redis_commands::{self, MAX_REQUEST_BYTES, size_of_words};
 use crate::resp::command_batch::{OPERATION_TIMEOUT, Target};
+use crate::resp::errors::CommandError;
 use crate::resp::parse::Request;
-use crate::resp::reply_writer::{ReplyWriter, SendError};
+use crate::resp::reply_writer::{ConnectionError, ReplyWriter};
+use crate::resp::retry::{COMMAND_TIMEOUT, retry};
 use crate::resp::{RespServer, cluster, errors};
 
 /// A blocked command is sent again after this time. So it follows its partition, and notices a shutdown.
 const MAX_WAIT: Duration = Duration::from_millis(500);
+/// A blocking command is retried for as long as its partition can recognise an earlier attempt.
+const BLOCKING_TIMEOUT: Duration = Duration::from_millis(MAX_RETRY_AGE_MS);
 
 impl Session {
     /// Adds a command to the current batch, or executes it if it must not wait for others.
@@ -28,26 +33,23 @@ impl Session {
         command: &Command,
         words: Request,
         out: &mut ReplyWriter<'_>,
-    ) -> Result<(), SendError> {
+    ) -> Result<(), ConnectionError> {
         let spec = command.declaration();
         let checked = match self.check(&spec, &words) {
-            Ok(()) => must_split(&self.server, &self.table, &spec, &words).await,
+            Ok(()) => out.run_command(pin!(must_split(&self.server, &self.table, &spec, &words))).await,
             Err(error) => Err(error),
         };
         // The command reports an invalid timeout itself, because Redis checks some arguments before it.
         let timeout = command.timeout.and_then(|parse| parse(&words).ok().flatten());
         match (checked, command.merge, timeout) {
-            (Err(error), ..) => {
-                self.write_reply(error, out.bytes);
-                return Ok(());
-            }
+            (Err(error), ..) => return self.refuse(error, out).await,
             (Ok(true), Some(merge), _) => self.batch.push_split(&spec, merge, &words),
             (Ok(_), _, Some(timeout)) => return self.run_blocking(words, timeout, out).await,
             (Ok(_), ..) => self.batch.push(command, words),
         }
         if self.reply_mode != ReplyMode::On {
             // The client does not want the reply, but the command must be executed.
-            self.execute_batch(&mut ReplyWriter::discarding(&mut BytesMut::new())).await?;
+            self.execute_batch(out).await?;
             self.write_reply(Reply::OK, out.bytes);
         } else if self.batch.is_full() {
             self.execute_batch(out).await?;
@@ -56,14 +58,17 @@ impl Session {
     }
 
     /// Executes the current batch.
-    pub async fn execute_batch(&mut self, out: &mut ReplyWriter<'_>) -> Result<(), SendError> {
+    pub async fn execute_batch(&mut self, out: &mut ReplyWriter<'_>) -> Result<(), ConnectionError> {
         while !self.batch.is_empty() {
             let target =
                 Target { operations: &self.server.operations, table: &self.table, version: self.version };
-            let (published, held) = self.batch.run_round(target, |bytes| out.hold(bytes)).await;
-            publish_for_scripts(target.operations, target.table, &published).await;
-            held?;
-            self.batch.write_replies(self.version, out).await?;
+            let round = out.run_command(pin!(self.batch.run_round(target, &self.memory))).await;
+            if self.reply_mode == ReplyMode::On {
+                self.batch.write_replies(self.version, out).await?;
+            } else {
+                while self.batch.next_reply().is_some() {}
+            }
+            round?;
         }
         Ok(())
     }
@@ -74,15 +79,14 @@ impl Session {
 
     /// Checks a command before any part of it is executed. In cluster mode its keys must be in one slot that this
     /// node serves.
-    pub(super) fn check(&self, spec: &Spec, words: &[Bytes]) -> Result<(), Reply> {
-        redis_commands::check(&self.server.operations, &self.table, spec, words)
-            .map_err(|failure| errors::from_failure(&failure))?;
+    pub(super) fn check(&self, spec: &Spec, words: &[Bytes]) -> Result<(), CommandError> {
+        redis_commands::check(&self.server.operations, &self.table, spec, words)?;
         let keys = spec.keys.of(words);
         let Some(first) = keys.clone().next().filter(|_| self.server.redirects()) else { return Ok(()) };
         if Slot::are_several(keys) {
-            return Err(errors::cross_slot());
+            return Err(errors::cross_slot().into());
         }
-        cluster::redirect(&self.server, Slot::of_key(first)).map_or(Ok(()), Err)
+        cluster::check_owner(&self.server, Slot::of_key(first))
     }
 
     /// Sends a blocking command until it has a reply. It is not sent again once its client has left.
@@ -91,7 +95,7 @@ impl Session {
         mut words: Request,
         timeout: Duration,
         out: &mut ReplyWriter<'_>,
-    ) -> Result<(), SendError> {
+    ) -> Result<(), ConnectionError> {
         self.execute_batch(out).await?;
         out.flush(0).await?;
         let deadline = clock::now().checked_add(timeout).filter(|_| !timeout.is_zero());
@@ -100,30 +104,22 @@ impl Session {
         let reply = loop {
             let left = deadline.map_or(MAX_WAIT, |deadline| deadline.saturating_duration_since(clock::now()));
             let block_ms = left.min(MAX_WAIT).as_micros().div_ceil(1000) as u64;
-            let commands = vec![CommandLine { words }];
-            let request = ExecuteRequest {
-                commands,
+            let request = || ExecuteRequest {
+                commands: vec![CommandLine { words: words.clone() }],
                 must_advance: true,
                 block_ms,
                 blocked_since_ms,
                 ..Default::default()
             };
-            let (response, has_left) = {
-                let mut response = std::pin::pin!(self.target().execute(request));
-                tokio::select! {
-                    biased;
-                    // A client that has only closed its side still gets an element that is there.
-                    () = out.disconnected() => (response.await, true),
-                    response = &mut response => (response, false),
-                }
-            };
+            let response =
+                out.run_blocking_command(pin!(self.target().execute(BLOCKING_TIMEOUT, request))).await;
             match response.map(|mut response| (response.replies.pop(), response.blocked)) {
-                Err(failure) => break errors::from_failure(&failure),
+                Err(error) => break error.into_reply()?,
                 Ok((Some(reply), _)) => break Reply::Encoded(reply),
-                Ok((None, None)) => break errors::from_failure(&failure::mismatched_result()),
+                Ok((None, None)) => break CommandError::from(failure::mismatched_result()).into_reply()?,
                 Ok((None, Some(next))) => words = next.words,
             }
-            if has_left || self.stop.is_cancelled() {
+            if out.has_client_left() || self.stop.is_cancelled() {
                 self.closing = true;
                 return Ok(());
             }
@@ -135,30 +131,33 @@ impl Session {
 }
 
 /// Whether a command must be split by key. Fails if that would be necessary, but is not possible.
-async fn must_split(server: &RespServer, table: &str, spec: &Spec, words: &[Bytes]) -> Result<bool, Reply> {
-    if let Err(error) = check_slots(server, table, Slot::are_several(spec.keys.of(words))).await {
-        // After a failed lookup, the table may allow any keys. The command must then stay atomic.
-        let is_cross_slot = error == errors::from_failure(&failure::cross_slot());
-        return if is_cross_slot && spec.merge.is_some() { Ok(true) } else { Err(error) };
+async fn must_split(
+    server: &RespServer,
+    table: &str,
+    spec: &Spec,
+    words: &[Bytes],
+) -> Result<bool, CommandError> {
+    redis_commands::check_pairs(spec, words)?;
+    if Slot::are_several(spec.keys.of(words)) && !allows_any_keys(server, table).await? {
+        return if spec.merge.is_some() { Ok(true) } else { Err(failure::cross_slot().into()) };
     }
     if size_of_words(words) > MAX_REQUEST_BYTES {
-        return Err(Reply::err(format!("a command has at most {MAX_REQUEST_BYTES} bytes")));
+        return Err(CommandError::new(format!("a command has at most {MAX_REQUEST_BYTES} bytes")));
     }
     Ok(false)
 }
 
-/// Rejects keys in several slots, unless the table allows transactions over any keys.
-pub(super) async fn check_slots(server: &RespServer, table: &str, crosses_slots: bool) -> Result<(), Reply> {
-    if !crosses_slots {
-        return Ok(());
-    }
+/// Whether the table allows transactions over any keys. Fails in cluster mode, where no table does.
+pub(super) async fn allows_any_keys(server: &RespServer, table: &str) -> Result<bool, CommandError> {
     if server.redirects() {
-        return Err(errors::cross_slot());
+        return Err(errors::cross_slot().into());
     }
-    let context = server.operations.context(OPERATION_TIMEOUT);
-    require_any_keys(&server.operations, &context, table)
-        .await
-        .map_err(|failure| errors::from_failure(&failure))
+    let operations = &server.operations;
+    let lookup = |_| async move {
+        let context = operations.context(OPERATION_TIMEOUT);
+        operations.member()?.router.find_table_or_refresh(&context, table).await
+    };
+    Ok(retry(operations, COMMAND_TIMEOUT, lookup).await?.allows_any_keys())
 }
 
 #[cfg(test)]
@@ -178,6 +177,7 @@ mod tests {
         let node = node_for_tests::start_node(&folder).await;
         let shared = Shared::new(Connections::new(1, 64 << 20));
         let server = RespServer::new(node, Protocol::Redis, shared, String::new());
+        tokio::time::pause();
         for line in ["MSET a 1 b 2", "DEL a b", "MGET a b"] {
             let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
             let spec = commands::find(&words[0]).unwrap().declaration();

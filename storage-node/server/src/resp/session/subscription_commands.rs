@@ -8,14 +8,14 @@ use commands::arguments::{is, rest, word};
 use commands::reply::{Reply, Version};
 use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt as _, StreamExt as _};
-use proto::Right;
-use proto::v1::{Failure, ListSubscriptionsRequest, PubSubChannel};
+use proto::v1::{ListSubscriptionsRequest, PubSubChannel};
+use proto::{Right, failure};
 use storage_node::security::access::Action;
 
 use super::Session;
 use crate::Operations;
 use crate::channels::{admit, publish};
-use crate::resp::errors;
+use crate::resp::errors::CommandError;
 use crate::resp::subscription_watch::SubscriptionWatch;
 use crate::resp::subscriptions::notifications::{gets_notifications, literal_prefix};
 use crate::resp::subscriptions::queue::MessageQueue;
@@ -53,7 +53,7 @@ impl Session {
         &mut self,
         words: &[Bytes],
         kind: SubscriptionKind,
-    ) -> Result<Reply, Reply> {
+    ) -> Result<Reply, CommandError> {
         let (operations, names) = (self.server.operations.clone(), rest(words, 1));
         let table = Arc::clone(self.subscriptions.table().unwrap_or(&self.table));
         let [channels, patterns, shards] = self.subscriptions.counts();
@@ -61,12 +61,12 @@ impl Session {
         if kind == SubscriptionKind::Pattern {
             check_count("patterns", patterns + names.len(), MAX_PATTERNS)?;
         }
-        admit(&operations, names).await.map_err(to_reply)?;
+        admit(&operations, names).await?;
         for name in names.iter().filter(|name| needs_read_right(kind, name, &table)) {
             check_right(&operations, &table, name, Right::Read)?;
         }
         let bytes = names.iter().map(|name| CHANNEL_COPIES * name.len() + SUBSCRIPTION_BYTES).sum();
-        let _memory = self.memory.reserve(bytes).map_err(|error| Reply::err(error.to_string()))?;
+        let _memory = self.memory.reserve(bytes).map_err(|_| failure::memory_limit_reached())?;
         let names: Vec<Bytes> = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
         self.watch_notifications(&table, kind, &names).await?;
         if !self.has_subscriptions() {
@@ -90,7 +90,7 @@ impl Session {
         table: &Arc<str>,
         kind: SubscriptionKind,
         names: &[Bytes],
-    ) -> Result<(), Reply> {
+    ) -> Result<(), CommandError> {
         let names: Vec<&Bytes> = names.iter().filter(|name| gets_notifications(kind, name, table)).collect();
         if names.is_empty() {
             return Ok(());
@@ -103,18 +103,22 @@ impl Session {
             if let Err(failure) = watch.update(&extended) {
                 // The earlier subscriptions must not end silently.
                 self.closing |= watch.update(&self.subscriptions.notifications).is_err();
-                return Err(to_reply(failure));
+                return Err(failure.into());
             }
         } else {
             let watch = SubscriptionWatch::begin(self.server.clone(), Arc::clone(table), &extended).await;
-            self.subscription_watch = Some(watch.map_err(to_reply)?);
+            self.subscription_watch = Some(watch?);
         }
         self.subscriptions.notifications = extended;
         Ok(())
     }
 
     /// UNSUBSCRIBE, PUNSUBSCRIBE and SUNSUBSCRIBE.
-    pub(super) fn unsubscribe(&mut self, words: &[Bytes], kind: SubscriptionKind) -> Result<Reply, Reply> {
+    pub(super) fn unsubscribe(
+        &mut self,
+        words: &[Bytes],
+        kind: SubscriptionKind,
+    ) -> Result<Reply, CommandError> {
         let names = match rest(words, 1) {
             [] => self.subscriptions.names(kind),
             names => names.to_vec(),
@@ -143,7 +147,7 @@ impl Session {
             && let Err(failure) = watch.update(&self.subscriptions.notifications)
         {
             self.closing = true;
-            return Err(to_reply(failure));
+            return Err(failure.into());
         }
         Ok(Reply::Each(queued.into_iter().map(message_reply).chain(confirmations).collect()))
     }
@@ -154,16 +158,16 @@ impl Session {
         channel: &Bytes,
         message: &Bytes,
         kind: SubscriptionKind,
-    ) -> BoxFuture<'static, Result<Reply, Reply>> {
+    ) -> BoxFuture<'static, Result<Reply, CommandError>> {
         let channel =
             PubSubChannel { table: self.table.to_string(), kind: kind.into(), name: channel.clone() };
         let (operations, message) = (self.server.operations.clone(), message.clone());
-        async move { publish(&operations, channel, message).await.map(Reply::length).map_err(to_reply) }
+        async move { publish(&operations, channel, message).await.map(Reply::length).map_err(CommandError::from) }
             .boxed()
     }
 
     /// PUBSUB. The future does not borrow the session, which is not `Sync`.
-    pub(super) fn pubsub(&self, words: &[Bytes]) -> BoxFuture<'static, Result<Reply, Reply>> {
+    pub(super) fn pubsub(&self, words: &[Bytes]) -> BoxFuture<'static, Result<Reply, CommandError>> {
         pubsub(self.server.operations.clone(), self.table.to_string(), words.to_vec()).boxed()
     }
 
@@ -212,7 +216,7 @@ impl Session {
     }
 }
 
-async fn pubsub(operations: Operations, table: String, words: Vec<Bytes>) -> Result<Reply, Reply> {
+async fn pubsub(operations: Operations, table: String, words: Vec<Bytes>) -> Result<Reply, CommandError> {
     let (subcommand, arguments) = (word(&words, 1), rest(&words, 2));
     let is_shard = is(subcommand, "SHARDCHANNELS") || is(subcommand, "SHARDNUMSUB");
     let kind = if is_shard { SubscriptionKind::Shard } else { SubscriptionKind::Channel };
@@ -238,7 +242,7 @@ async fn pubsub(operations: Operations, table: String, words: Vec<Bytes>) -> Res
     } else {
         let name = String::from_utf8_lossy(subcommand);
         let message = format!("unknown subcommand or wrong number of arguments for '{name:.128}'");
-        Err(Reply::err(format!("{message}. Try PUBSUB HELP.")))
+        Err(CommandError::new(format!("{message}. Try PUBSUB HELP.")))
     }
 }
 
@@ -248,8 +252,8 @@ async fn count_subscribers(
     operations: &Operations,
     arguments: &[Bytes],
     request: ListSubscriptionsRequest,
-) -> Result<BTreeMap<Bytes, u64>, Reply> {
-    let member = admit(operations, arguments).await.map_err(to_reply)?;
+) -> Result<BTreeMap<Bytes, u64>, CommandError> {
+    let member = admit(operations, arguments).await?;
     let policy = operations.node().access.policy();
     let (table, has_patterns) = (request.table.clone(), request.kind() == SubscriptionKind::Pattern);
     let mut counts = BTreeMap::<Bytes, u64>::new();
@@ -257,7 +261,7 @@ async fn count_subscribers(
     while let Some((_, response)) = responses.next().await {
         let response = response.unwrap_or_default();
         if response.is_truncated {
-            return Err(Reply::err("there are too many subscriptions to list them"));
+            return Err(CommandError::new("there are too many subscriptions to list them"));
         }
         for listed in response.subscriptions {
             let prefix = if has_patterns { literal_prefix(&listed.name) } else { &listed.name[..] };
@@ -270,15 +274,20 @@ async fn count_subscribers(
 }
 
 /// Checks a channel like a key of its table.
-fn check_right(operations: &Operations, table: &str, channel: &[u8], right: Right) -> Result<(), Reply> {
+fn check_right(
+    operations: &Operations,
+    table: &str,
+    channel: &[u8],
+    right: Right,
+) -> Result<(), CommandError> {
     let action = Action::Keys { table, prefix: channel, right };
-    operations.node().access.check(operations.protocol(), operations.caller(), action).map_err(to_reply)
+    operations
+        .node()
+        .access
+        .check(operations.protocol(), operations.caller(), action)
+        .map_err(CommandError::from)
 }
 
-fn check_count(what: &str, count: usize, max: usize) -> Result<(), Reply> {
-    if count > max { Err(Reply::err(format!("too many {what}: the limit is {max}"))) } else { Ok(()) }
-}
-
-fn to_reply(failure: Failure) -> Reply {
-    errors::from_failure(&failure)
+fn check_count(what: &str, count: usize, max: usize) -> Result<(), CommandError> {
+    if count > max { Err(CommandError::new(format!("too many {what}: the limit is {max}"))) } else { Ok(()) }
 }

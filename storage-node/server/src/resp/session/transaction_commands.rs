@@ -4,17 +4,19 @@ use bytes::Bytes;
 use commands::reply::Reply;
 use commands::spec::Merge;
 use placement::Slot;
+use proto::failure;
 use proto::v1::{CommandLine, ExecuteRequest, ExecuteResponse, WatchedKey};
 use state_machine::partition::execution::{WATCH, keys_of};
 
 use super::Session;
-use super::key_commands::check_slots;
+use super::key_commands::allows_any_keys;
 use crate::channels::publish_for_scripts;
 use crate::redis_commands::MAX_REQUEST_BYTES;
 use crate::resp::command_batch::CommandBatch;
 use crate::resp::command_table::{ConnectionCommand, Found};
-use crate::resp::errors;
+use crate::resp::errors::CommandError;
 use crate::resp::parse::Request;
+use crate::resp::retry::COMMAND_TIMEOUT;
 
 /// The most keys that a connection watches at once.
 const MAX_WATCHED_KEYS: usize = 1000;
@@ -25,7 +27,7 @@ const MAX_QUEUED_COMMANDS: usize = 100_000;
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     queued: Vec<QueuedCommand>,
-    /// Whether a command was rejected when it was queued. EXEC then executes nothing.
+    /// Whether a WATCH has failed, or a command was rejected when it was queued. EXEC then executes nothing.
     pub failed: bool,
     /// The size of the commands and the watched keys.
     pub bytes: usize,
@@ -36,12 +38,11 @@ pub(super) struct Queue {
 enum QueuedCommand {
     Keys(Request),
     Connection(ConnectionCommand, Request),
-    /// As in Redis, the error for invalid arguments is part of the reply to EXEC.
-    Invalid(Reply),
 }
 
 impl Session {
-    pub(super) fn enqueue(&mut self, found: Found, words: &[Bytes]) -> Reply {
+    /// Queues a command. After an error, the caller must fail the transaction.
+    pub(super) fn enqueue(&mut self, found: Found, words: &[Bytes]) -> Result<Reply, CommandError> {
         let bytes = words.iter().map(|word| word.len() + size_of::<Bytes>()).sum::<usize>()
             + size_of::<QueuedCommand>();
         // Copied, so that queued commands do not keep the read buffer.
@@ -50,18 +51,14 @@ impl Session {
             Some(command) if command.may_be_queued() => QueuedCommand::Connection(command, copy()),
             Some(_) => {
                 let name = found.spec().name.to_uppercase();
-                return self.reject(Reply::err(format!("{name} is not allowed in a transaction")));
+                return Err(CommandError::new(format!("{name} is not allowed in a transaction")));
             }
-            None => match self.check(&found.spec(), words) {
-                Ok(()) => QueuedCommand::Keys(copy()),
-                Err(Reply::Error(text)) if text.starts_with("ERR ") => {
-                    QueuedCommand::Invalid(Reply::Error(text))
-                }
-                // Errors with another code, such as `MOVED`, fail the transaction at once.
-                Err(error) => return self.reject(error),
-            },
+            None => {
+                self.check(&found.spec(), words)?;
+                QueuedCommand::Keys(copy())
+            }
         };
-        let Some(queue) = &mut self.queue else { return Reply::err("there is no transaction") };
+        let queue = self.queue.as_mut().ok_or_else(|| CommandError::new("there is no transaction"))?;
         queue.bytes += bytes;
         queue.queued.push(queued);
         let is_too_large = queue.queued.len() > MAX_QUEUED_COMMANDS || queue.bytes > MAX_REQUEST_BYTES;
@@ -71,22 +68,28 @@ impl Session {
         }
         self.registration.client.state.lock().queued = Some(queue.queued.len());
         if is_too_large {
-            return Reply::err(format!(
+            return Err(CommandError::new(format!(
                 "a transaction holds at most {MAX_QUEUED_COMMANDS} commands and {MAX_REQUEST_BYTES} bytes"
-            ));
+            )));
         }
-        Reply::Status("QUEUED")
+        Ok(Reply::Status("QUEUED"))
     }
 
-    pub(super) async fn watch(&mut self, words: &[Bytes]) -> Result<Reply, Reply> {
+    pub(super) async fn watch(&mut self, words: &[Bytes]) -> Result<Reply, CommandError> {
         if self.queue.is_some() {
-            return Err(Reply::err("WATCH inside MULTI is not allowed"));
+            return Err(CommandError::new("WATCH inside MULTI is not allowed"));
         }
+        let reply = self.read_watched(words).await;
+        self.has_failed_watch |= !matches!(reply, Ok(Reply::Status(_)) | Err(CommandError::Transient(_)));
+        reply
+    }
+
+    async fn read_watched(&mut self, words: &[Bytes]) -> Result<Reply, CommandError> {
         let is_new = |word: &&Bytes| !self.watched.iter().any(|watched| watched.key == **word);
         let new = words.iter().take(1).chain(words.iter().skip(1).filter(is_new));
         let new: Request = new.take(MAX_WATCHED_KEYS + 2).map(|word| Bytes::copy_from_slice(word)).collect();
         if self.watched.len() + new.len() > MAX_WATCHED_KEYS + 1 {
-            return Err(Reply::err(format!("a connection can watch at most {MAX_WATCHED_KEYS} keys")));
+            return Err(CommandError::new(format!("a connection can watch at most {MAX_WATCHED_KEYS} keys")));
         }
         self.check(&WATCH.declaration(), words)?;
         let mut batch = CommandBatch::default();
@@ -94,8 +97,7 @@ impl Session {
         let reply = loop {
             match batch.next_reply() {
                 Some(reply) => break reply,
-                // The replies are small.
-                None => drop(batch.run_round(self.target(), |_| Ok(())).await),
+                None => batch.run_round(self.target(), &self.memory).await.map_err(CommandError::Close)?,
             }
         };
         // Copied, so that a key does not keep a message of another node.
@@ -107,40 +109,41 @@ impl Session {
 
     pub(super) fn forget_watched(&mut self) {
         self.watched.clear();
+        self.has_failed_watch = false;
         self.registration.client.state.lock().watched = 0;
     }
 
-    pub(super) fn multi(&mut self) -> Result<Reply, Reply> {
+    pub(super) fn multi(&mut self) -> Result<Reply, CommandError> {
         if self.queue.is_some() {
-            return Err(Reply::err("MULTI calls can not be nested"));
+            return Err(CommandError::new("MULTI calls can not be nested"));
         }
         let bytes = self.watched.iter().map(|watched| watched.key.len() + size_of::<WatchedKey>()).sum();
-        self.queue = Some(Queue { bytes, ..Queue::default() });
+        self.queue = Some(Queue { bytes, failed: self.has_failed_watch, ..Queue::default() });
         self.registration.client.state.lock().queued = Some(0);
         Ok(Reply::OK)
     }
 
-    pub(super) fn discard(&mut self) -> Result<Reply, Reply> {
+    pub(super) fn discard(&mut self) -> Result<Reply, CommandError> {
         self.queue.take().ok_or_else(|| Reply::err("DISCARD without MULTI"))?;
         self.forget_watched();
         self.registration.client.state.lock().queued = None;
         Ok(Reply::OK)
     }
 
-    pub(super) async fn exec(&mut self) -> Result<Reply, Reply> {
+    pub(super) async fn exec(&mut self) -> Result<Reply, CommandError> {
         let Queue { mut queued, failed, .. } =
             self.queue.take().ok_or_else(|| Reply::err("EXEC without MULTI"))?;
         let watched = std::mem::take(&mut self.watched);
         self.forget_watched();
         self.registration.client.state.lock().queued = None;
         if failed {
-            return Err(Reply::Error(
+            return Err(CommandError::with_code(
                 "EXECABORT Transaction discarded because of previous errors.".to_owned(),
             ));
         }
         let commands = queued.iter_mut().filter_map(|queued| match queued {
             QueuedCommand::Keys(words) => Some(CommandLine { words: std::mem::take(words) }),
-            _ => None,
+            QueuedCommand::Connection(..) => None,
         });
         let commands = commands.collect();
         let response = self.run_transaction(commands, watched).await?;
@@ -153,17 +156,15 @@ impl Session {
         let mut memory = self.memory.empty_reservation();
         for next in queued {
             replies.push(match next {
-                QueuedCommand::Invalid(error) => error,
                 QueuedCommand::Keys(_) => key_replies.next().map_or(Reply::Null, Reply::Encoded),
                 QueuedCommand::Connection(command, words) => {
-                    let reply = match Box::pin(self.execute_connection_command(command, &words)).await {
+                    let reply = match Box::pin(self.retry_connection_command(command, &words)).await {
                         Ok(reply) => reply.unwrap_or(Reply::OK),
-                        Err(reply) => reply,
+                        Err(CommandError::Reply(reply)) => reply,
+                        Err(error) => return Err(error),
                     };
-                    match memory.grow(reply.held_bytes()) {
-                        Ok(()) => reply,
-                        Err(error) => Reply::Error(format!("UNKNOWN the reply was dropped: {error}")),
-                    }
+                    memory.grow(reply.held_bytes()).map_err(|_| failure::response_dropped())?;
+                    reply
                 }
             });
         }
@@ -174,13 +175,15 @@ impl Session {
         &mut self,
         commands: Vec<CommandLine>,
         watched: Vec<WatchedKey>,
-    ) -> Result<ExecuteResponse, Reply> {
+    ) -> Result<ExecuteResponse, CommandError> {
         if commands.is_empty() && watched.is_empty() {
             return Ok(ExecuteResponse::default());
         }
         let keys = commands.iter().flat_map(|line| keys_of(&line.words));
         let crosses_slots = Slot::are_several(watched.iter().map(|watched| &watched.key).chain(keys));
-        check_slots(&self.server, &self.table, crosses_slots).await?;
+        if crosses_slots && !allows_any_keys(&self.server, &self.table).await? {
+            return Err(failure::cross_slot().into());
+        }
         let request = ExecuteRequest {
             commands,
             watched,
@@ -188,6 +191,6 @@ impl Session {
             must_advance: true,
             ..ExecuteRequest::default()
         };
-        self.target().execute(request).await.map_err(|failure| errors::from_failure(&failure))
+        self.target().execute(COMMAND_TIMEOUT, || request.clone()).await
     }
 }
