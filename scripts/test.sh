@@ -28,7 +28,7 @@ faults      root ip nft
 load
 backups     root go node versitygw azurite
 s3          root go versitygw
-redis       go java node python redis sidekiq netcat socat clients libraries
+redis       root ip nft go java node python redis sidekiq netcat socat clients libraries
 suites      go python suites
 programs    root jq go java node python redis netcat nginx chromium openssl grpcurl clients libraries
 api         python

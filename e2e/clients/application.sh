@@ -7,6 +7,7 @@
 # one. Workers, or a second server of the application, use the second one.
 #
 # `asynq-kills` and `bullmq-kills` also take a number of jobs: see e2e/tests/processes/redis_jobs.rs.
+# The names with `-outages` take one URL and a role: see e2e/tests/processes/redis_outages.rs.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -22,6 +23,9 @@ run() {
     wait $!
 }
 
+# For a program that runs until its test ends.
+run_with_parent() { exec setpriv --pdeathsig KILL "$@"; }
+
 run_python() { prepare "$1" && run "$folder/bin/python" -B "$here/python/$2"; }
 run_node() { prepare node && NODE_PATH=$folder/node_modules run node "$here/node/$1"; }
 
@@ -30,13 +34,16 @@ case $name in
     asynq-kills) prepare go && exec "$folder/asynq-kills" "${@:2}" ;;
     bullmq) run_node bullmq_jobs.js ;;
     bullmq-kills) prepare node && NODE_PATH=$folder/node_modules exec node "$here/node/bullmq_kills.js" "${@:2}" ;;
+    bullmq-outages) prepare node && NODE_PATH=$folder/node_modules run_with_parent node "$here/node/bullmq_outages.js" "${@:2}" ;;
     celery) run_python python-applications celery_jobs.py ;;
+    celery-outages) prepare python-outages && run_with_parent "$folder/bin/python" -B "$here/python/celery_outages.py" "${@:2}" ;;
     django-cache) run_python python django_cache.py ;;
     django-channels) run_python python-applications django_channels.py ;;
     flask-limiter) run_python python-applications flask_limits.py ;;
     redis-py) run_python python locks_and_pipelines.py ;;
     rq) run_python python-applications rq_jobs.py ;;
     sidekiq) run ruby "$here/ruby/sidekiq_jobs.rb" ;;
+    sidekiq-outages) run_with_parent ruby "$here/ruby/sidekiq_outages.rb" "${@:2}" ;;
     socket.io) run_node socket_io.js ;;
     spring-session)
         prepare spring-session

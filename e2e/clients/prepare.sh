@@ -70,11 +70,12 @@ install_packages() {
 install_node() { install_packages node "$1"; }
 install_azurite() { install_packages azurite "$1"; }
 
-[ $# -gt 0 ] || set -- python python-applications jedis spring spring-session kafka go node
+[ $# -gt 0 ] || set -- python python-applications python-outages jedis spring spring-session kafka go node
 for name in "$@"; do
     case $name in
         python) prepare_python python python/requirements.txt ;;
         python-applications) prepare_python python-applications python/applications.txt ;;
+        python-outages) prepare_python python-outages python/outages.txt ;;
         python-suites) prepare_python python-suites suites/requirements.txt ;;
         suites) prepare suites sources.txt ../go/go.mod ;;
         go) prepare go go.mod go.sum rounds.go asynq/main.go asynq-kills/main.go ;;

@@ -19,6 +19,7 @@ pub mod connection;
 mod equivalence;
 pub mod generator;
 pub mod inspection;
+pub mod load_balancer;
 pub mod programs;
 pub mod reply;
 pub mod server;

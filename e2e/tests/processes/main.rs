@@ -36,6 +36,7 @@ mod redis_differential;
 mod redis_failures;
 mod redis_import;
 mod redis_jobs;
+mod redis_outages;
 mod redis_pub_sub;
 mod redis_queues;
 mod releases;
