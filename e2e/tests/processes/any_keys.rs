@@ -63,3 +63,29 @@ async fn databases_allow_any_keys_until_they_may_be_split() -> anyhow::Result<()
     ensure!(matches!(&reply, Reply::Error(text) if names_remedies(text)), "{reply:?}");
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_accepts_only_the_selected_database() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("COPY with a database")?;
+    let cluster = Cluster::form(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
+    cluster.create_table("named", 1).await?;
+    let mut connection = Connection::open(cluster.redis_address(0)?).await?;
+    for (selected, target) in [("1", "0"), ("1", "1"), ("0", "0"), ("0", "1"), ("named", "0")] {
+        connection.command(&["SELECT", selected]).await?;
+        let copy = ["COPY", "{t}a", "{t}b", "DB", target, "REPLACE"];
+        let script = [&["EVAL", "return redis.call(unpack(ARGV))", "1", "{t}a"][..], &copy].concat();
+        for commands in [&[&copy[..]][..], &[&script], &[&["MULTI"], &copy, &["EXEC"]]] {
+            let mut reply = connection.command(&["MSET", "{t}a", "new", "{t}b", "old"]).await?;
+            for command in commands {
+                reply = connection.command(command).await?;
+            }
+            let is_copied = connection.command(&["GET", "{t}b"]).await?.bytes()? == b"new";
+            let is_rejected = matches!(&reply, Reply::Error(error) if error.contains("another table"));
+            ensure!(
+                is_copied == (selected == target) && is_rejected != is_copied,
+                "{commands:?} in {selected}: {reply}"
+            );
+        }
+    }
+    cluster.finish()
+}

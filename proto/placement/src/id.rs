@@ -132,6 +132,15 @@ impl TableName {
         Self(if number == 0 { Self::DEFAULT.to_owned() } else { number.to_string() })
     }
 
+    /// The number of the Redis database that this table is.
+    pub fn database(&self) -> Option<u64> {
+        match self.as_str() {
+            Self::DEFAULT => Some(0),
+            name if name.starts_with('0') => None,
+            name => name.parse().ok(),
+        }
+    }
+
     /// Whether a table is one of the Redis databases that are created at their first use.
     pub fn is_created_on_demand(name: &str) -> bool {
         (1..Self::DATABASES).any(|number| number.to_string() == name)

@@ -737,6 +737,9 @@ pub struct ExecuteEnvironment {
     pub readable: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(bytes = "bytes", repeated, tag = "12")]
     pub writable: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The number with which SELECT chooses the table. Absent: it has none.
+    #[prost(uint64, optional, tag = "13")]
+    pub database: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecuteResponse {

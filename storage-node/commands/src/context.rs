@@ -18,6 +18,8 @@ pub(crate) const ELEMENT_OVERHEAD_BYTES: usize = 64;
 /// What the node and the table determine for a request.
 #[derive(Clone, Copy)]
 pub struct Environment<'a> {
+    /// The number with which SELECT chooses the table, if it has one.
+    pub database: Option<u64>,
     /// The maximum length of a string or an element.
     pub max_value_bytes: usize,
     /// The TTL of keys that are created without one; 0: none.

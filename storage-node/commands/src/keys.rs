@@ -139,8 +139,13 @@ fn copy(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     while let Some(option) = options.next() {
         if is(option, "REPLACE") {
             replaces = true;
-        } else if integer(options.next().filter(|_| is(option, "DB")).ok_or_else(Error::syntax)?)? != 0 {
-            return Err(Error::new("COPY to another table is not supported: omit the DB option"));
+            continue;
+        }
+        let database = integer(options.next().filter(|_| is(option, "DB")).ok_or_else(Error::syntax)?)?;
+        let database = u64::try_from(database).map_err(|_| Error::new("DB index is out of range"))?;
+        if context.environment.database != Some(database) {
+            // Redis would copy the key, so the rest of a transaction may delete the source.
+            return Err(Error::over_limit("COPY to another table is not supported: omit the DB option"));
         }
     }
     if source == target {

@@ -30,6 +30,7 @@ impl MemoryStore {
     pub fn environment(scripts: Option<&dyn ScriptEngine>) -> Environment<'_> {
         let (readable, writable) = (&ALL_KEYS[..], &ALL_KEYS[..]);
         Environment {
+            database: Some(0),
             max_value_bytes: 8 << 20,
             default_ttl_ms: 0,
             no_space: None,

@@ -68,6 +68,7 @@ pub(super) fn fill_in(kind: &mut OperationKind, table: &Table, limits: &Limits) 
         OperationKind::Execute(execute) => {
             let environment = execute.environment.get_or_insert_default();
             environment.any_keys &= table.allows_any_keys();
+            environment.database = table.name.database();
             environment.default_ttl_ms = table.default_ttl_ms;
             environment.max_key_bytes = limits.key_bytes as u64;
             environment.max_value_bytes = limits.value_bytes as u64;

@@ -3554,6 +3554,7 @@ type ExecuteEnvironment struct {
 	User          string                 `protobuf:"bytes,10,opt,name=user,proto3" json:"user,omitempty"`
 	Readable      [][]byte               `protobuf:"bytes,11,rep,name=readable,proto3" json:"readable,omitempty"`
 	Writable      [][]byte               `protobuf:"bytes,12,rep,name=writable,proto3" json:"writable,omitempty"`
+	Database      *uint64                `protobuf:"varint,13,opt,name=database,proto3,oneof" json:"database,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3670,6 +3671,13 @@ func (x *ExecuteEnvironment) GetWritable() [][]byte {
 		return x.Writable
 	}
 	return nil
+}
+
+func (x *ExecuteEnvironment) GetDatabase() uint64 {
+	if x != nil && x.Database != nil {
+		return *x.Database
+	}
+	return 0
 }
 
 type ExecuteResponse struct {
@@ -7325,7 +7333,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"WatchedKey\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x04R\brevision\"\xe8\x02\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\"\x96\x03\n" +
 	"\x12ExecuteEnvironment\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x16\n" +
 	"\x06writes\x18\x02 \x01(\bR\x06writes\x12\x19\n" +
@@ -7339,7 +7347,9 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x04user\x18\n" +
 	" \x01(\tR\x04user\x12\x1a\n" +
 	"\breadable\x18\v \x03(\fR\breadable\x12\x1a\n" +
-	"\bwritable\x18\f \x03(\fR\bwritable\"\xc8\x01\n" +
+	"\bwritable\x18\f \x03(\fR\bwritable\x12\x1f\n" +
+	"\bdatabase\x18\r \x01(\x04H\x00R\bdatabase\x88\x01\x01B\v\n" +
+	"\t_database\"\xc8\x01\n" +
 	"\x0fExecuteResponse\x12\x18\n" +
 	"\areplies\x18\x01 \x03(\fR\areplies\x12\x18\n" +
 	"\aaborted\x18\x02 \x01(\fR\aaborted\x121\n" +
@@ -7991,6 +8001,7 @@ func file_trilith_v1_kv_proto_init() {
 		(*Reply_Map)(nil),
 		(*Reply_Error)(nil),
 	}
+	file_trilith_v1_kv_proto_msgTypes[35].OneofWrappers = []any{}
 	file_trilith_v1_kv_proto_msgTypes[37].OneofWrappers = []any{
 		(*Operation_Get)(nil),
 		(*Operation_Put)(nil),

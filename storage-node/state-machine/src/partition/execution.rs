@@ -298,6 +298,7 @@ fn environment_of<'a>(
     host: Host<'a>,
 ) -> Environment<'a> {
     Environment {
+        database: given.database,
         max_value_bytes: given.max_value_bytes as usize,
         default_ttl_ms: given.default_ttl_ms,
         no_space,
