@@ -196,9 +196,10 @@ impl OperationKind {
             | Self::Batch(BatchRequest { retry, .. })
             | Self::Txn(TxnRequest { retry, .. })
             | Self::Modify(ModifyRequest { retry, .. })
+            | Self::Clear(ClearRequest { retry, .. })
             | Self::Copy(CopyRequest { retry, .. }) => retry.as_ref(),
             Self::Execute(execute) => execute.retry.as_ref(),
-            Self::Get(_) | Self::Exists(_) | Self::Clear(_) => None,
+            Self::Get(_) | Self::Exists(_) => None,
         }
     }
 
@@ -210,9 +211,10 @@ impl OperationKind {
             | Self::Batch(BatchRequest { retry, .. })
             | Self::Txn(TxnRequest { retry, .. })
             | Self::Modify(ModifyRequest { retry, .. })
+            | Self::Clear(ClearRequest { retry, .. })
             | Self::Copy(CopyRequest { retry, .. }) => Some(retry),
             Self::Execute(execute) => Some(&mut execute.retry),
-            Self::Get(_) | Self::Exists(_) | Self::Clear(_) => None,
+            Self::Get(_) | Self::Exists(_) => None,
         }
     }
 
@@ -231,11 +233,7 @@ impl OperationKind {
 
     /// Whether the operation is not atomic, so that its parts may belong to several partitions.
     pub fn may_span_partitions(&self) -> bool {
-        match self {
-            Self::Batch(batch) => !batch.atomic,
-            Self::Clear(_) => true,
-            _ => false,
-        }
+        matches!(self, Self::Batch(batch) if !batch.atomic)
     }
 
     /// Whether the operation goes through the Raft log.

@@ -1,8 +1,11 @@
 //! Tests what `docs/reference/redis.md` says about atomicity.
 
+use std::cell::Cell;
+
 use anyhow::ensure;
 use e2e::redis::{Connection, Reply};
-use e2e::{Cluster, ClusterOptions, Scenario};
+use e2e::reshape::{await_partition_count, set_partition_count};
+use e2e::{Cluster, ClusterOptions, Scenario, TIMEOUT};
 
 async fn single_partition() -> anyhow::Result<Cluster> {
     Cluster::form(ClusterOptions { nodes: 1, partitions: 1, ..ClusterOptions::default() }).await
@@ -76,4 +79,70 @@ async fn keys_and_dbsize_see_no_half_of_a_rename() -> anyhow::Result<()> {
         result = read => result,
     }?;
     cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flushdb_deletes_a_key_once_while_partitions_change() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("FLUSHDB with splits and merges")?;
+    let cluster = Cluster::form(ClusterOptions::default()).await?;
+    let admin = cluster.client()?.admin().with_deadline(TIMEOUT);
+    let mut flusher = Connection::open(cluster.redis_address(0)?).await?;
+    let mut writer = Connection::open(cluster.redis_address(0)?).await?;
+    let reshape = async {
+        for partitions in [8, 2, 8, 2] {
+            set_partition_count(&admin, "default", partitions).await?;
+            await_partition_count(&cluster, "default", partitions).await?;
+        }
+        anyhow::Ok(())
+    };
+    let flush = async {
+        loop {
+            flush_during_writes(&mut flusher, &mut writer).await?;
+        }
+    };
+    tokio::select! {
+        result = reshape => result,
+        result = flush => result,
+    }?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flushdb_is_retried_at_the_next_leader() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("FLUSHDB with a paused leader")?;
+    let mut cluster = Cluster::form(ClusterOptions { partitions: 1, ..ClusterOptions::default() }).await?;
+    let leader = cluster.leader_of(cluster.partition_of("default", b"key").await?).await?;
+    let mut connection = Connection::open(cluster.redis_address((leader + 1) % 3)?).await?;
+    connection.command(&["INCR", "key"]).await?.integer()?;
+    cluster.pause(leader)?;
+    let reply = connection.command(&["FLUSHDB"]).await?;
+    ensure!(matches!(reply, Reply::Simple(_)), "FLUSHDB: {reply}");
+    ensure!(connection.command(&["EXISTS", "key"]).await?.integer()? == 0, "the key was not deleted");
+    cluster.resume(leader)?;
+    cluster.finish()
+}
+
+/// Sends one FLUSHDB, while a counter is incremented.
+async fn flush_during_writes(flusher: &mut Connection, writer: &mut Connection) -> anyhow::Result<()> {
+    /// It is in the first bucket, whose writes never wait for a split or merge.
+    const COUNTER: &str = "counter:39";
+    writer.command(&["INCR", COUNTER]).await?.integer()?;
+    let is_flushed = Cell::new(false);
+    let flush = async {
+        let reply = flusher.command(&["FLUSHDB"]).await?;
+        ensure!(matches!(reply, Reply::Simple(_)), "FLUSHDB: {reply}");
+        is_flushed.set(true);
+        anyhow::Ok(())
+    };
+    let write = async {
+        let mut deletions = 0;
+        let mut is_last = false;
+        while !is_last {
+            is_last = is_flushed.get();
+            deletions += u32::from(writer.command(&["INCR", COUNTER]).await?.integer()? == 1);
+        }
+        ensure!(deletions == 1, "the key was deleted {deletions} times");
+        anyhow::Ok(())
+    };
+    tokio::try_join!(flush, write).map(drop)
 }

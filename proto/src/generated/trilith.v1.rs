@@ -571,7 +571,7 @@ pub struct CopyResponse {
     #[prost(uint64, tag = "3")]
     pub version: u64,
 }
-/// Deletes all items in a range of a table's buckets.
+/// Deletes all items in a range of a table's buckets, as far as the partition of the first one owns them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClearRequest {
     #[prost(string, tag = "1")]
@@ -580,9 +580,15 @@ pub struct ClearRequest {
     pub first_bucket: u32,
     #[prost(uint32, tag = "3")]
     pub last_bucket: u32,
+    #[prost(message, optional, tag = "4")]
+    pub retry: ::core::option::Option<Retry>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ClearResponse {}
+pub struct ClearResponse {
+    /// The last bucket that was cleared. The buckets after it need another request.
+    #[prost(uint32, tag = "1")]
+    pub last_bucket: u32,
+}
 /// All keys must be in one slot, unless the table allows any keys. Commands that block, and commands
 /// on a connection or on a whole table, are invalid.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

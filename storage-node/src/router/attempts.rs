@@ -61,7 +61,7 @@ impl Router {
         prepared: Arc<Prepared>,
     ) -> BoxFuture<'static, RoutedResult> {
         let rejected = |failure| std::future::ready((Err(failure), Attempts::default())).boxed();
-        let Some(bucket) = bucket_of(&prepared) else {
+        let Some(bucket) = prepared.bucket() else {
             return rejected(failure::invalid("an operation without a key"));
         };
         let map = self.map();
@@ -388,12 +388,4 @@ fn encoded(kind: &OperationKind) -> Bytes {
     let mut out = BytesMut::with_capacity(kind.encoded_len());
     kind.encode(&mut out);
     out.freeze()
-}
-
-/// The bucket that determines the partition of an operation.
-fn bucket_of(prepared: &Prepared) -> Option<Bucket> {
-    match &prepared.kind {
-        OperationKind::Clear(clear) => u16::try_from(clear.first_bucket).ok().map(Bucket),
-        kind => kind.first_key().map(|key| prepared.table.buckets.bucket_of_key(key)),
-    }
 }

@@ -72,6 +72,9 @@ impl Limits {
             }) if ContentKind::try_from(*content).is_ok_and(ContentKind::is_collection) => {
                 return Err(failure::invalid("only Redis commands write collections"));
             }
+            OperationKind::Clear(clear) if clear.last_bucket < clear.first_bucket => {
+                return Err(failure::invalid("the last bucket of a clear must not be before its first"));
+            }
             OperationKind::Put(put) => self.check_value(&put.value)?,
             OperationKind::Modify(modify) => match &modify.change {
                 Some(Change::Replace(replace)) => self.check_value(&replace.value)?,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use placement::{ClusterId, NodeId, PartitionId, Table};
+use placement::{Bucket, ClusterId, NodeId, PartitionId, Table};
 use proto::failure;
 use proto::v1::{
     ExecuteEnvironment, ExecuteRequest, ExecuteResponse, Failure, Reason, Result as OperationResult,
@@ -99,6 +99,16 @@ pub struct Router {
 pub(super) struct Prepared {
     pub(super) table: Table,
     pub(super) kind: OperationKind,
+}
+
+impl Prepared {
+    /// The bucket that determines the partition.
+    pub(super) fn bucket(&self) -> Option<Bucket> {
+        match &self.kind {
+            OperationKind::Clear(clear) => u16::try_from(clear.first_bucket).ok().map(Bucket),
+            kind => kind.first_key().map(|key| self.table.buckets.bucket_of_key(key)),
+        }
+    }
 }
 
 /// Why an operation was not prepared.
@@ -331,11 +341,13 @@ impl Router {
     }
 
     /// Completes the retry information of a write, and numbers it unless its client can.
-    fn number(&self, context: &Context, Prepared { table, kind }: &mut Prepared) -> Option<Number> {
-        retry::sanitize(kind);
+    fn number(&self, context: &Context, prepared: &mut Prepared) -> Option<Number> {
+        retry::sanitize(&mut prepared.kind);
         let mut number = None;
-        if context.protocol != Protocol::Grpc && kind.is_write() && kind.retry().is_none() {
-            let partition = kind.first_key().and_then(|key| Some(self.map().route(table, key)?.id));
+        if context.protocol != Protocol::Grpc && prepared.kind.is_write() && prepared.kind.retry().is_none() {
+            let partition =
+                prepared.bucket().and_then(|bucket| Some(self.map().owner_of(prepared.table.id, bucket)?.id));
+            let kind = &mut prepared.kind;
             let responses = if kind.may_span_partitions() { kind.count() } else { 1 };
             let may_block = matches!(kind, OperationKind::Execute(execute) if execute.blocked_since_ms > 0);
             if let (Some(field), Some(partition)) = (kind.retry_mut(), partition) {
@@ -343,7 +355,7 @@ impl Router {
                 (*field, number) = (Some(retry), Some(next));
             }
         }
-        retry::complete(kind);
+        retry::complete(&mut prepared.kind);
         number
     }
 

@@ -161,8 +161,9 @@ impl Fingerprint {
             OperationKind::Execute(execute) => {
                 execute.commands.iter().flat_map(|line| &line.words).for_each(|word| self.add(28, 0, word));
             }
-            // A clear has no sequence number.
-            OperationKind::Clear(_) => {}
+            OperationKind::Clear(clear) => {
+                self.add(29, clear.first_bucket.into(), &clear.last_bucket.to_le_bytes())
+            }
         }
     }
 

@@ -185,47 +185,39 @@ impl Router {
 
     /// Removes all items of a table, partition by partition. [`Self::run`] checks the rights.
     pub async fn clear(self: &Arc<Self>, context: &Context, table: &str) -> Result<(), Failure> {
-        let mut some_cleared = false;
-        match self.clear_partitions(context, table, &mut some_cleared).await {
-            Err(failure) if some_cleared && !failure.is_unknown() => Err(failure::partly_cleared(table)),
-            result => result,
+        let id = self.find_table_or_refresh(context, table).await?.id;
+        let runs: Vec<_> =
+            self.map().map().partitions_of(id).iter().map(|partition| partition.buckets).collect();
+        let clears = runs.into_iter().map(|buckets| self.clear_buckets(context, table, buckets));
+        let cleared: Vec<_> =
+            stream::iter(clears).buffer_unordered(MAX_CONCURRENT_PARTITIONS).collect().await;
+        let some_cleared = cleared.iter().any(Result::is_ok);
+        match cleared.into_iter().filter_map(Result::err).max_by_key(Failure::is_unknown) {
+            None => Ok(()),
+            Some(failure) if some_cleared && !failure.is_unknown() => Err(failure::partly_cleared(table)),
+            Some(failure) => Err(failure),
         }
     }
 
-    async fn clear_partitions(
+    /// Clears each of some buckets once. A request belongs to its first bucket as other writes belong to their
+    /// key, so a retry gets the stored response also after a split or merge.
+    async fn clear_buckets(
         self: &Arc<Self>,
         context: &Context,
         table: &str,
-        some_cleared: &mut bool,
+        buckets: BucketRange,
     ) -> Result<(), Failure> {
-        loop {
-            let id = self.find_table_or_refresh(context, table).await?.id;
-            let map = self.map();
-            let runs: Vec<_> =
-                map.map().partitions_of(id).iter().map(|partition| partition.buckets).collect();
-            let clears = runs.into_iter().map(|buckets| {
-                let clear = ClearRequest {
-                    table: table.to_owned(),
-                    first_bucket: buckets.first.0.into(),
-                    last_bucket: buckets.last.0.into(),
-                };
-                self.run(context, clear)
-            });
-            let cleared: Vec<Result<_, Failure>> =
-                stream::iter(clears).buffer_unordered(MAX_CONCURRENT_PARTITIONS).collect().await;
-            *some_cleared |= cleared.iter().any(Result::is_ok);
-            let mut failures: Vec<Failure> = cleared.into_iter().filter_map(Result::err).collect();
-            if failures.is_empty() {
-                return Ok(());
+        let mut first_bucket = u32::from(buckets.first.0);
+        let last_bucket = u32::from(buckets.last.0);
+        while first_bucket <= last_bucket {
+            let clear = ClearRequest { table: table.to_owned(), first_bucket, last_bucket, retry: None };
+            match self.run(context, clear).await {
+                Ok(cleared) => first_bucket = cleared.last_bucket + 1,
+                Err(failure) if first_bucket == u32::from(buckets.first.0) => return Err(failure),
+                Err(_) => return Err(failure::partly_cleared(table)),
             }
-            // A partition was split. Partitions that are already empty are cleared again.
-            if failures.iter().all(Failure::is_wrong_epoch) && !context.remaining().is_zero() {
-                pause(context).await?;
-                continue;
-            }
-            let worst = failures.iter().position(Failure::is_unknown).unwrap_or(0);
-            return Err(failures.swap_remove(worst));
         }
+        Ok(())
     }
 }
 

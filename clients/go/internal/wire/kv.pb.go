@@ -2799,6 +2799,7 @@ type ClearRequest struct {
 	Table         string                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
 	FirstBucket   uint32                 `protobuf:"varint,2,opt,name=first_bucket,json=firstBucket,proto3" json:"first_bucket,omitempty"`
 	LastBucket    uint32                 `protobuf:"varint,3,opt,name=last_bucket,json=lastBucket,proto3" json:"last_bucket,omitempty"`
+	Retry         *Retry                 `protobuf:"bytes,4,opt,name=retry,proto3" json:"retry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2854,8 +2855,16 @@ func (x *ClearRequest) GetLastBucket() uint32 {
 	return 0
 }
 
+func (x *ClearRequest) GetRetry() *Retry {
+	if x != nil {
+		return x.Retry
+	}
+	return nil
+}
+
 type ClearResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	LastBucket    uint32                 `protobuf:"varint,1,opt,name=last_bucket,json=lastBucket,proto3" json:"last_bucket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2888,6 +2897,13 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
 	return file_trilith_v1_kv_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ClearResponse) GetLastBucket() uint32 {
+	if x != nil {
+		return x.LastBucket
+	}
+	return 0
 }
 
 type CommandRequest struct {
@@ -7282,13 +7298,16 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\fCopyResponse\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\bR\aapplied\x12#\n" +
 	"\rsource_absent\x18\x02 \x01(\bR\fsourceAbsent\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"h\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\x91\x01\n" +
 	"\fClearRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12!\n" +
 	"\ffirst_bucket\x18\x02 \x01(\rR\vfirstBucket\x12\x1f\n" +
 	"\vlast_bucket\x18\x03 \x01(\rR\n" +
-	"lastBucket\"\x0f\n" +
-	"\rClearResponse\"m\n" +
+	"lastBucket\x12'\n" +
+	"\x05retry\x18\x04 \x01(\v2\x11.trilith.v1.RetryR\x05retry\"0\n" +
+	"\rClearResponse\x12\x1f\n" +
+	"\vlast_bucket\x18\x01 \x01(\rR\n" +
+	"lastBucket\"m\n" +
 	"\x0eCommandRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x1c\n" +
 	"\targuments\x18\x02 \x03(\fR\targuments\x12'\n" +
@@ -7876,90 +7895,91 @@ var file_trilith_v1_kv_proto_depIdxs = []int32{
 	8,   // 25: trilith.v1.Renew.only:type_name -> trilith.v1.Renew.Only
 	15,  // 26: trilith.v1.ModifyResponse.before:type_name -> trilith.v1.Item
 	18,  // 27: trilith.v1.CopyRequest.retry:type_name -> trilith.v1.Retry
-	18,  // 28: trilith.v1.CommandRequest.retry:type_name -> trilith.v1.Retry
-	38,  // 29: trilith.v1.CommandResponse.reply:type_name -> trilith.v1.Reply
-	39,  // 30: trilith.v1.Reply.array:type_name -> trilith.v1.ReplyArray
-	40,  // 31: trilith.v1.Reply.map:type_name -> trilith.v1.ReplyMap
-	38,  // 32: trilith.v1.ReplyArray.elements:type_name -> trilith.v1.Reply
-	41,  // 33: trilith.v1.ReplyMap.pairs:type_name -> trilith.v1.ReplyPair
-	38,  // 34: trilith.v1.ReplyPair.key:type_name -> trilith.v1.Reply
-	38,  // 35: trilith.v1.ReplyPair.value:type_name -> trilith.v1.Reply
-	43,  // 36: trilith.v1.ExecuteRequest.commands:type_name -> trilith.v1.CommandLine
-	44,  // 37: trilith.v1.ExecuteRequest.watched:type_name -> trilith.v1.WatchedKey
-	18,  // 38: trilith.v1.ExecuteRequest.retry:type_name -> trilith.v1.Retry
-	45,  // 39: trilith.v1.ExecuteRequest.environment:type_name -> trilith.v1.ExecuteEnvironment
-	43,  // 40: trilith.v1.ExecuteResponse.blocked:type_name -> trilith.v1.CommandLine
-	44,  // 41: trilith.v1.ExecuteResponse.watched:type_name -> trilith.v1.WatchedKey
-	16,  // 42: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
-	20,  // 43: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
-	22,  // 44: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
-	24,  // 45: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
-	49,  // 46: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
-	52,  // 47: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
-	27,  // 48: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
-	32,  // 49: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
-	34,  // 50: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
-	42,  // 51: trilith.v1.Operation.execute:type_name -> trilith.v1.ExecuteRequest
-	17,  // 52: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
-	21,  // 53: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
-	23,  // 54: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
-	25,  // 55: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
-	50,  // 56: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
-	53,  // 57: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
-	69,  // 58: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
-	31,  // 59: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
-	33,  // 60: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
-	35,  // 61: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
-	46,  // 62: trilith.v1.Result.execute:type_name -> trilith.v1.ExecuteResponse
-	47,  // 63: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
-	18,  // 64: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
-	48,  // 65: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
-	51,  // 66: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
-	47,  // 67: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
-	47,  // 68: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
-	18,  // 69: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
-	48,  // 70: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
-	15,  // 71: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
-	57,  // 72: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
-	58,  // 73: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
-	15,  // 74: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
-	60,  // 75: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
-	13,  // 76: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
-	62,  // 77: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
-	63,  // 78: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
-	63,  // 79: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
-	64,  // 80: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
-	66,  // 81: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
-	9,   // 82: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
-	15,  // 83: trilith.v1.Event.item:type_name -> trilith.v1.Item
-	15,  // 84: trilith.v1.Event.before:type_name -> trilith.v1.Item
-	47,  // 85: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
-	48,  // 86: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
-	70,  // 87: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
-	3,   // 88: trilith.v1.ErrorDetail.reason:type_name -> trilith.v1.Reason
-	77,  // 89: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
-	78,  // 90: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
-	79,  // 91: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
-	80,  // 92: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
-	81,  // 93: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
-	82,  // 94: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
-	83,  // 95: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
-	84,  // 96: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
-	76,  // 97: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
-	75,  // 98: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
-	71,  // 99: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
-	72,  // 100: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
-	73,  // 101: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
-	74,  // 102: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
-	86,  // 103: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
-	4,   // 104: trilith.v1.OverLimit.what:type_name -> trilith.v1.Limit
-	5,   // 105: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
-	85,  // 106: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
-	107, // [107:107] is the sub-list for method output_type
-	107, // [107:107] is the sub-list for method input_type
-	107, // [107:107] is the sub-list for extension type_name
-	107, // [107:107] is the sub-list for extension extendee
-	0,   // [0:107] is the sub-list for field type_name
+	18,  // 28: trilith.v1.ClearRequest.retry:type_name -> trilith.v1.Retry
+	18,  // 29: trilith.v1.CommandRequest.retry:type_name -> trilith.v1.Retry
+	38,  // 30: trilith.v1.CommandResponse.reply:type_name -> trilith.v1.Reply
+	39,  // 31: trilith.v1.Reply.array:type_name -> trilith.v1.ReplyArray
+	40,  // 32: trilith.v1.Reply.map:type_name -> trilith.v1.ReplyMap
+	38,  // 33: trilith.v1.ReplyArray.elements:type_name -> trilith.v1.Reply
+	41,  // 34: trilith.v1.ReplyMap.pairs:type_name -> trilith.v1.ReplyPair
+	38,  // 35: trilith.v1.ReplyPair.key:type_name -> trilith.v1.Reply
+	38,  // 36: trilith.v1.ReplyPair.value:type_name -> trilith.v1.Reply
+	43,  // 37: trilith.v1.ExecuteRequest.commands:type_name -> trilith.v1.CommandLine
+	44,  // 38: trilith.v1.ExecuteRequest.watched:type_name -> trilith.v1.WatchedKey
+	18,  // 39: trilith.v1.ExecuteRequest.retry:type_name -> trilith.v1.Retry
+	45,  // 40: trilith.v1.ExecuteRequest.environment:type_name -> trilith.v1.ExecuteEnvironment
+	43,  // 41: trilith.v1.ExecuteResponse.blocked:type_name -> trilith.v1.CommandLine
+	44,  // 42: trilith.v1.ExecuteResponse.watched:type_name -> trilith.v1.WatchedKey
+	16,  // 43: trilith.v1.Operation.get:type_name -> trilith.v1.GetRequest
+	20,  // 44: trilith.v1.Operation.put:type_name -> trilith.v1.PutRequest
+	22,  // 45: trilith.v1.Operation.delete:type_name -> trilith.v1.DeleteRequest
+	24,  // 46: trilith.v1.Operation.exists:type_name -> trilith.v1.ExistsRequest
+	49,  // 47: trilith.v1.Operation.batch:type_name -> trilith.v1.BatchRequest
+	52,  // 48: trilith.v1.Operation.txn:type_name -> trilith.v1.TxnRequest
+	27,  // 49: trilith.v1.Operation.modify:type_name -> trilith.v1.ModifyRequest
+	32,  // 50: trilith.v1.Operation.copy:type_name -> trilith.v1.CopyRequest
+	34,  // 51: trilith.v1.Operation.clear:type_name -> trilith.v1.ClearRequest
+	42,  // 52: trilith.v1.Operation.execute:type_name -> trilith.v1.ExecuteRequest
+	17,  // 53: trilith.v1.Result.get:type_name -> trilith.v1.GetResponse
+	21,  // 54: trilith.v1.Result.put:type_name -> trilith.v1.PutResponse
+	23,  // 55: trilith.v1.Result.delete:type_name -> trilith.v1.DeleteResponse
+	25,  // 56: trilith.v1.Result.exists:type_name -> trilith.v1.ExistsResponse
+	50,  // 57: trilith.v1.Result.batch:type_name -> trilith.v1.BatchResponse
+	53,  // 58: trilith.v1.Result.txn:type_name -> trilith.v1.TxnResponse
+	69,  // 59: trilith.v1.Result.failure:type_name -> trilith.v1.Failure
+	31,  // 60: trilith.v1.Result.modify:type_name -> trilith.v1.ModifyResponse
+	33,  // 61: trilith.v1.Result.copy:type_name -> trilith.v1.CopyResponse
+	35,  // 62: trilith.v1.Result.clear:type_name -> trilith.v1.ClearResponse
+	46,  // 63: trilith.v1.Result.execute:type_name -> trilith.v1.ExecuteResponse
+	47,  // 64: trilith.v1.BatchRequest.operations:type_name -> trilith.v1.Operation
+	18,  // 65: trilith.v1.BatchRequest.retry:type_name -> trilith.v1.Retry
+	48,  // 66: trilith.v1.BatchResponse.results:type_name -> trilith.v1.Result
+	51,  // 67: trilith.v1.TxnRequest.compares:type_name -> trilith.v1.Compare
+	47,  // 68: trilith.v1.TxnRequest.then:type_name -> trilith.v1.Operation
+	47,  // 69: trilith.v1.TxnRequest.otherwise:type_name -> trilith.v1.Operation
+	18,  // 70: trilith.v1.TxnRequest.retry:type_name -> trilith.v1.Retry
+	48,  // 71: trilith.v1.TxnResponse.results:type_name -> trilith.v1.Result
+	15,  // 72: trilith.v1.ScanResponse.items:type_name -> trilith.v1.Item
+	57,  // 73: trilith.v1.QueryRequest.in:type_name -> trilith.v1.IndexValues
+	58,  // 74: trilith.v1.QueryRequest.range:type_name -> trilith.v1.IndexRange
+	15,  // 75: trilith.v1.QueryResponse.items:type_name -> trilith.v1.Item
+	60,  // 76: trilith.v1.QueryResponse.plan:type_name -> trilith.v1.QueryPlan
+	13,  // 77: trilith.v1.QueryPlan.index:type_name -> trilith.v1.IndexSettings
+	62,  // 78: trilith.v1.WatchRequest.begin:type_name -> trilith.v1.BeginWatch
+	63,  // 79: trilith.v1.WatchRequest.add:type_name -> trilith.v1.Interest
+	63,  // 80: trilith.v1.BeginWatch.interests:type_name -> trilith.v1.Interest
+	64,  // 81: trilith.v1.Interest.range:type_name -> trilith.v1.KeyRange
+	66,  // 82: trilith.v1.WatchResponse.events:type_name -> trilith.v1.Event
+	9,   // 83: trilith.v1.Event.kind:type_name -> trilith.v1.Event.Kind
+	15,  // 84: trilith.v1.Event.item:type_name -> trilith.v1.Item
+	15,  // 85: trilith.v1.Event.before:type_name -> trilith.v1.Item
+	47,  // 86: trilith.v1.StreamRequest.operations:type_name -> trilith.v1.Operation
+	48,  // 87: trilith.v1.StreamResponse.results:type_name -> trilith.v1.Result
+	70,  // 88: trilith.v1.Failure.detail:type_name -> trilith.v1.ErrorDetail
+	3,   // 89: trilith.v1.ErrorDetail.reason:type_name -> trilith.v1.Reason
+	77,  // 90: trilith.v1.ErrorDetail.not_leader:type_name -> trilith.v1.NotLeader
+	78,  // 91: trilith.v1.ErrorDetail.wrong_epoch:type_name -> trilith.v1.WrongEpoch
+	79,  // 92: trilith.v1.ErrorDetail.over_limit:type_name -> trilith.v1.OverLimit
+	80,  // 93: trilith.v1.ErrorDetail.outcome_unknown:type_name -> trilith.v1.OutcomeUnknown
+	81,  // 94: trilith.v1.ErrorDetail.unknown_table:type_name -> trilith.v1.UnknownTable
+	82,  // 95: trilith.v1.ErrorDetail.bad_cursor:type_name -> trilith.v1.BadCursor
+	83,  // 96: trilith.v1.ErrorDetail.already_exists:type_name -> trilith.v1.AlreadyExists
+	84,  // 97: trilith.v1.ErrorDetail.wrong_cluster:type_name -> trilith.v1.WrongCluster
+	76,  // 98: trilith.v1.ErrorDetail.compacted:type_name -> trilith.v1.Compacted
+	75,  // 99: trilith.v1.ErrorDetail.bad_token:type_name -> trilith.v1.BadToken
+	71,  // 100: trilith.v1.ErrorDetail.unique_violation:type_name -> trilith.v1.UniqueViolation
+	72,  // 101: trilith.v1.ErrorDetail.index_not_ready:type_name -> trilith.v1.IndexNotReady
+	73,  // 102: trilith.v1.ErrorDetail.unknown_index:type_name -> trilith.v1.UnknownIndex
+	74,  // 103: trilith.v1.ErrorDetail.snapshot_expired:type_name -> trilith.v1.SnapshotExpired
+	86,  // 104: trilith.v1.WrongEpoch.partitions:type_name -> trilith.v1.PartitionEntry
+	4,   // 105: trilith.v1.OverLimit.what:type_name -> trilith.v1.Limit
+	5,   // 106: trilith.v1.ReplicaEntry.role:type_name -> trilith.v1.ReplicaRole
+	85,  // 107: trilith.v1.PartitionEntry.replicas:type_name -> trilith.v1.ReplicaEntry
+	108, // [108:108] is the sub-list for method output_type
+	108, // [108:108] is the sub-list for method input_type
+	108, // [108:108] is the sub-list for extension type_name
+	108, // [108:108] is the sub-list for extension extendee
+	0,   // [0:108] is the sub-list for field type_name
 }
 
 func init() { file_trilith_v1_kv_proto_init() }

@@ -141,12 +141,13 @@ impl Evaluation<'_> {
         Ok(())
     }
 
-    /// Removes everything in a bucket range. The partition must own all of it.
+    /// Removes everything in a bucket range, as far as the partition owns it. It must own the first bucket.
     fn clear(&mut self, clear: &ClearRequest) -> OperationResult {
         let owned = |bucket: u32| {
             u16::try_from(bucket).ok().map(Bucket).filter(|bucket| self.descriptor.buckets.contains(*bucket))
         };
-        let (Some(first), Some(last)) = (owned(clear.first_bucket), owned(clear.last_bucket)) else {
+        let last_bucket = clear.last_bucket.min(self.descriptor.buckets.last.0.into());
+        let Some((first, last)) = owned(clear.first_bucket).zip(owned(last_bucket)) else {
             return wrong_epoch(b"");
         };
         let revision = self.next_version();
@@ -159,7 +160,7 @@ impl Evaluation<'_> {
             self.overlay.pages().delete_range(keys::pages_of(self.descriptor.table, bucket));
         }
         self.indexes.clear(buckets, self.descriptor);
-        ClearResponse {}.into()
+        ClearResponse { last_bucket }.into()
     }
 
     fn put(&mut self, put: PutRequest) -> StateResult<ResultKind> {

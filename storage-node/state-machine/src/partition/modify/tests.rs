@@ -158,7 +158,7 @@ fn a_clear_deletes_what_was_written_before_it_in_its_buckets() {
         assert_eq!(it.value(key.as_bytes()).as_deref(), wanted.map(str::as_bytes), "{key}");
     }
     let beyond =
-        OperationKind::Clear(ClearRequest { first_bucket: 0, last_bucket: 4, ..ClearRequest::default() });
+        OperationKind::Clear(ClearRequest { first_bucket: 4, last_bucket: 4, ..ClearRequest::default() });
     assert!(matches!(it.run(3, beyond), ResultKind::Failure(_)), "buckets of other partitions");
 }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use placement::TableId;
 use proto::ResultKind;
 use proto::v1::{
-    BuildIndex, Command, CommandBatch, Configure, Expire, PutRequest, Retry, Session, TableSettings, Tick,
-    command, index_record::State,
+    BuildIndex, ClearRequest, ClearResponse, Command, CommandBatch, Configure, Expire, PutRequest, Retry,
+    Session, TableSettings, Tick, command, index_record::State,
 };
 
 use super::*;
@@ -365,4 +365,22 @@ fn an_index_build_continues_in_both_partitions() {
             .sum();
         assert_eq!(entries, 20);
     }
+}
+
+#[test]
+fn a_clear_is_applied_once_and_says_which_buckets_it_has_cleared() {
+    let clear = |sequence| {
+        let retry = Some(Retry { client: Bytes::from_static(&[7; 16]), sequence, ..Retry::default() });
+        operation(ClearRequest { last_bucket: 3, retry, ..ClearRequest::default() })
+    };
+    let cleared = |last_bucket| [CommandResult::Operation(ClearResponse { last_bucket }.into())];
+    let log =
+        [clear(1), command::Command::Split(split()), clear(1), clear(2)].map(|command| (1, vec![command]));
+    let mut it = Replicated::new(MemoryState::new());
+    assert_eq!(it.apply(&log, true), cleared(3));
+    it.apply(&log, true);
+    let revision = it.partition.progress.counter;
+    assert_eq!(it.apply(&log, true), cleared(3));
+    assert_eq!(it.partition.progress.counter, revision, "the retry has changed nothing");
+    assert_eq!(it.apply(&log, true), cleared(1));
 }
