@@ -9602,6 +9602,10 @@ pub struct SavedHistory {
     /// No change that is not saved has an earlier time, by the clock of its partition.
     #[prost(uint64, tag = "6")]
     pub clock_ms: u64,
+    /// No saved change has a later time. After a merge, revisions are not in the order of their times, so
+    /// saved changes can be later than `clock_ms`.
+    #[prost(uint64, tag = "9")]
+    pub read_ms: u64,
     /// When a recovery without a majority was noticed. The partition uses revisions again, so backups from
     /// before this time do not fit. 0: never.
     #[prost(uint64, tag = "7")]

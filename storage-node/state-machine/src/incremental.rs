@@ -94,7 +94,7 @@ impl UnsavedChanges {
             // After a recovery without a majority, revisions are used again. Their changes are later than
             // everything that was saved.
             let is_recovered = known.revision > progress.counter
-                || last_change_ms(view, group, table, run, known.revision)? > known.clock_ms;
+                || last_change_ms(view, group, table, run, known.revision)? > known.read_ms;
             if is_recovered {
                 known.recovered_ms = clock_ms;
             }
@@ -166,8 +166,9 @@ impl UnsavedChanges {
     pub fn into_saved(self) -> Vec<SavedHistory> {
         let Self { counter, clock_ms, runs, .. } = self;
         let saved = runs.into_iter().map(|(_, run)| {
+            let read_ms = run.read_ms.max(clock_ms);
             let clock_ms = if run.revision >= counter { clock_ms } else { 0 };
-            SavedHistory { clock_ms: run.clock_ms.max(clock_ms), ..run }
+            SavedHistory { clock_ms: run.clock_ms.max(clock_ms), read_ms, ..run }
         });
         saved.collect()
     }

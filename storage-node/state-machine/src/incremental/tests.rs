@@ -368,6 +368,21 @@ fn a_late_increment_ends_with_its_current_entry() {
     }
 }
 
+#[test]
+fn a_late_increment_after_a_merge_leaves_no_gap() {
+    let mut table = Table::new();
+    table.run(&Step::Split);
+    // Both partitions use the same revisions, one after the other.
+    for buckets in [descriptor(TABLE, 0, 1), descriptor(TABLE, 2, 3)] {
+        let key = (0..KEYS).find(|key| buckets.bucket_of(&name(*key)).is_some()).unwrap();
+        (0..3).for_each(|_| put(&mut table, key));
+    }
+    table.run(&Step::Merge);
+    table.run(&Step::SavePart { pages: 1, page_bytes: 1 });
+    table.save(false);
+    assert_eq!((table.saved[0].complete_after, table.changes.len()), (0, 6));
+}
+
 fn put(table: &mut Table, key: u8) {
     table.run(&Step::Put { key, has_ttl: false });
 }
