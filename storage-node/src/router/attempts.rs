@@ -259,7 +259,7 @@ impl Router {
                         biased;
                         attempt = router.forward(&context, partition, node, operation, writes) => attempt,
                         () = router.leader_lost(partition, node), if can_be_abandoned => {
-                            Attempt::Failed(failure::outcome_unknown("the leader changed"))
+                            Attempt::Failed(failure::outcome_unknown("the leader changed, or does not respond"))
                         }
                     }
                 }

@@ -52,7 +52,7 @@ impl WatchStream {
             tokio::select! {
                 biased;
                 () = self.closing.cancelled() => {
-                    let message = "this node is shutting down: resume the watch on another node";
+                    let message = "this node is shutting down or cut off: resume the watch on another node";
                     return Err(status(Failure::new(Reason::ShuttingDown, message)));
                 }
                 request = next_request(&mut self.requests) => match request? {

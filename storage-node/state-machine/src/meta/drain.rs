@@ -162,7 +162,28 @@ fn blocking_reason(
         return None;
     }
     let healthy = voters.difference(&on_node).filter(|voter| view.is_healthy(**voter)).count();
-    (healthy <= voters.len() / 2).then_some("would lose its quorum of caught-up replicas")
+    if healthy <= voters.len() / 2 {
+        return Some("would lose its quorum of caught-up replicas");
+    }
+    needs_relay(partition, &view, groups, node)
+        .then_some("could lose its quorum, because a network link is broken")
+}
+
+/// Whether no voter has direct links to a quorum without this node, which may be their only relay.
+fn needs_relay(partition: &Partition, view: &GroupView<'_>, groups: &Groups<'_>, without: NodeId) -> bool {
+    let broken = groups.broken_links();
+    if broken.is_empty() {
+        return false;
+    }
+    let remaining = || {
+        let healthy = partition.voters().filter(|voter| view.is_healthy(voter.id));
+        healthy.map(|voter| voter.node).filter(|node| *node != without)
+    };
+    remaining().all(|one| {
+        let linked =
+            remaining().filter(|other| !broken.contains(&(one, *other)) && !broken.contains(&(*other, one)));
+        linked.count() <= partition.voters().count() / 2
+    })
 }
 
 /// Counts the groups, including the meta group, that would lose their quorum with one more node.
@@ -177,11 +198,13 @@ pub fn count_not_fault_tolerant(
     let all = all.filter(|partition| !state.is_being_restored(partition.table));
     let not_tolerant = all.filter(|partition| {
         let voters = partition.voters().count();
-        let healthy = groups.group(partition.id).map_or(0, |report| {
-            let view = GroupView::new(partition, report, alive, max_lag);
-            partition.voters().filter(|voter| view.is_healthy(voter.id)).count()
-        });
-        voters > 1 && healthy <= voters / 2 + 1
+        voters > 1
+            && groups.group(partition.id).is_none_or(|report| {
+                let view = GroupView::new(partition, report, alive, max_lag);
+                let healthy = partition.voters().filter(|voter| view.is_healthy(voter.id)).count();
+                healthy <= voters / 2 + 1
+                    || partition.voters().any(|voter| needs_relay(partition, &view, groups, voter.node))
+            })
     });
     not_tolerant.count() as u64
 }
@@ -244,6 +267,18 @@ mod tests {
         assert_eq!(blocked(joint), (vec![1], "partition 1 has a membership change in progress".to_owned()));
         let unknown = ask(&[1, 2, 3], 3, |group| group.is_leader = false);
         assert_eq!(blocked(unknown), (vec![1], "partition 1 has no known leader".to_owned()));
+    }
+
+    #[test]
+    fn the_relay_of_a_broken_link_does_not_restart() {
+        let (state, mut reports) = case(|_| {});
+        let broken_links = vec![proto::convert::node_bytes(node(1))];
+        reports.record(node(3), ReportRequest { broken_links, ..ReportRequest::default() }, 0);
+        let alive = [1, 2, 3].map(node).into();
+        let groups = reports.groups(&alive);
+        assert_eq!(can_restart(&state, &groups, &alive, node(2), 10).blocking, [PartitionId(1)]);
+        assert!(can_restart(&state, &groups, &alive, node(3), 10).yes);
+        assert_eq!(count_not_fault_tolerant(&state, &groups, &alive, 10), 1);
     }
 
     #[test]

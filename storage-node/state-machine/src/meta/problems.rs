@@ -592,14 +592,9 @@ fn find(state: &MetaState, observed: &ObservedReports<'_>) -> Vec<Symptom> {
         if last.report.settings.as_ref().is_some_and(|settings| !settings.pending_restart.is_empty()) {
             add(Kind::SettingsPendingRestart, 0);
         }
-        let targets = last.report.broken_links.iter().filter_map(|target| NodeId::from_bytes(target));
-        for target in targets.filter(|target| alive.contains(target)) {
-            symptoms.push(Symptom {
-                kind: Kind::BrokenLink,
-                subject: Subject::Link(node.id, target),
-                age_ms: 0,
-            });
-        }
+    }
+    for (from, to) in groups.broken_links() {
+        symptoms.push(Symptom { kind: Kind::BrokenLink, subject: Subject::Link(*from, *to), age_ms: 0 });
     }
     let serving = members(map).filter(|node| node.state == NodeState::Serving).count();
     let voters = state.meta().voters().filter(|voter| alive.contains(&voter.node)).count();

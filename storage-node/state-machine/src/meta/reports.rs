@@ -89,6 +89,8 @@ pub struct NodeReport {
 #[derive(Debug, Clone, Default)]
 pub struct Groups<'a> {
     leaders: BTreeMap<PartitionId, (NodeId, &'a GroupReport)>,
+    /// The pairs of nodes of which the first cannot connect directly to the second.
+    broken_links: BTreeSet<(NodeId, NodeId)>,
 }
 
 impl Reports {
@@ -234,7 +236,12 @@ impl Reports {
     /// higher term wins.
     pub fn groups(&self, alive: &BTreeSet<NodeId>) -> Groups<'_> {
         let mut leaders: BTreeMap<PartitionId, (NodeId, &GroupReport)> = BTreeMap::new();
+        let mut broken_links = BTreeSet::new();
         for (node, node_report) in self.nodes.iter().filter(|(node, _)| alive.contains(node)) {
+            let targets =
+                node_report.report.broken_links.iter().filter_map(|target| NodeId::from_bytes(target));
+            broken_links
+                .extend(targets.filter(|target| alive.contains(target)).map(|target| (*node, target)));
             for group in node_report.report.groups.iter().filter(|group| group.is_leader) {
                 let known = leaders.entry(PartitionId(group.partition)).or_insert((*node, group));
                 if group.term > known.1.term {
@@ -242,7 +249,7 @@ impl Reports {
                 }
             }
         }
-        Groups { leaders }
+        Groups { leaders, broken_links }
     }
 
     /// Whether a partition has no known leader but a majority of voters on these nodes, so that an
@@ -318,6 +325,11 @@ impl<'a> Groups<'a> {
     /// The report of a group's leader.
     pub fn group(&self, partition: PartitionId) -> Option<&'a GroupReport> {
         self.leaders.get(&partition).map(|(_, group)| *group)
+    }
+
+    /// The broken links between nodes that report.
+    pub(super) fn broken_links(&self) -> &BTreeSet<(NodeId, NodeId)> {
+        &self.broken_links
     }
 
     /// The node of a group's leader.

@@ -189,7 +189,7 @@ fn events(
             let _ = memory.as_mut().map(|memory| memory.resize(watch.held_bytes()));
             let response = tokio::select! {
                 () = closing.cancelled() => {
-                    let message = "this node is shutting down: resume the watch on another node";
+                    let message = "this node is shutting down or cut off: resume the watch on another node";
                     Err(Failure::new(Reason::ShuttingDown, message))
                 }
                 response = watch.next() => response,
