@@ -259,8 +259,15 @@ impl Group {
         let guard = Arc::new(guard);
         let proposals = Arc::new(Proposals::default());
         // Must come before `run`: a running replica may start an election at once.
-        let hibernation =
-            Hibernation::new(group, replica, raft.clone(), Arc::clone(&guard), Arc::clone(&peers), timing);
+        let hibernation = Hibernation::new(
+            group,
+            replica,
+            raft.clone(),
+            Arc::clone(&guard),
+            Arc::clone(&lease),
+            Arc::clone(&peers),
+            timing,
+        );
         let hibernation = Arc::new(hibernation);
         raft.run();
         let allow_elections = Arc::clone(&hibernation).allow_elections_after_guard();

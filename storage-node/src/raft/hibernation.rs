@@ -63,6 +63,7 @@ use tokio::time::Instant;
 use self::timers::{Role, Timers};
 use super::group::{RaftHandle, Timing};
 use super::network::connection::{ConnectionKind, Route};
+use super::network::leader_lease::LeaderLease;
 use super::network::liveness::Process;
 use super::network::peers::Peers;
 use super::network::vote_guard::VoteGuard;
@@ -86,6 +87,7 @@ pub struct Hibernation {
     replica: ReplicaId,
     raft: RaftHandle,
     guard: Arc<VoteGuard>,
+    lease: Arc<LeaderLease>,
     peers: Arc<Peers>,
     timing: Timing,
     /// Counts requests and messages. The replica is idle while the count does not change.
@@ -129,6 +131,7 @@ impl Hibernation {
         replica: ReplicaId,
         raft: RaftHandle,
         guard: Arc<VoteGuard>,
+        lease: Arc<LeaderLease>,
         peers: Arc<Peers>,
         timing: Timing,
     ) -> Self {
@@ -137,6 +140,7 @@ impl Hibernation {
             replica,
             raft,
             guard,
+            lease,
             peers,
             timing,
             uses: AtomicU64::new(0),
@@ -329,7 +333,8 @@ impl Hibernation {
 
     /// None unless this replica is the leader of an idle group. A majority of the voters must
     /// respond and have the whole log, and the nodes of the others must have been silent for a
-    /// while. All of the log must be applied, and no membership change may be in progress.
+    /// while. All of the log must be applied, and no membership change or leadership transfer may be
+    /// in progress.
     fn idle_group(&self) -> Option<IdleGroup> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -338,7 +343,9 @@ impl Hibernation {
         let settled = metrics.membership_config.log_id() == metrics.committed_membership_config.log_id()
             && membership.get_joint_config().len() == 1
             && membership.non_write_voter_ids().next().is_none();
-        let leads = metrics.vote.is_committed() && metrics.vote.leader_id().voted_for == self.replica.0;
+        let leads = metrics.vote.is_committed()
+            && metrics.vote.leader_id().voted_for == self.replica.0
+            && !self.lease.is_released(metrics.current_term);
         if !leads || !settled || metrics.last_log_index != Some(last.index()) {
             return None;
         }
@@ -397,8 +404,12 @@ impl Hibernation {
     }
 
     /// Whether vote requests are rejected: the leader sends no heartbeats because it hibernates,
-    /// or few because it coalesces them, but its node responds.
-    fn rejects_votes(&self) -> bool {
+    /// or few because it coalesces them, but its node responds. A leader that asks for votes itself
+    /// has given up its role.
+    fn rejects_votes_for(&self, candidate: u64) -> bool {
+        if self.raft.server_metrics().borrow_watched().current_leader == Some(candidate) {
+            return false;
+        }
         match &*self.timers.lock() {
             Timers::Hibernating { role: Role::Follower { leader, process }, .. } => {
                 self.alive(*leader) == Some(*process)

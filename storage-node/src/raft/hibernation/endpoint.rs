@@ -42,7 +42,9 @@ impl<E: Endpoint> HibernationEndpoint<E> {
         &self,
         request: &VoteRequest<TypeConfig>,
     ) -> Option<Result<VoteResponse<TypeConfig>, String>> {
-        if request.leadership_transfer_from.is_some() || !self.hibernation.rejects_votes() {
+        if request.leadership_transfer_from.is_some()
+            || !self.hibernation.rejects_votes_for(request.vote.leader_id().voted_for)
+        {
             return None;
         }
         self.hibernation.renew_soon();

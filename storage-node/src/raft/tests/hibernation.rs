@@ -274,6 +274,15 @@ async fn a_hibernating_group_elects_a_leader_after_a_failed_transfer() {
     assert!(since.elapsed() < 3 * TIMING.node_timeout());
 }
 
+/// The message of a failed transfer may be lost.
+#[tokio::test]
+async fn a_hibernating_follower_lets_its_own_leader_start_an_election() {
+    let (three, leader) = ThreeReplicas::hibernating().await;
+    tokio::time::sleep(TIMING.node_timeout()).await;
+    let follower = three.sites[(leader + 1) % 3].group.endpoint();
+    assert!(follower.pre_vote(vote_request(&three.sites[leader])).await.unwrap().vote_granted);
+}
+
 #[tokio::test]
 async fn a_group_hibernates_while_a_node_does_not_respond_and_wakes_when_it_does() {
     let (three, leader) = ThreeReplicas::hibernating().await;

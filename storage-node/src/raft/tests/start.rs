@@ -42,6 +42,7 @@ async fn a_log_that_conflicts_with_the_state_is_truncated() {
         let mut changes = Changes::default();
         changes.put(keys::group_record(GROUP, GroupRecord::Progress), progress.encode());
         engine.write(changes).unwrap();
+        engine.flush().unwrap();
 
         let node = Node::start(1, &Arc::new(TestAddressBook::default())).await;
         let groups = open_groups(&node, &log, &(engine as _)).await;
