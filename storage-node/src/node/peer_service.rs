@@ -59,8 +59,9 @@ impl PeerService {
         .boxed()
     }
 
-    async fn serve_connection(self, connection: InboundConnection) {
+    async fn serve_connection(self, connection: InboundConnection<ServerStream>) {
         match (self.member(), connection) {
+            (_, InboundConnection::Relay(caller)) if !self.node.tls.may_relay(&caller) => {}
             (Ok(member), connection) => member.inbound.serve(connection).await,
             (Err(status), InboundConnection::Framed(transport)) => transport.reject(status.message()).await,
             (Err(_), InboundConnection::Relay(_)) => {}

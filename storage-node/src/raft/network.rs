@@ -31,6 +31,7 @@ pub mod liveness;
 mod peer_stream;
 pub mod peers;
 mod pipeline;
+mod probe;
 pub mod raft_endpoint;
 pub mod raft_network;
 pub mod reachability;

@@ -102,6 +102,12 @@ impl Tls {
         ServerStream::new(Arc::clone(self), Audience::Peers, stream)
     }
 
+    /// Whether this node may relay the connection of a peer. It must not lend its certificate to one without
+    /// TLS: the target may require security already.
+    pub fn may_relay(&self, caller: &ServerStream) -> bool {
+        caller.transport().is_encrypted() || self.for_outgoing().config.is_none()
+    }
+
     /// How to connect to other nodes now. A node with certificates uses them in every mode. It may
     /// not know yet that the others require TLS, and learns the mode only from them.
     fn for_outgoing(&self) -> PeerTls {

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 /// Conditions of nftables.
 const ALL_PACKETS: &str = "";
+const FULL_PACKETS: &str = "meta length gt 1400";
 const PEER_PORT: &str = "tcp dport 7401";
 const NEW_CONNECTIONS: &str = "tcp dport 7401 tcp flags == syn";
 
@@ -25,8 +26,10 @@ const NEW_CONNECTIONS: &str = "tcp dport 7401 tcp flags == syn";
 async fn a_third_node_relays_around_a_broken_link() -> anyhow::Result<()> {
     let certificates = Certificates::create().await?;
     let cluster = form(certificates.arguments()).await?;
+    refuse_plain_caller(&cluster).await?;
     // New connections come first: there are none yet for forwarded operations and published messages.
-    for (filter, directions) in [(NEW_CONNECTIONS, 1), (ALL_PACKETS, 1), (ALL_PACKETS, 2)] {
+    for (filter, directions) in [(NEW_CONNECTIONS, 1), (ALL_PACKETS, 1), (ALL_PACKETS, 2), (FULL_PACKETS, 2)]
+    {
         let leader = leader(&cluster).await?;
         let follower = (leader + 1) % 3;
         let paths = [(follower, leader), (leader, follower)];
@@ -146,13 +149,26 @@ async fn form(mut arguments: Vec<String>) -> anyhow::Result<Cluster> {
     Ok(cluster)
 }
 
+/// A node with a certificate relays nothing for a caller without one.
+async fn refuse_plain_caller(cluster: &Cluster) -> anyhow::Result<()> {
+    let id = cluster.status_of(0).await?.cluster;
+    let target = cluster.peer_endpoint(1)?;
+    let length = u16::try_from(target.len())?.to_be_bytes();
+    let mut stream = TcpStream::connect(cluster.peer_endpoint(0)?).await?;
+    stream.write_all(&[&b"trrelay\x01"[..], &id, &length, target.as_bytes()].concat()).await?;
+    ensure!(read_until_closed(stream).await?.is_empty(), "the connection was relayed");
+    Ok(())
+}
+
 async fn leader(cluster: &Cluster) -> anyhow::Result<usize> {
     cluster.leader_of(cluster.partition_of("default", b"key").await?).await
 }
 
 async fn write(cluster: &Cluster, node: usize) -> anyhow::Result<()> {
-    let reply =
-        Connection::open(cluster.redis_address(node)?).await?.command(&["SET", "key", "value"]).await?;
+    let reply = Connection::open(cluster.redis_address(node)?)
+        .await?
+        .command(&["SET", "key", &"value".repeat(1_000)])
+        .await?;
     ensure!(reply == Reply::Simple("OK".to_owned()), "{reply}");
     Ok(())
 }
@@ -169,7 +185,7 @@ async fn publish(cluster: &Cluster, from: usize, to: usize) -> anyhow::Result<()
 
 async fn read_stale(cluster: &Cluster) -> anyhow::Result<()> {
     let value = trilith(&cluster.endpoint(0)?, &["get", "--stale", "key"]).await?.success()?;
-    ensure!(value.trim() == "value", "{value}");
+    ensure!(value.starts_with("value"), "{value}");
     let url = format!("http://{}/api/v1/kv/key?stale=true", cluster.http_address(0)?);
     curl(&[&url]).await?.with_status(200).map(drop)
 }

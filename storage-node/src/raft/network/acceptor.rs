@@ -13,8 +13,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
-use super::relay;
 use super::transport::{FramedTransport, GREETING, other_protocol_error};
+use super::{probe, relay};
 use crate::seams::network::ByteStream;
 
 /// The maximum time until a new connection has sent its first bytes.
@@ -25,17 +25,17 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_SILENT_CONNECTIONS: usize = 1024;
 
 /// A connection to the peer port that does not use HTTP/2.
-pub enum InboundConnection {
+pub enum InboundConnection<C> {
     Framed(FramedTransport),
     /// The caller wants to reach another node.
-    Relay(Box<dyn ByteStream>),
+    Relay(C),
 }
 
 /// Passes framed and relayed connections to `take`, and returns all others for the HTTP/2 server. Framed
 /// connections with another version of the peer protocol are rejected.
 pub fn accept<C: Connected + ByteStream>(
     incoming: impl Stream<Item = io::Result<C>> + Send,
-    take: impl Fn(InboundConnection) + Clone + Send,
+    take: impl Fn(InboundConnection<C>) + Clone + Send,
 ) -> impl Stream<Item = io::Result<PeekedConnection<C>>> + Send {
     let mut newest = VecDeque::with_capacity(MAX_SILENT_CONNECTIONS);
     let told_apart = incoming.map(move |connection| {
@@ -59,13 +59,18 @@ pub fn accept<C: Connected + ByteStream>(
                 if is_framed(first) {
                     connection.write_all(&first).await?;
                     connection.flush().await?;
+                } else if first == probe::GREETING {
+                    probe::respond(&mut connection).await?;
                 }
                 io::Result::Ok(())
             };
             let greeted = tokio::time::timeout(GREETING_TIMEOUT, greeted);
             evicted.run_until_cancelled(greeted).await?.ok()?.ok()?;
+            if first == probe::GREETING {
+                return None;
+            }
             if first == relay::GREETING {
-                take(InboundConnection::Relay(Box::new(connection)));
+                take(InboundConnection::Relay(connection));
                 return None;
             }
             if !is_framed(first) {

@@ -42,6 +42,7 @@ use super::snapshot_receiver::{FileReceiver, SnapshotReceiver};
 use super::transport::FramedTransport;
 use super::wire;
 use crate::raft::type_config::{TypeConfig, Vote};
+use crate::seams::network::ByteStream;
 use crate::storage::disk::DiskMonitor;
 
 /// The maximum number of concurrent operations of one stream, and the same for votes and
@@ -128,14 +129,14 @@ impl Inbound {
     }
 
     /// Serves a connection until it ends.
-    pub async fn serve(&self, connection: InboundConnection) {
+    pub async fn serve(&self, connection: InboundConnection<impl ByteStream>) {
         match connection {
             InboundConnection::Framed(transport) => self.serve_frames(transport).await,
             InboundConnection::Relay(caller) => {
                 let open = |address: String| {
                     self.shared.reachability.is_peer(&address).then(|| self.links.open_directly(address))
                 };
-                let relaying = self.relay.serve(caller, open);
+                let relaying = self.relay.serve(Box::new(caller), open);
                 if let Some(Err(error)) = self.shared.closing.run_until_cancelled(relaying).await {
                     tracing::debug!(%error, "a relayed connection has failed");
                 }

@@ -24,8 +24,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::Channel;
 
-use super::transport::FramedTransport;
-use super::{relay, rpc};
+use super::{probe, relay, rpc};
 use crate::seams::network::{self, ByteStream, ConnectResult, Opening};
 use crate::seams::runtime;
 
@@ -63,23 +62,19 @@ struct Link {
     path_change: CancellationToken,
     /// The number of probes in a row with a direct connection.
     direct_probes: u32,
-    /// Whether a connection could not be opened since the last probe.
-    has_failed: bool,
+    /// Whether a connection has ended or could not be opened since the last probe.
+    has_lost_connection: bool,
     is_probing: bool,
 }
 
-/// Records a failure unless it is completed. A caller drops the attempt at its timeout.
-struct ConnectAttempt<'a> {
-    link: &'a Mutex<Link>,
-    is_complete: bool,
-}
+/// Requests a probe when a connection or an attempt ends. Their owners just drop them at a timeout.
+struct ProbeGuard(Option<Arc<Mutex<Link>>>);
 
 /// A connection that fails when its link takes another path.
 struct LinkStream {
     stream: Box<dyn ByteStream>,
     path_change: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// A link is not forgotten while it has connections.
-    _link: Arc<Mutex<Link>>,
+    _guard: ProbeGuard,
 }
 
 impl Links {
@@ -89,26 +84,23 @@ impl Links {
 
     /// Opens a connection to a peer address. The caller limits the time.
     pub fn open(&self, address: String) -> Opening {
-        self.open_with(address, true)
-    }
-
-    /// Opens the second hop of a relayed connection.
-    pub(super) fn open_directly(&self, address: String) -> Opening {
-        self.open_with(address, false)
-    }
-
-    fn open_with(&self, address: String, may_use_relay: bool) -> Opening {
         let link = self.link(&address);
         let cluster = self.cluster;
         Box::pin(async move {
             let (relay, path_change) = link.lock().path();
-            let mut attempt = ConnectAttempt { link: &link, is_complete: false };
-            let opening = open_on(cluster, relay.as_deref().filter(|_| may_use_relay), &address);
+            let guard = ProbeGuard(Some(link));
+            let opening = open_on(cluster, relay.as_deref(), &address);
             let stream = path_change.run_until_cancelled(opening).await.ok_or_else(path_changed)??;
-            attempt.complete();
             let path_change = Box::pin(path_change.cancelled_owned());
-            Ok(Box::new(LinkStream { stream, path_change, _link: Arc::clone(&link) }) as _)
+            Ok(Box::new(LinkStream { stream, path_change, _guard: guard }) as _)
         })
+    }
+
+    /// Opens the second hop of a relayed connection. Only a failure to do so causes a probe. Otherwise each probe
+    /// through this node would cause another one.
+    pub(super) fn open_directly(&self, address: String) -> Opening {
+        let mut guard = ProbeGuard(Some(self.link(&address)));
+        Box::pin(async move { network::open(&address).await.inspect(|_| guard.disarm()) })
     }
 
     /// Opens a gRPC connection to a peer address.
@@ -153,8 +145,8 @@ impl Links {
 
     /// Whether the process at an address accepts a connection on a path.
     async fn accepts(&self, relay: Option<&str>, address: &str) -> bool {
-        let greeting = async { FramedTransport::greet(open_on(self.cluster, relay, address).await?).await };
-        matches!(tokio::time::timeout(self.connect_timeout, greeting).await, Ok(Ok(_)))
+        let probing = async { probe::send(open_on(self.cluster, relay, address).await?).await };
+        matches!(tokio::time::timeout(self.connect_timeout, probing).await, Ok(Ok(())))
     }
 
     fn link(&self, address: &str) -> Arc<Mutex<Link>> {
@@ -168,10 +160,11 @@ impl Link {
     }
 
     fn begin_probe(&mut self, is_suspect: bool) -> bool {
-        let is_due = !self.is_probing && (is_suspect || self.has_failed || self.state != LinkState::Direct);
+        let is_due =
+            !self.is_probing && (is_suspect || self.has_lost_connection || self.state != LinkState::Direct);
         if is_due {
             self.is_probing = true;
-            self.has_failed = false;
+            self.has_lost_connection = false;
         }
         is_due
     }
@@ -202,15 +195,17 @@ impl Link {
     }
 }
 
-impl ConnectAttempt<'_> {
-    fn complete(&mut self) {
-        self.is_complete = true;
+impl ProbeGuard {
+    fn disarm(&mut self) {
+        self.0 = None;
     }
 }
 
-impl Drop for ConnectAttempt<'_> {
+impl Drop for ProbeGuard {
     fn drop(&mut self) {
-        self.link.lock().has_failed |= !self.is_complete;
+        if let Some(link) = &self.0 {
+            link.lock().has_lost_connection = true;
+        }
     }
 }
 

@@ -25,7 +25,7 @@ pub const GREETING: [u8; 8] = [b't', b'r', b'r', b'e', b'l', b'a', b'y', PROTOCO
 const MAX_CONNECTIONS: usize = 512;
 /// The buffer for each direction of a connection. Nothing is read until it is written.
 const BUFFER_BYTES: usize = 16 << 10;
-/// The timeout for the request, and the connection to the target.
+/// The timeout for the request, the connection to the target, and the first bytes for it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Peers send a keepalive each second. Without this timeout, two lost peers would leave their connection open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,10 +70,17 @@ impl Relay {
         let mut address = String::new();
         (&mut *caller).take(length.into()).read_to_string(&mut address).await?;
         let opening = if cluster == self.cluster.to_bytes() { open(address) } else { None };
-        let target =
+        let mut target =
             opening.ok_or_else(|| io::Error::other("the target is not a node of this cluster"))?.await?;
         caller.write_all(&GREETING).await?;
         caller.flush().await?;
+        let mut first = [0; GREETING.len()];
+        caller.read_exact(&mut first).await?;
+        if first == GREETING {
+            return Err(io::Error::other("a connection is relayed only once"));
+        }
+        target.write_all(&first).await?;
+        target.flush().await?;
         Ok(target)
     }
 }
@@ -145,14 +152,23 @@ mod tests {
         let (address, mut incoming) = simulated::listen();
         let mut caller = open(cluster(), &start_relay(address.clone()), &address).await.unwrap();
         let mut target = incoming.next().await.unwrap().unwrap();
-        caller.write_u8(7).await.unwrap();
-        assert_eq!(target.read_u8().await.unwrap(), 7);
+        caller.write_u64(7).await.unwrap();
+        assert_eq!(target.read_u64().await.unwrap(), 7);
         let sent: Vec<u8> = (0..251).cycle().take(3 * BUFFER_BYTES + 1).collect();
         target.write_all(&sent).await.unwrap();
         drop(target);
         let mut received = Vec::new();
         timeout(IDLE_TIMEOUT / 2, caller.read_to_end(&mut received)).await.unwrap().unwrap();
         assert_eq!(received, sent);
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_relayed_only_once() {
+        simulated::begin();
+        let (address, mut incoming) = simulated::listen();
+        let mut caller = open(cluster(), &start_relay(address.clone()), &address).await.unwrap();
+        caller.write_all(&GREETING).await.unwrap();
+        assert!(incoming.next().await.unwrap().unwrap().read_u8().await.is_err());
     }
 
     #[tokio::test]
@@ -173,7 +189,9 @@ mod tests {
         let relay = start_relay(address.clone());
         let mut silent = Vec::new();
         for _ in 0..MAX_CONNECTIONS {
-            silent.push((open(cluster(), &relay, &address).await.unwrap(), incoming.next().await));
+            let mut caller = open(cluster(), &relay, &address).await.unwrap();
+            caller.write_u64(7).await.unwrap();
+            silent.push((caller, incoming.next().await));
         }
         assert!(open(cluster(), &relay, &address).await.is_err());
         tokio::time::sleep(IDLE_TIMEOUT * 2).await;

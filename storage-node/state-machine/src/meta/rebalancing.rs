@@ -19,6 +19,8 @@ use super::{damage, disks};
 /// A node that is unreachable may return soon, and then has its share again. The cluster is balanced without it
 /// after this time.
 const RETURN_TIMEOUT_MS: u64 = 5 * 60 * 1_000;
+/// For this long after the start of a node, the others may still report its links as broken.
+const LINK_RECOVERY_MS: u64 = 10_000;
 /// A node takes part in at most this number of replica moves before the cluster is planned again.
 const MAX_MOVES_PER_NODE: usize = 4;
 /// The same for all moves together, including leader transfers.
@@ -49,10 +51,12 @@ pub fn plan(
             details.min_partitions as usize..=if has_room { most } else { details.partitions } as usize,
         ))
     });
+    let mut policy = policy(state, observed);
+    policy.unreachable.extend(blocked_nodes(observed));
     let cluster = Cluster {
         map: &map,
         leaders: &observed.reports.groups(&alive).leaders(),
-        policy: &policy(state, observed),
+        policy: &policy,
         loads: &observed.reports.loads(&alive),
         limits: &limits.collect(),
         busy: &state.busy_partitions(),
@@ -102,6 +106,21 @@ pub fn next_moves(state: &MetaState, observed: &ObservedReports<'_>, plan: &Plan
     };
     let moves: Vec<_> = plan.moves.iter().filter(fits).take(MAX_MOVES).map(Into::into).collect();
     (!moves.is_empty()).then(|| StartMoves { moves, expected_revision: state.map().revision.0 })
+}
+
+/// The nodes that report, but to which several others cannot connect, and none can. They would give up each
+/// leadership at once.
+fn blocked_nodes(observed: &ObservedReports<'_>) -> Vec<NodeId> {
+    let alive = observed.alive();
+    let groups = observed.reports.groups(&alive);
+    let is_blocked = |node: &NodeId| {
+        let callers = groups.broken_links().iter().filter(|(_, target)| target == node).count();
+        let load = observed.reports.last_report(*node).and_then(|last| last.report.load);
+        callers > 1
+            && callers + 1 == alive.len()
+            && load.is_some_and(|load| load.uptime_ms > LINK_RECOVERY_MS)
+    };
+    alive.iter().copied().filter(is_blocked).collect()
 }
 
 /// Whether a serving node is unreachable, and may return soon.

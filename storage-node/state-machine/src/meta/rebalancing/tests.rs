@@ -8,7 +8,7 @@ use placement::{Leaders, Partition, place_table};
 use prost::Message as _;
 use proto::v1::{
     AdvanceMove, BucketOperations, CreateTable, DamageReport, DamagedReplica, Descriptor, GroupReport,
-    LoadSample, MoveStage, NodeList, NodeState, RecordSplit, RegisterNode, ReportRequest,
+    LoadSample, MoveStage, NodeList, NodeLoad, NodeState, RecordSplit, RegisterNode, ReportRequest,
 };
 
 use super::*;
@@ -19,7 +19,7 @@ use crate::meta::problems::ProblemList;
 use crate::meta::reports::Reports;
 use crate::meta::status::{Responder, status};
 use crate::meta::testing::{
-    assert_consistent, bucket_ranges, cluster, entry, group, must, node, node_state, set_partitions,
+    assert_consistent, bucket_ranges, cluster, entry, group, must, node, node_state, set_partitions, table,
 };
 
 const GIB: u64 = 1 << 30;
@@ -388,4 +388,39 @@ fn measure_control_plane(world: &mut World) {
         world.plan();
     }
     eprintln!("longest plan with saturated nodes: {:?}", world.longest_plan);
+}
+
+#[test]
+fn a_node_to_which_no_other_can_connect_gets_no_leaders() {
+    let mut state = cluster(3);
+    must(&mut state, table("orders", &[&[1, 2, 3][..]; 4]));
+    let gets_leaders = |callers: &[u8]| {
+        let mut reports = Reports::starting_at(0);
+        for number in 1..=3 {
+            let partitions = state.map().partitions.values().filter(|_| number == 1);
+            let led = partitions.map(|partition| GroupReport {
+                partition: partition.id.0,
+                is_leader: true,
+                ..GroupReport::default()
+            });
+            let report = ReportRequest {
+                groups: led.collect(),
+                load: Some(NodeLoad { uptime_ms: 60_000, ..NodeLoad::default() }),
+                broken_links: callers
+                    .contains(&number)
+                    .then(|| convert::node_bytes(node(3)))
+                    .into_iter()
+                    .collect(),
+                ..ReportRequest::default()
+            };
+            reports.record(node(number), report, 60_000);
+        }
+        let observed = ObservedReports { reports: &reports, now_ms: 60_000, alive_within_ms: 1, max_lag: 10 };
+        plan(&mut Rebalancer::default(), &state, &observed, false)
+            .moves
+            .iter()
+            .any(|order| order.to() == Some(node(3)))
+    };
+    assert!(gets_leaders(&[1]), "node 2 can relay");
+    assert!(!gets_leaders(&[1, 2]));
 }
