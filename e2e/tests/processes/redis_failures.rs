@@ -84,6 +84,42 @@ async fn a_transaction_never_commits_without_its_watch() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rate_limit_drops_no_message_of_a_script() -> anyhow::Result<()> {
+    const MESSAGES: usize = 30;
+    let _scenario = Scenario::start("messages under a rate limit")?;
+    let cluster =
+        Cluster::form(ClusterOptions { nodes: 1, partitions: 1, ..ClusterOptions::default() }).await?;
+    let user = cluster.create_user("worker", &["--grant", "default=read,write", "--max-rate", "10"]).await?;
+    let mut subscriber = Connection::open(cluster.redis_address(0)?).await?;
+    subscriber.command(&["SUBSCRIBE", "news"]).await?;
+    let mut publisher = Connection::open(cluster.redis_address(0)?).await?;
+    publisher.command(&["AUTH", &user.name, &user.secret]).await?;
+    let scripts = "EVAL \"redis.call('PUBLISH', 'news', 'script')\" 0\r\n".repeat(MESSAGES);
+    publisher.pipeline(scripts.as_bytes(), MESSAGES).await?;
+    publisher.command(&["PUBLISH", "news", "end"]).await?.integer()?;
+    for number in 0..MESSAGES {
+        let (message, bytes) = subscriber.reply().await?;
+        ensure!(bytes.ends_with(b"script\r\n"), "message {number} is {message}");
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
+async fn a_script_that_a_client_has_used_survives_the_leader() -> anyhow::Result<()> {
+    let _scenario = Scenario::start("script in a failover")?;
+    let (mut cluster, [leader, follower, _]) = start().await?;
+    let mut loader = Connection::open(cluster.redis_address(leader)?).await?;
+    let digest = loader.command(&["SCRIPT", "LOAD", "return 1"]).await?;
+    let command = ["EVALSHA", str::from_utf8(digest.bytes()?)?, "0"];
+    let mut connection = Connection::open(cluster.redis_address(follower)?).await?;
+    connection.command(&command).await?.integer()?;
+    cluster.kill9(leader)?;
+    connection.command(&command).await?.integer()?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_of_a_pipeline_is_applied() -> anyhow::Result<()> {
     let _scenario = Scenario::start("pipeline in an outage")?;
     let (mut cluster, [leader, follower, survivor]) = start().await?;

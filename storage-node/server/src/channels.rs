@@ -23,7 +23,12 @@ pub async fn publish(
     channel: PubSubChannel,
     payload: Bytes,
 ) -> Result<u64, Failure> {
-    let member = admit(operations, std::slice::from_ref(&channel.name)).await?;
+    operations.node().access.limit_rate(operations.caller(), 1)?;
+    deliver(operations, channel, payload).await
+}
+
+async fn deliver(operations: &Operations, channel: PubSubChannel, payload: Bytes) -> Result<u64, Failure> {
+    let member = check(operations, std::slice::from_ref(&channel.name)).await?;
     let action = Action::Keys { table: &channel.table, prefix: &channel.name, right: Right::Write };
     operations.node().access.check(operations.protocol(), operations.caller(), action)?;
     let (limit, actual) = (operations.node().config.max_value_bytes as u64, payload.len() as u64);
@@ -33,11 +38,12 @@ pub async fn publish(
     Ok(member.broadcast.publish(PublishedMessage { channel: Some(channel), payload }).await)
 }
 
-/// Delivers the messages of scripts, whose effects are committed: a channel and a message in turn.
+/// Delivers the messages of scripts, whose effects are committed: a channel and a message in turn. No rate
+/// limit may refuse them any more.
 pub async fn publish_for_scripts(operations: &Operations, table: &str, published: &[Bytes]) {
     for [name, message] in published.as_chunks().0 {
         let channel = PubSubChannel { table: table.to_owned(), name: name.clone(), ..Default::default() };
-        if let Err(error) = publish(operations, channel, message.clone()).await {
+        if let Err(error) = deliver(operations, channel, message.clone()).await {
             tracing::debug!(?error, "the message of a script was not published");
         }
     }
@@ -46,6 +52,12 @@ pub async fn publish_for_scripts(operations: &Operations, table: &str, published
 /// Checks the lengths of channels or patterns, waits until this node knows the rights of the caller, and
 /// counts one operation of the user.
 pub async fn admit(operations: &Operations, names: &[Bytes]) -> Result<Arc<Member>, Failure> {
+    let member = check(operations, names).await?;
+    operations.node().access.limit_rate(operations.caller(), 1)?;
+    Ok(member)
+}
+
+async fn check(operations: &Operations, names: &[Bytes]) -> Result<Arc<Member>, Failure> {
     let node = operations.node();
     let limit = node.config.max_key_bytes + CHANNEL_OVERHEAD_BYTES;
     let longest = names.iter().map(Bytes::len).max().unwrap_or(0);
@@ -55,6 +67,5 @@ pub async fn admit(operations: &Operations, names: &[Bytes]) -> Result<Arc<Membe
     let (member, deadline) = (operations.member()?, operations.context(STARTUP_TIMEOUT).deadline);
     node.access.wait_for_rights_of(operations.caller(), deadline).await?;
     node.access.check(operations.protocol(), operations.caller(), Action::Inspect)?;
-    node.access.limit_rate(operations.caller(), 1)?;
     Ok(member)
 }

@@ -31,6 +31,8 @@ pub struct Context {
     pub trace: Trace,
     /// Absent in protocols that drop the request of a client that leaves.
     pub client: Option<ClientPresence>,
+    /// The Redis commands of the request that rate limits have counted already, with an earlier request.
+    pub resent_commands: usize,
 }
 
 /// Whether the client of a connection still waits for its request. Clones share the state.
@@ -64,7 +66,7 @@ impl Context {
     pub fn with_timeout(protocol: Protocol, timeout: Duration, caller: Caller) -> Self {
         let received_at = clock::now();
         let deadline = received_at + timeout;
-        Self { caller, protocol, received_at, deadline, trace: Trace::None, client: None }
+        Self { caller, protocol, received_at, deadline, trace: Trace::None, client: None, resent_commands: 0 }
     }
 
     /// Checks whether the caller may do this. The rights of anonymous clients depend on the security mode

@@ -228,15 +228,22 @@ impl Router {
         if environment.may_grow {
             for line in &request.commands {
                 // The request is rejected below if the caller lacks the right.
-                if let Some(source) = commands::scripts::source_of(&line.words)
-                    && self
-                        .parts
+                let is_permitted = || {
+                    self.parts
                         .access
                         .policy()
                         .check_command(&context.caller, &request.table, &line.words)
                         .is_ok()
+                };
+                if let Some(source) = commands::scripts::source_of(&line.words)
+                    && is_permitted()
                 {
                     self.parts.scripts.remember(source).await;
+                } else if let Some(digest) = commands::scripts::digest_of(&line.words)
+                    && is_permitted()
+                {
+                    // The client must not get NOSCRIPT after the loss of the only node that has its script.
+                    self.parts.scripts.fetch(digest).await;
                 }
             }
         }
@@ -264,7 +271,9 @@ impl Router {
         let redaction = Redaction::of(&self.parts.access, &context.caller, &kind);
         let prepared = if self.parts.access.knows_rights_of(&context.caller) {
             let permitted = self.admit_operation(context, &kind);
-            permitted.map_err(PrepareError::Rejected).and_then(|()| self.prepare(kind))
+            permitted
+                .map_err(PrepareError::Rejected)
+                .and_then(|()| self.prepare(kind, context.resent_commands))
         } else {
             // The node receives the security mode together with the tables.
             Err(PrepareError::UnknownTable(kind))
@@ -299,7 +308,8 @@ impl Router {
         match kind {
             // Clearing a table takes one operation for each partition, and must not stop halfway.
             OperationKind::Clear(_) => Ok(()),
-            kind => access.limit_rate(&context.caller, kind.count()),
+            kind => new_operations(kind, context.resent_commands)
+                .map_or(Ok(()), |count| access.limit_rate(&context.caller, count)),
         }
     }
 
@@ -385,7 +395,7 @@ impl Router {
             AfterRefresh::Reject => return rejected(failure::wrong_epoch(self.map_entries(None))),
             AfterRefresh::Run => {}
         }
-        match self.prepare(kind) {
+        match self.prepare(kind, context.resent_commands) {
             Ok(prepared) => self.begin_with_touches(context, prepared).await,
             Err(PrepareError::Rejected(failure)) => rejected(failure),
             // The table was dropped in the meantime.
@@ -394,7 +404,11 @@ impl Router {
         }
     }
 
-    pub(super) fn prepare(&self, mut kind: OperationKind) -> Result<Prepared, PrepareError> {
+    pub(super) fn prepare(
+        &self,
+        mut kind: OperationKind,
+        resent_commands: usize,
+    ) -> Result<Prepared, PrepareError> {
         self.parts.limits.check(&kind)?;
         let table = match self.find_table(kind.table()) {
             Ok(table) => table,
@@ -411,8 +425,11 @@ impl Router {
         let (max_rate, touch_on_read_ms) =
             self.map().stored_settings(table.id).map(options).unwrap_or_default();
         // Deletes always work.
-        if max_rate > 0 && (kind.may_grow() || !kind.is_write()) {
-            self.quotas.limit_rate(&table, max_rate, kind.count(), clock::now())?;
+        if max_rate > 0
+            && (kind.may_grow() || !kind.is_write())
+            && let Some(count) = new_operations(&kind, resent_commands)
+        {
+            self.quotas.limit_rate(&table, max_rate, count, clock::now())?;
         }
         touch::fill_in(&mut kind, touch_on_read_ms);
         Ok(Prepared { table, kind })
@@ -433,4 +450,10 @@ impl Router {
 /// The error of a read whose deadline has passed. The outcome of a write would be unknown.
 pub fn deadline_exceeded() -> Failure {
     Failure::new(Reason::DeadlineExceeded, "the deadline passed before there was a response")
+}
+
+/// The number of operations that count for rate limits. None: all were counted before, so no limit applies.
+fn new_operations(kind: &OperationKind, resent_commands: usize) -> Option<usize> {
+    let count = kind.count().saturating_sub(resent_commands);
+    (count > 0 || resent_commands == 0).then_some(count)
 }

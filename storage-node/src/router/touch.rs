@@ -105,7 +105,7 @@ async fn touch(router: &Arc<Router>, context: &Context, table: &str, request: To
         change: Some(Change::Renew(renew)),
         ..ModifyRequest::default()
     };
-    let Ok(prepared) = router.prepare(modify.into()) else { return };
+    let Ok(prepared) = router.prepare(modify.into(), 0) else { return };
     let (response, _) = router.begin_routed(context, Arc::new(prepared)).await;
     if let Ok(ResultKind::Modify(response)) = response
         && response.applied

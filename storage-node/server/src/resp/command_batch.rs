@@ -22,6 +22,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use placement::PartitionId;
 use proto::failure;
 use proto::v1::{CommandLine, ExecuteRequest, ExecuteResponse, Failure, WatchedKey};
+use storage_node::router::Context;
 use storage_node::seams::simulation::{self, Rule};
 
 use super::errors::CommandError;
@@ -64,6 +65,8 @@ struct Line {
     /// The first key, which selects the partition.
     key: Bytes,
     reply: Option<Bytes>,
+    /// Whether it was part of an earlier round, which may not have reached it.
+    was_sent: bool,
 }
 
 /// A reply that is still to be written.
@@ -93,12 +96,13 @@ impl Target<'_> {
     pub async fn execute(
         self,
         timeout: Duration,
+        resent_commands: usize,
         request: impl Fn() -> ExecuteRequest,
     ) -> Result<ExecuteResponse, CommandError> {
         let attempt = |deadline| {
             let resp3 = self.version == Version::Resp3;
             let request = ExecuteRequest { table: self.table.to_owned(), resp3, ..request() };
-            let context = self.operations.context(timeout).with_deadline(deadline);
+            let context = Context { deadline, resent_commands, ..self.operations.context(timeout) };
             async move { self.operations.member()?.router.execute(&context, request).await }
         };
         retry(self.operations, timeout, attempt).await
@@ -156,7 +160,8 @@ impl CommandBatch {
             self.run_in_parallel(&groups, target, memory, &mut published).await
         } else {
             let positions = groups.first().map_or(&first[..], Vec::as_slice);
-            let response = target.execute(round_timeout(), || self.request(positions, 1)).await;
+            let resent = self.mark_sent(positions);
+            let response = target.execute(round_timeout(), resent, || self.request(positions, 1)).await;
             self.receive(positions, response, target.version, &mut published)
         };
         publish_for_scripts(target.operations, target.table, &published).await;
@@ -175,7 +180,10 @@ impl CommandBatch {
     ) -> Result<(), Box<Failure>> {
         let execute = |group: usize| {
             let request = self.request(&groups[group], groups.len());
-            target.execute(round_timeout(), move || request.clone()).map(move |response| (group, response))
+            let resent = self.mark_sent(&groups[group]);
+            target
+                .execute(round_timeout(), resent, move || request.clone())
+                .map(move |response| (group, response))
         };
         let mut responses: FuturesUnordered<_> = (0..groups.len()).map(execute).collect();
         let mut waiting_replies = memory.empty_reservation();
@@ -229,7 +237,18 @@ impl CommandBatch {
 
     fn push_line(&mut self, key: Bytes, words: Request) {
         self.request_bytes += size_of_words(&words);
-        self.lines.push_back(Line { words, key, reply: None });
+        self.lines.push_back(Line { words, key, reply: None, was_sent: false });
+    }
+
+    /// Returns how many of the commands were sent before.
+    fn mark_sent(&mut self, positions: &[usize]) -> usize {
+        let mut resent = 0;
+        for position in positions {
+            if let Some(line) = self.lines.get_mut(*position) {
+                resent += usize::from(std::mem::replace(&mut line.was_sent, true));
+            }
+        }
+        resent
     }
 
     /// The request for the commands of one of several partitions.

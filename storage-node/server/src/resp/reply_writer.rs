@@ -9,7 +9,9 @@ use bytes::BytesMut;
 use futures::FutureExt as _;
 use proto::v1::Failure;
 use storage_node::router::ClientPresence;
-use tokio::io::AsyncReadExt;
+use storage_node::seams::clock;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{Instant, sleep_until};
 
 use crate::connection_memory::MemoryReservation;
 use crate::connections::{Duplex, MemoryLimitReached, write_or_flush};
@@ -23,6 +25,8 @@ const MAX_READ_AHEAD_BYTES: usize = 8 << 20;
 /// A client that has closed only its side, as `nc -N` does, cannot be told from one that has left. So a command
 /// that does not block has this time to find its leader.
 const HALF_CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
+/// Replies wait this long for those of later commands. A client that gets nothing may time out, and repeat them all.
+const MAX_REPLY_DELAY: Duration = Duration::from_millis(100);
 
 /// A buffered writer of replies to a client.
 pub struct ReplyWriter<'a> {
@@ -31,6 +35,8 @@ pub struct ReplyWriter<'a> {
     client: ReplyTarget<'a>,
     /// Whether the client has closed the connection while a command waited.
     has_input_ended: bool,
+    /// From this time on, replies are sent whenever a command waits.
+    send_at: Option<Instant>,
 }
 
 /// The connection that replies are sent to.
@@ -78,7 +84,7 @@ impl From<std::io::Error> for ConnectionError {
 impl<'a> ReplyWriter<'a> {
     /// A writer that sends replies to a client.
     pub fn new(bytes: &'a mut BytesMut, client: ReplyTarget<'a>) -> Self {
-        Self { bytes, client, has_input_ended: false }
+        Self { bytes, client, has_input_ended: false, send_at: None }
     }
 
     /// Sends the buffered replies if there are many. `waiting` is the size of results that will
@@ -119,6 +125,9 @@ impl<'a> ReplyWriter<'a> {
             return output;
         }
         let end_of_input = async {
+            if !self.bytes.is_empty() && self.send_delayed_replies().await.is_err() {
+                return;
+            }
             if let Some(delay) = delay {
                 tokio::time::sleep(delay).await;
             }
@@ -132,6 +141,13 @@ impl<'a> ReplyWriter<'a> {
         self.has_input_ended = true;
         self.client.presence.set_left(true);
         command.await
+    }
+
+    /// Cancel safe: the buffer keeps what was not sent.
+    async fn send_delayed_replies(&mut self) -> io::Result<()> {
+        sleep_until(*self.send_at.get_or_insert_with(|| clock::now() + MAX_REPLY_DELAY)).await;
+        self.client.stream.write_all_buf(self.bytes).await?;
+        self.client.stream.flush().await
     }
 
     /// Sends the buffered replies.
@@ -205,11 +221,31 @@ mod tests {
     use std::time::Duration;
 
     use storage_node::observability::Protocol;
-    use tokio::io::AsyncWriteExt;
 
     use super::*;
     use crate::connection_memory::ConnectionMemory;
     use crate::connections::{ClientConnection, Connections};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_command_that_waits_holds_back_no_reply_and_notices_that_its_client_leaves() {
+        let (ours, mut theirs) = tokio::io::duplex(4 << 10);
+        let mut stream: Box<dyn Duplex> = Box::new(ours);
+        let permit = Connections::new(1, 64 << 20).admit(ClientConnection::local(Protocol::Redis)).unwrap();
+        let mut slot = ConnectionMemory::new(permit).empty_reservation();
+        let presence = &ClientPresence::default();
+        let input = &mut BytesMut::new();
+        let target = ReplyTarget { stream: &mut stream, slot: &mut slot, input, held_bytes: 0, presence };
+        let mut replies = BytesMut::from("+OK\r\n");
+        let mut out = ReplyWriter::new(&mut replies, target);
+        let command = Box::pin(async move {
+            theirs.read_exact(&mut [0; 5]).await.unwrap();
+            assert!(!presence.has_left());
+            drop(theirs);
+            tokio::time::sleep(2 * HALF_CLOSE_TIMEOUT).await;
+            assert!(presence.has_left());
+        });
+        tokio::time::timeout(Duration::from_mins(4), out.run_command(command)).await.unwrap();
+    }
 
     #[tokio::test]
     async fn a_client_may_send_a_whole_pipeline_before_it_reads_replies() {

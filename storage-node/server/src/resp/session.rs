@@ -330,7 +330,8 @@ impl Session {
         }
         if let Some((user, secret)) = credentials {
             self.log_in(user, secret).await?;
-        } else if !self.has_access() {
+        } else if let Err(error) = self.check_access() {
+            let CommandError::Reply(_) = error else { return Err(error) };
             return Err(CommandError::with_code(
                 "NOAUTH HELLO must be called with the client already authenticated, or with AUTH <user> <secret>"
                     .to_owned(),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use placement::{Bucket, Slot};
-use proto::Right;
 use proto::v1::{Failure, Item, ScanRequest};
+use proto::{Right, failure};
 use state_machine::partition::execution::kind_of;
 use storage_node::router::Context;
 use storage_node::router::key_scan::KeyScan;
@@ -159,9 +159,10 @@ pub async fn keys(
             // Copied, so that one key does not keep its whole page.
             found.push(Reply::Bulk(Bytes::copy_from_slice(&key)));
         }
-        if bytes > MAX_KEYS_REPLY_BYTES || memory.resize(bytes).is_err() {
+        if bytes > MAX_KEYS_REPLY_BYTES || bytes > server.shared.connections.max_bytes() / 2 {
             return Err(CommandError::new("the matching keys exceed the size limit of a reply: use SCAN"));
         }
+        memory.resize(bytes).map_err(|_| failure::memory_limit_reached())?;
         if page.is_last {
             return Ok(Reply::Array(found));
         }

@@ -77,10 +77,14 @@ impl Session {
         Target { operations: &self.server.operations, table: &self.table, version: self.version }
     }
 
-    /// Checks a command before any part of it is executed. In cluster mode its keys must be in one slot that this
-    /// node serves.
+    /// Checks a command before any part of it is executed.
     pub(super) fn check(&self, spec: &Spec, words: &[Bytes]) -> Result<(), CommandError> {
         redis_commands::check(&self.server.operations, &self.table, spec, words)?;
+        self.check_slot(spec, words)
+    }
+
+    /// In cluster mode, the keys of a command must be in one slot that this node serves.
+    pub(super) fn check_slot(&self, spec: &Spec, words: &[Bytes]) -> Result<(), CommandError> {
         let keys = spec.keys.of(words);
         let Some(first) = keys.clone().next().filter(|_| self.server.redirects()) else { return Ok(()) };
         if Slot::are_several(keys) {
@@ -101,6 +105,7 @@ impl Session {
         let deadline = clock::now().checked_add(timeout).filter(|_| !timeout.is_zero());
         let blocked_since_ms = self.server.operations.node().clocks.wall_ms();
         self.registration.client.state.lock().is_blocked = true;
+        let mut resent_commands = 0;
         let reply = loop {
             let left = deadline.map_or(MAX_WAIT, |deadline| deadline.saturating_duration_since(clock::now()));
             let block_ms = left.min(MAX_WAIT).as_micros().div_ceil(1000) as u64;
@@ -111,14 +116,16 @@ impl Session {
                 blocked_since_ms,
                 ..Default::default()
             };
-            let response =
-                out.run_blocking_command(pin!(self.target().execute(BLOCKING_TIMEOUT, request))).await;
+            let response = out
+                .run_blocking_command(pin!(self.target().execute(BLOCKING_TIMEOUT, resent_commands, request)))
+                .await;
             match response.map(|mut response| (response.replies.pop(), response.blocked)) {
                 Err(error) => break error.into_reply()?,
                 Ok((Some(reply), _)) => break Reply::Encoded(reply),
                 Ok((None, None)) => break CommandError::from(failure::mismatched_result()).into_reply()?,
                 Ok((None, Some(next))) => words = next.words,
             }
+            resent_commands = 1;
             if out.has_client_left() || self.stop.is_cancelled() {
                 self.closing = true;
                 return Ok(());

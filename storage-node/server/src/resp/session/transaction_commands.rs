@@ -79,6 +79,8 @@ impl Session {
         if self.queue.is_some() {
             return Err(CommandError::new("WATCH inside MULTI is not allowed"));
         }
+        // Clients do handle a redirect, and then use this connection for other transactions.
+        self.check_slot(&WATCH.declaration(), words)?;
         let reply = self.read_watched(words).await;
         self.has_failed_watch |= !matches!(reply, Ok(Reply::Status(_)) | Err(CommandError::Transient(_)));
         reply
@@ -191,6 +193,6 @@ impl Session {
             must_advance: true,
             ..ExecuteRequest::default()
         };
-        self.target().execute(COMMAND_TIMEOUT, || request.clone()).await
+        self.target().execute(COMMAND_TIMEOUT, 0, || request.clone()).await
     }
 }
