@@ -50,11 +50,11 @@ struct Attempt {
 
 /// One read of a key.
 #[derive(Debug, Clone)]
-struct Read {
+struct Read<Item = Option<(String, u64)>> {
     began: u64,
     ended: u64,
-    /// The value and its version; `None` if the key did not exist.
-    item: Option<(String, u64)>,
+    /// By default the value and its version; `None` if the key did not exist.
+    item: Item,
 }
 
 /// The history of all keys.
@@ -68,6 +68,8 @@ pub struct History {
 struct KeyHistory {
     attempts: Vec<Attempt>,
     reads: Vec<Read>,
+    /// The reads that have returned a value without its version.
+    values: Vec<Read<String>>,
 }
 
 /// Identifies the attempt that an outcome belongs to.
@@ -125,6 +127,13 @@ impl History {
         self.keys.lock().entry(key.to_owned()).or_default().reads.push(seen);
     }
 
+    /// As [`Self::record_read`], for a protocol without versions.
+    pub fn record_value(&self, key: &str, began: u64, value: Option<String>) {
+        let Some(item) = value else { return self.record_read(key, began, None) };
+        let read = Read { began, ended: self.now(), item };
+        self.keys.lock().entry(key.to_owned()).or_default().values.push(read);
+    }
+
     /// Records a read of all items at the end. Every other known key is recorded as absent.
     pub fn record_scan(&self, began: u64, items: BTreeMap<String, (String, u64)>) {
         self.record_state(began, self.now(), items);
@@ -146,7 +155,7 @@ impl History {
     pub fn counts(&self) -> Counts {
         let mut counts = Counts::default();
         for key in self.keys.lock().values() {
-            counts.reads += key.reads.len();
+            counts.reads += key.reads.len() + key.values.len();
             for attempt in &key.attempts {
                 match attempt.outcome {
                     Outcome::Acknowledged(_) => counts.acknowledged += 1,

@@ -11,6 +11,8 @@ use e2e::workload::ClientBug;
 use storage_node::raft::log::engine::Record;
 use storage_node::seams::simulation::Rule;
 
+use crate::workload::Workload;
+
 /// A bug that can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Bug {
@@ -58,6 +60,14 @@ pub enum Bug {
     EffectsWithoutBase,
     /// The responses to Redis commands are not stored, so a node's retry is applied again.
     EffectsWithoutResponses,
+    /// A Redis connection continues in its old table after a transient failure of SELECT.
+    FailedSelectIgnored,
+    /// A Redis pipeline continues after a command that has failed for a transient reason.
+    PipelineWithHole,
+    /// A blocking pop is retried after its client has left.
+    PopWithoutClient,
+    /// An incremental backup ends within a transaction over several buckets.
+    IncrementWithinEntry,
 }
 
 /// Records that a disk reports as synced although they are not.
@@ -98,8 +108,28 @@ impl Bug {
             Self::DigestsOfDifferentEntries => Some(Rule::DigestsAreOfOneEntry),
             Self::EffectsWithoutBase => Some(Rule::EffectsNeedTheirBase),
             Self::EffectsWithoutResponses => Some(Rule::EffectsStoreResponses),
+            Self::FailedSelectIgnored => Some(Rule::FailedSelectClosesConnection),
+            Self::PipelineWithHole => Some(Rule::PipelinesEndAtFailure),
+            Self::PopWithoutClient => Some(Rule::AttemptsNeedTheirClient),
+            Self::IncrementWithinEntry => Some(Rule::IncrementsEndBetweenEntries),
             _ => None,
         }
+    }
+
+    /// The workload that shows it.
+    pub(crate) fn workload(self) -> Workload {
+        match self {
+            Self::FailedSelectIgnored
+            | Self::PipelineWithHole
+            | Self::PopWithoutClient
+            | Self::IncrementWithinEntry => Workload::Protocols,
+            _ => Workload::History,
+        }
+    }
+
+    /// Whether only an outage that outlasts the timeouts shows it.
+    pub(crate) fn needs_long_outage(self) -> bool {
+        matches!(self, Self::FailedSelectIgnored | Self::PipelineWithHole)
     }
 
     /// Whether moments are taken, and clients make transfers to check them. Other bugs are found without
@@ -108,14 +138,14 @@ impl Bug {
         matches!(bug, None | Some(Self::UnconfirmedMoment))
     }
 
-    /// Whether there are Redis clients. Other bugs are found without this load.
+    /// Whether the history has Redis and REST clients. Other bugs are found without this load.
     pub(crate) fn has_redis(bug: Option<Self>) -> bool {
         matches!(bug, None | Some(Self::EffectsWithoutBase | Self::EffectsWithoutResponses))
     }
 
     /// Whether only a cluster with backups shows it.
     pub(crate) fn needs_backups(self) -> bool {
-        matches!(self, Self::LostIncrement | Self::LaterChangesRestored)
+        matches!(self, Self::LostIncrement | Self::LaterChangesRestored | Self::IncrementWithinEntry)
     }
 
     /// Whether only a run of restores shows it.

@@ -15,6 +15,9 @@ use e2e::model_workload::ModelWorkload;
 use e2e::reshape;
 use e2e::serializability::SerializabilityCheck;
 use e2e::workload::{ClientBug, Load};
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, TryStreamExt as _};
 use proto::v1::{
     CreateTableRequest, DrainNodeRequest, HistorySettings, ListNodesRequest, TableOptions,
     TransferLeadersRequest, UndrainNodeRequest,
@@ -24,21 +27,30 @@ use rand::{RngExt as _, SeedableRng as _};
 use trilith_client::{Admin, Client, Options, PutOptions, Table};
 
 use self::backups::BackupWorkload;
-use self::queue::Queue;
-use self::shared_keys::KeyClient;
+use self::queue::{Queue, Traffic};
+use self::shared_keys::SharedKeys;
+use self::stage::Stage;
 use crate::bugs::Bug;
+use crate::faults::ScheduledFault;
 use crate::network;
-use crate::redis::{RedisClient, RedisPort};
 use crate::site::GRPC_PORT;
 use crate::trace::Trace;
+use crate::workload::Workload;
 
+mod availability;
 mod backups;
+mod counter;
 mod expiry;
 mod hot_table;
+mod pipelines;
+mod protocols;
 mod queue;
 mod shared_keys;
+mod stage;
+mod stream_reader;
 pub mod transfers;
 
+const DEFAULT_TABLE: &str = "default";
 const HISTORY_TABLE: &str = "things";
 const INDEX_TABLE: &str = "people";
 const KEYS: u32 = 30;
@@ -49,6 +61,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The clients and their observations.
 pub struct Clients {
+    pub workload: Workload,
     /// The number of nodes.
     pub nodes: usize,
     /// The injected bug, which may be one of the clients.
@@ -61,8 +74,10 @@ pub struct Clients {
     pub pause: Duration,
     /// Whether the cluster has a backup store.
     pub has_backups: bool,
-    /// The ways of Redis commands to the nodes.
-    pub redis_ports: Vec<RedisPort>,
+    /// The faults by their start. Only checks may use them.
+    pub faults: Vec<ScheduledFault>,
+    /// Whether the faults end with a long outage.
+    pub has_long_outage: bool,
     /// The trace of the run.
     pub trace: Rc<Trace>,
     /// Whether the workload has started. Until then, the cluster is being formed.
@@ -76,11 +91,10 @@ impl Clients {
     pub async fn run(self: Rc<Self>) -> turmoil::Result {
         let client = connect(self.nodes)?;
         wait_for_nodes(&client.admin(), self.nodes).await?;
-        // Known bugs are found by the workload that records a history, and restores are compared with it.
-        if self.bug.is_none() && !self.has_backups && self.seed.is_multiple_of(2) {
-            self.run_index_workload(&client).await?;
-        } else {
-            Box::pin(self.run_history_workload(&client)).await?;
+        match self.workload {
+            Workload::History => Box::pin(self.run_history_workload(&client)).await?,
+            Workload::Indexes => self.run_index_workload(&client).await?,
+            Workload::Protocols => Box::pin(self.run_protocol_workload(&client)).await?,
         }
         Ok(())
     }
@@ -98,12 +112,7 @@ impl Clients {
         let manner = WriterOptions { max_clock_skew: expiry::EXPIRY_TOLERANCE, pause: self.pause };
         let people = ModelWorkload::start(client, INDEX_TABLE, manner, random).await?;
         self.start("clients with indexes and watches start");
-        // The last administrative change may be interrupted.
-        if let Ok(ended) =
-            tokio::time::timeout(self.duration, self.run_admin_changes(&client.admin(), INDEX_TABLE)).await
-        {
-            ended?;
-        }
+        self.for_duration(self.run_admin_changes(&client.admin(), INDEX_TABLE)).await?;
         let writes = people.write_count.load(Ordering::Relaxed);
         let items = people.finish().await?.len();
         self.trace.say(format_args!("indexes and watches agree on {items} items after {writes} writes"));
@@ -113,19 +122,7 @@ impl Clients {
     /// Runs a workload of concurrent reads and writes, and records its history.
     async fn run_history_workload(&self, client: &Client) -> anyhow::Result<()> {
         let admin = client.admin();
-        let continuous_backup = HistorySettings { backup: true, ..HistorySettings::default() };
-        let table = CreateTableRequest {
-            name: HISTORY_TABLE.to_owned(),
-            partitions: 2,
-            replicas: 3,
-            wait: true,
-            options: Some(TableOptions {
-                history: self.has_backups.then_some(continuous_backup),
-                ..TableOptions::default()
-            }),
-            ..CreateTableRequest::default()
-        };
-        admin.clone().with_deadline(RECOVERY_TIMEOUT).create_table(table).await?;
+        create_table(&admin, HISTORY_TABLE, 2, self.has_backups).await?;
         let history = Arc::new(History::default());
         *self.history.borrow_mut() = Arc::clone(&history);
         self.start("clients start");
@@ -134,11 +131,8 @@ impl Clients {
         let deadline =
             Duration::from_millis(if flaw == Some(ClientBug::RepeatsUnknownWrites) { 250 } else { 4_000 });
         let (table, keys, seed) = (HISTORY_TABLE.to_owned(), KEYS, self.seed);
-        // Every third writer and reader uses Redis.
-        let has_redis = Bug::has_redis(self.bug);
-        let (writers, readers) = if has_redis { (6, 3) } else { (4, 2) };
-        let writing = Load { table, keys, writers, readers: 0, deadline, seed, bug: flaw };
-        let reading = Load { writers: 0, readers, seed: seed.wrapping_add(100), ..writing.clone() };
+        let writing = Load { table, keys, writers: 4, readers: 0, deadline, seed, bug: flaw };
+        let reading = Load { writers: 0, readers: 2, seed: seed.wrapping_add(100), ..writing.clone() };
         // Writes each key about once, so that no later write hides a change that a backup lacks.
         let writers = u32::from(self.has_backups);
         let adding = Load { writers, keys: u32::MAX, seed: seed.wrapping_add(300), ..writing.clone() };
@@ -151,17 +145,12 @@ impl Clients {
             self.pause * 2,
             self.seed.wrapping_add(200),
         );
-        let with_redis = |ways: &[Client], node: u64| -> Vec<KeyClient> {
-            let tables = ways.iter().map(|client| client.table(HISTORY_TABLE).with_deadline(deadline));
-            let redis = has_redis.then(|| KeyClient::Redis(RedisClient::new(&self.redis_ports, node)));
-            tables.map(Box::new).map(KeyClient::Native).chain(redis).collect()
-        };
-        let writing = writing.start_on(&with_redis(&ways, seed)[..], Arc::clone(&history), self.pause);
+        let writing = writing.start_with(&ways, Arc::clone(&history), self.pause);
         let adding = adding.start_with(&ways, Arc::clone(&history), self.pause);
         // Readers have clients of their own, so that they do not learn of new leaders from the
         // writers. A client with a single node keeps using it even if that node is isolated.
         let ways = [connect(self.nodes)?, Self::connect_to(1)?];
-        let reading = reading.start_on(&with_redis(&ways, 1)[..], Arc::clone(&history), self.pause);
+        let reading = reading.start_with(&ways, Arc::clone(&history), self.pause);
         let brief = client.table(HISTORY_TABLE).with_deadline(Duration::from_secs(4));
         let endings = expiry::check_expiry(brief, StdRng::seed_from_u64(self.seed.wrapping_add(1)));
         let backups = BackupWorkload::new(HISTORY_TABLE, &history);
@@ -176,20 +165,22 @@ impl Clients {
             }
             anyhow::Ok(())
         };
-        let all = Box::pin(async {
-            tokio::try_join!(self.run_admin_changes(&admin, HISTORY_TABLE), endings, transfers)
-        });
-        // The last administrative change may be interrupted.
-        let all =
-            async { tokio::time::timeout(self.duration, all).await.map_or(Ok(()), |ended| ended.map(drop)) };
-        let queue = Queue::new(&self.redis_ports, self.pause);
-        let queueing = Box::pin(async {
-            if has_redis {
-                queue.run(seed.wrapping_add(400), self.duration).await;
-            }
-            anyhow::Ok(())
-        });
-        futures::future::try_join(all, queueing).await?;
+        let stage = Stage::new(self);
+        let shared = SharedKeys::new(&stage, HISTORY_TABLE, &history);
+        let queue = Queue::new(&stage, HISTORY_TABLE, Traffic::Bursts);
+        let mut clients = vec![
+            self.for_duration(self.run_admin_changes(&admin, HISTORY_TABLE)).boxed_local(),
+            self.for_duration(endings).boxed_local(),
+            self.for_duration(transfers).boxed_local(),
+            availability::check(&stage).boxed_local(),
+        ];
+        let has_redis = Bug::has_redis(self.bug);
+        if has_redis {
+            clients.extend(tables.iter().map(|native| shared.run_redis(native).map(Ok).boxed_local()));
+            clients.push(shared.run_rest().map(Ok).boxed_local());
+            clients.push(queue.run().map(Ok).boxed_local());
+        }
+        run_all(clients).await?;
         let mut errors = 0;
         for load in [writing, reading, adding] {
             errors += load.finish().await?.1.len();
@@ -198,11 +189,9 @@ impl Clients {
         let table = client.table(HISTORY_TABLE).with_deadline(RECOVERY_TIMEOUT);
         let pages = ledgers.finish(&table).await?;
         self.trace.say(format_args!("{pages} transactions are serializable"));
-        let keys = (0..KEYS).map(|key| check_key(&table, &history, format!("key-{key:04}")));
-        futures::future::try_join_all(keys).await?;
+        check_keys(&table, &history).await?;
         if has_redis {
-            let taken = queue.check().await?;
-            self.trace.say(format_args!("{taken} elements were taken from the queue, each once"));
+            queue.check().await?;
         }
         if self.has_backups {
             let restored = Box::pin(backups.restore(client)).await?;
@@ -211,7 +200,12 @@ impl Clients {
             }
             self.trace.say(format_args!("{} states were restored", restored.len()));
         }
-        Ok(())
+        stage.check_replies()
+    }
+
+    /// Interrupts a client at the end of the workload.
+    async fn for_duration(&self, client: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+        tokio::time::timeout(self.duration, client).await.unwrap_or(Ok(()))
     }
 
     /// Marks the start of the workload, and so of the faults.
@@ -271,6 +265,35 @@ pub async fn wait_for_nodes(admin: &Admin, nodes: usize) -> anyhow::Result<()> {
         Ok(())
     })
     .await
+}
+
+/// The correct date.
+pub fn now_ms() -> u64 {
+    turmoil::since_epoch().expect("clients run in a simulation").as_millis() as u64
+}
+
+async fn create_table(admin: &Admin, name: &str, partitions: u32, backup: bool) -> anyhow::Result<()> {
+    let history = backup.then(|| HistorySettings { backup, ..HistorySettings::default() });
+    let table = CreateTableRequest {
+        name: name.to_owned(),
+        partitions,
+        replicas: 3,
+        wait: true,
+        options: Some(TableOptions { history, ..TableOptions::default() }),
+        ..CreateTableRequest::default()
+    };
+    admin.clone().with_deadline(RECOVERY_TIMEOUT).create_table(table).await?;
+    Ok(())
+}
+
+/// Runs clients until all have ended, or one has found an error.
+async fn run_all(clients: Vec<LocalBoxFuture<'_, anyhow::Result<()>>>) -> anyhow::Result<()> {
+    clients.into_iter().collect::<FuturesUnordered<_>>().try_collect().await
+}
+
+async fn check_keys(table: &Table, history: &History) -> anyhow::Result<()> {
+    let keys = (0..KEYS).map(|key| check_key(table, history, format!("key-{key:04}")));
+    futures::future::try_join_all(keys).await.map(drop)
 }
 
 /// Checks that a key can be read and written after the faults, and then has the new value.

@@ -5,10 +5,15 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
 
 use crate::backup_store::StoreFault;
 use crate::bugs::Bug;
 use crate::damage::{DiskDamage, SilentChange};
+
+/// Before a long outage, there are short faults for this time, and then a pause.
+const SHORT_FAULT_DURATION: Duration = Duration::from_secs(7);
+const LONG_OUTAGE_START: Duration = Duration::from_secs(9);
 
 /// A temporary fault. Nodes are given by their index.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,6 +113,41 @@ pub fn plan(
     all
 }
 
+/// Generates some short faults, and then an outage that outlasts the timeouts of requests. Every fourth one also
+/// outlasts those of connections and moves.
+pub fn plan_long_outage(random: &mut StdRng, nodes: usize) -> Vec<ScheduledFault> {
+    let length_ms = random.random_range(12_000..20_000) + if random.random_ratio(1, 4) { 25_000 } else { 0 };
+    let lasting = |ms, fault| ScheduledFault {
+        from: LONG_OUTAGE_START,
+        to: LONG_OUTAGE_START + Duration::from_millis(ms),
+        fault,
+    };
+    let mut order: Vec<_> = (0..nodes).collect();
+    order.shuffle(random);
+    let mut all = plan(random, nodes, SHORT_FAULT_DURATION, network_fault);
+    match random.random_range(0..8) {
+        0 => all.push(lasting(length_ms, Fault::Cut(order[0], order[1]))),
+        1 => all.push(lasting(length_ms, Fault::CutOneWay(order[0], order[1]))),
+        2 => all.push(lasting(length_ms, Fault::Isolated(order[0]))),
+        3 => all.extend([
+            lasting(length_ms, Fault::Isolated(order[0])),
+            lasting(100, Fault::Crash(vec![order[0]])),
+        ]),
+        // Some or all partitions lose their majority.
+        4 => all.push(lasting(length_ms, Fault::Crash(order[..random.random_range(2..nodes)].to_vec()))),
+        // After a power failure, one node returns at once, and most others much later.
+        _ => all.extend(order.iter().map(|node| {
+            let down_ms = match *node == order[0] {
+                true => random.random_range(1..1_000),
+                false if random.random_ratio(1, 4) => random.random_range(1..length_ms),
+                false => length_ms + random.random_range(0..2_000),
+            };
+            lasting(down_ms, Fault::Crash(vec![*node]))
+        })),
+    }
+    all
+}
+
 /// Generates only isolations that outlast a lease, each with its related faults. [`plan`] generates
 /// this combination rarely.
 pub fn plan_isolations(random: &mut StdRng, nodes: usize, within: Duration) -> Vec<ScheduledFault> {
@@ -176,10 +216,12 @@ fn schedule(
 /// Generates the faults of the backup store.
 pub fn plan_for_store(random: &mut StdRng, within: Duration) -> Vec<ScheduledFault> {
     schedule(random, within, |random| {
-        Fault::BackupStore(match random.random_range(0..4) {
+        Fault::BackupStore(match random.random_range(0..5) {
             0 => StoreFault::Slow(Duration::from_millis(random.random_range(100..2_000))),
             1 => StoreFault::Refused,
             2 => StoreFault::Unavailable,
+            // Longer than the time limit of an increment.
+            3 => StoreFault::Slow(Duration::from_secs(8)),
             _ => StoreFault::LostResponses,
         })
     })

@@ -3,11 +3,11 @@
 //!
 //! ```text
 //!   world              a run: the main loop                       start reading here
-//!     ├─ site          a node that crashes and restarts           ─▶ storage-node
+//!     ├─ site          a node that crashes and restarts           ─▶ server, storage-node
 //!     │    └─ disk     keeps only synced data; state_disk can have a damaged file
 //!     ├─ backup_store  the store of some clusters, in memory
 //!     ├─ clients       workloads and administrative changes       ─▶ client, and the histories of e2e
-//!     ├─ redis         the way of Redis commands to a node
+//!     ├─ wire          connections of Redis, REST and text clients
 //!     ├─ moments       the state of all partitions at one moment, as in a backup
 //!     ├─ faults        the schedule, generated before the run
 //!     ├─ damage        damaged and silently changed data, in some runs
@@ -42,11 +42,12 @@ mod faults;
 mod moments;
 mod network;
 mod panics;
-mod redis;
 mod restores;
 mod site;
 mod state_disk;
 mod trace;
+mod wire;
+mod workload;
 mod world;
 
 /// A run takes seconds of real time, and a few minutes on an overloaded machine.

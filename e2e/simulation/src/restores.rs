@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use self::model::{ModelTable, SavedState, Write};
 use crate::backup_store::BackupStore;
-use crate::clients::{connect, wait_for_nodes};
+use crate::clients::{connect, now_ms, wait_for_nodes};
 use crate::trace::Trace;
 
 mod checks;
@@ -95,10 +95,6 @@ pub async fn run_scenario(setup: Setup, random: StdRng) -> anyhow::Result<()> {
         Box::pin(scenario.step()).await?;
     }
     Box::pin(scenario.lose_cluster()).await
-}
-
-fn now_ms() -> u64 {
-    turmoil::since_epoch().unwrap_or_default().as_millis() as u64
 }
 
 impl Scenario {

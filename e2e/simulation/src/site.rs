@@ -25,7 +25,6 @@ use crate::bugs::Bug;
 use crate::disk::Disk;
 use crate::moments::Moment;
 use crate::network;
-use crate::redis::RedisPort;
 
 /// The gRPC port for clients.
 pub const GRPC_PORT: u16 = 7400;
@@ -58,7 +57,6 @@ pub struct Site {
     pub backup_keep: Cell<Option<Retention>>,
     /// A moment that this node has just taken.
     pub moment: RefCell<Option<Moment>>,
-    pub redis: RedisPort,
     folder: PathBuf,
     first: bool,
     /// The maximum election timeout. After acknowledging a leader, replicas of this node vote for
@@ -123,7 +121,6 @@ impl Site {
             cluster: Cell::new(CLUSTER),
             backup_keep: Cell::new(None),
             moment: RefCell::default(),
-            redis: RedisPort::default(),
             folder,
             first: number == 1,
             election_timeout,
@@ -190,7 +187,7 @@ impl Site {
         let servers = Servers::start(&node, listeners, &[], None).await?;
         tokio::select! {
             () = node.damage.restart.cancelled() => {}
-            ((), ()) = futures::future::join(self.work(&node), self.redis.serve(&node)) => {}
+            () = self.work(&node) => {}
         }
         servers.shut_down().await;
         self.must_restart.set(true);

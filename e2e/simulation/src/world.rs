@@ -19,16 +19,18 @@ use crate::bugs::Bug;
 use crate::checks::{self, Checks};
 use crate::clients::Clients;
 use crate::damage::DiskDamage;
-use crate::faults::{self, Fault, ScheduledFault};
+use crate::faults::{self, Fault};
 use crate::site::Site;
 use crate::trace::Trace;
+use crate::workload::Workload;
 use crate::{network, panics};
 
 pub mod restores;
 mod silent_change;
 
-pub const WORKLOAD_DURATION: Duration = Duration::from_secs(30);
-/// There are no faults after this time.
+/// The workload continues for this time after the last fault.
+const CALM_DURATION: Duration = Duration::from_secs(3);
+/// Only long outages and some damage come after this time.
 const FAULT_DURATION: Duration = Duration::from_secs(22);
 /// A run that takes longer is considered stuck.
 const MAX_RUN_DURATION: Duration = Duration::from_secs(150);
@@ -37,6 +39,9 @@ const TICK: Duration = Duration::from_millis(1);
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
 /// The minimum pause of a client between two operations.
 const MIN_CLIENT_PAUSE: Duration = Duration::from_millis(40);
+const PAUSE_FACTORS: [u32; 8] = [1, 2, 4, 8, 8, 16, 16, 32];
+/// The lowest factor for runs with many clients or a long outage.
+const EXPENSIVE_PAUSE_FACTOR: u32 = 4;
 /// Every tenth cluster has backups, because such a run takes longer.
 const BACKUP_SEED_INTERVAL: u64 = 10;
 /// Every third run has damaged data, and scrubs with this interval.
@@ -76,13 +81,15 @@ pub fn run_hot_table(seed: u64, folder: &Path, trace: &Rc<Trace>) -> anyhow::Res
         sim.host(site.name.clone(), move || Rc::clone(&process).run());
     }
     let clients = Clients {
+        workload: Workload::History,
         nodes: NODES,
         bug: None,
         seed,
-        duration: WORKLOAD_DURATION,
+        duration: Duration::ZERO,
         pause: MIN_CLIENT_PAUSE,
         has_backups: false,
-        redis_ports: Vec::new(),
+        faults: Vec::new(),
+        has_long_outage: false,
         trace: Rc::clone(trace),
         has_started: Cell::new(false),
         history: RefCell::default(),
@@ -105,13 +112,26 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     let mut random = StdRng::seed_from_u64(seed);
     let nodes = random.random_range(3..=5);
     let latency = Duration::from_millis(random.random_range(1..=20));
-    let (rest, tick) = match bug {
-        // Busy clients find a bug sooner.
-        Some(_) => (MIN_CLIENT_PAUSE, TICK),
-        // Some clusters are busy, and the groups of others hibernate between operations. With
-        // longer ticks, more events coincide.
-        None => (MIN_CLIENT_PAUSE * (1 << random.random_range(0..=5)), TICK * random.random_range(1..=3)),
+    let has_backups = bug.map_or(seed.is_multiple_of(BACKUP_SEED_INTERVAL), Bug::needs_backups);
+    let has_damage = bug.map_or(seed.is_multiple_of(DAMAGE_SEED_INTERVAL), Bug::needs_damage);
+    let workload = match (bug, random.random_range(0..if has_backups { 7 } else { 10 })) {
+        (Some(bug), _) => bug.workload(),
+        (None, 0..=3) => Workload::Protocols,
+        (None, 4..=6) => Workload::History,
+        (None, _) => Workload::Indexes,
     };
+    let has_long_outage = match (bug, workload) {
+        (Some(bug), _) => bug.needs_long_outage(),
+        (None, Workload::Protocols) => !has_damage && random.random_ratio(3, 4),
+        (None, Workload::History) => !has_damage && random.random_ratio(1, 4),
+        (None, Workload::Indexes) => false,
+    };
+    // Some clusters are busy, and the groups of others hibernate between operations. Busy clients find a bug sooner.
+    let factor = if bug.is_some() { 1 } else { PAUSE_FACTORS[random.random_range(0..PAUSE_FACTORS.len())] };
+    let is_expensive = workload == Workload::Protocols || has_long_outage;
+    let rest = MIN_CLIENT_PAUSE * if is_expensive { factor.max(EXPENSIVE_PAUSE_FACTOR) } else { factor };
+    // With longer ticks, more events coincide.
+    let tick = if bug.is_some() { TICK } else { TICK * random.random_range(1..=4) };
     trace.say(format_args!(
         "{nodes} nodes, network latency up to {} ms, client pauses of {} ms, ticks of {} ms",
         latency.as_millis(),
@@ -136,7 +156,6 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
         Some(Bug::MissingVoteGuard) => 3..=3,
         _ => 1..=1,
     };
-    let has_backups = bug.map_or(seed.is_multiple_of(BACKUP_SEED_INTERVAL), Bug::needs_backups);
     let backup_store = has_backups.then(|| BackupStore::new(bug));
     let site = |number: usize| {
         let election_timeout = ELECTION_TIMEOUT * random.random_range(timeout_factor.clone());
@@ -147,19 +166,6 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
         let process = Rc::clone(site);
         sim.host(site.name.clone(), move || Rc::clone(&process).run());
     }
-    let clients = Rc::new(Clients {
-        nodes,
-        bug,
-        seed: random.random(),
-        duration: WORKLOAD_DURATION,
-        pause: rest,
-        has_backups,
-        redis_ports: sites.iter().map(|site| site.redis.clone()).collect(),
-        trace: Rc::clone(trace),
-        has_started: Cell::new(false),
-        history: RefCell::default(),
-    });
-    sim.client("clients", Rc::clone(&clients).run());
     let of_network: fn(&mut StdRng, usize) -> Fault = match bug {
         // This can be observed only on a leader that is isolated but still receives reads.
         Some(Bug::LeaseTooLong) => |_, _| Fault::Isolated(0),
@@ -167,19 +173,37 @@ pub fn run(seed: u64, bug: Option<Bug>, folder: &Path, trace: &Rc<Trace>) -> any
     };
     let mut plan = match bug {
         Some(Bug::MissingVoteGuard) => faults::plan_isolations(&mut random, nodes, FAULT_DURATION),
+        _ if has_long_outage => faults::plan_long_outage(&mut random, nodes),
         _ => faults::plan(&mut random, nodes, FAULT_DURATION, of_network),
     };
     if has_backups {
         plan.extend(faults::plan_for_store(&mut random, FAULT_DURATION));
     }
     let mut silent_change = None;
-    if bug.map_or(seed.is_multiple_of(DAMAGE_SEED_INTERVAL), Bug::needs_damage) {
+    if has_damage {
         sites.iter().for_each(|site| site.scrub_interval.set(Some(SCRUB_INTERVAL)));
         silent_change = faults::add_damage(&mut plan, &mut random, nodes, FAULT_DURATION, bug);
     }
+    let fault_duration = plan.iter().map(|scheduled| scheduled.to).fold(FAULT_DURATION, Duration::max);
+    plan.sort_by_key(|scheduled| scheduled.from);
+    let clients = Rc::new(Clients {
+        workload,
+        nodes,
+        bug,
+        seed: random.random(),
+        duration: fault_duration + CALM_DURATION,
+        pause: rest,
+        has_backups,
+        faults: plan,
+        has_long_outage,
+        trace: Rc::clone(trace),
+        has_started: Cell::new(false),
+        history: RefCell::default(),
+    });
+    sim.client("clients", Rc::clone(&clients).run());
     let checks = Checks::default();
     let mut world = World { sim, sites, backup_store, trace: Rc::clone(trace), checks, steps: 0 };
-    world.run_workload(&clients, &plan)?;
+    world.run_workload(&clients)?;
     let running = world.sites.iter().filter_map(|site| site.node());
     let pipelined: u64 = running.map(|node| node.metrics.entries_pipelined.get()).sum();
     tracing::debug!("{pipelined} entries were pipelined since the nodes started");
@@ -206,8 +230,9 @@ struct World<'a> {
 
 impl World<'_> {
     /// Runs until the clients are done, and applies the scheduled faults.
-    fn run_workload(&mut self, clients: &Clients, plan: &[ScheduledFault]) -> anyhow::Result<()> {
-        let mut changes: Vec<_> = plan
+    fn run_workload(&mut self, clients: &Clients) -> anyhow::Result<()> {
+        let mut changes: Vec<_> = clients
+            .faults
             .iter()
             .flat_map(|scheduled| {
                 [(scheduled.from, true, &scheduled.fault), (scheduled.to, false, &scheduled.fault)]

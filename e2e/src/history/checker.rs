@@ -5,7 +5,7 @@ use std::fmt;
 
 use trilith_client::Condition;
 
-use super::{Attempt, KeyHistory, Outcome, Write};
+use super::{Attempt, KeyHistory, Outcome, Read, Write};
 
 /// A contradiction in the history of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,7 +132,22 @@ pub(super) fn check(key: &str, history: &KeyHistory) -> Vec<Violation> {
             .map(|why| format!("{value:?} (version {version}) was read, {why}: {put:?} {seen:?}"))
     });
     let mut violations: Vec<_> = invalid_reads.collect();
-    let observations = Observation::all(history);
+    let mut observations = Observation::all(history);
+    for Read { began, ended, item: value } in &history.values {
+        let Some(put) = puts.get(value.as_str()) else {
+            violations.push(format!("{value:?} was read, but never written"));
+            continue;
+        };
+        let why = contradiction(put, (*began, *ended), &acknowledged);
+        violations.extend(why.map(|why| format!("{value:?} was read at {began}, {why}: {put:?}")));
+        let version = match put.outcome {
+            Outcome::Acknowledged(Some(version)) => Some(version),
+            _ => versions_read.get(value.as_str()).copied(),
+        };
+        if version.is_some() {
+            observations.push(Observation { began: *began, ended: *ended, version });
+        }
+    }
     let lost =
         observations.iter().filter(|observation| observation.version.is_none()).filter_map(|observation| {
             let (began, ended) = (observation.began, observation.ended);
@@ -258,7 +273,6 @@ fn check_conditions(attempts: &[Attempt], versions_read: &HashMap<&str, u64>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Read;
 
     fn put(value: &str, began: u64, ended: u64, outcome: Outcome) -> Attempt {
         let ended = (outcome != Outcome::Unknown).then_some(ended);
@@ -278,7 +292,22 @@ mod tests {
     }
 
     fn are_violations(attempts: &[Attempt], seen: &[Read]) -> bool {
-        !check("k", &KeyHistory { attempts: attempts.to_vec(), reads: seen.to_vec() }).is_empty()
+        !check("k", &KeyHistory { attempts: attempts.to_vec(), reads: seen.to_vec(), values: Vec::new() })
+            .is_empty()
+    }
+
+    #[test]
+    fn reads_without_versions_are_checked_too() {
+        let is_valid = |reads: &[(u64, &str)]| {
+            let values =
+                reads.iter().map(|&(at, value)| Read { began: at, ended: at + 1, item: value.to_owned() });
+            let attempts = vec![put("a", 10, 20, done(1)), put("b", 30, 40, done(2))];
+            check("k", &KeyHistory { attempts, reads: Vec::new(), values: values.collect() }).is_empty()
+        };
+        assert!(is_valid(&[(32, "a"), (35, "b")]));
+        assert!(!is_valid(&[(32, "b"), (35, "a")]), "the new value, then the old one");
+        assert!(!is_valid(&[(22, "b")]), "from the future");
+        assert!(!is_valid(&[(50, "c")]), "never written");
     }
 
     #[test]

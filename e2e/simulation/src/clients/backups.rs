@@ -9,21 +9,24 @@ use e2e::history::History;
 use e2e::limit::until_every;
 use e2e::watchers;
 use proto::v1::{
-    BackupSummary, DescribeTableRequest, GetJobRequest, ListBackupsRequest, MarkBackupRequest,
-    RestoreTableRequest, StartBackupRequest,
+    AlterTableRequest, BackupSummary, DescribeTableRequest, GetJobRequest, HistorySettings,
+    ListBackupsRequest, MarkBackupRequest, RestoreTableRequest, StartBackupRequest, TableOptions,
 };
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use trilith_client::{Admin, Client};
 
 use super::expiry::EXPIRY_TOLERANCE;
-use super::transfers;
+use super::stage::Stage;
+use super::{now_ms, transfers};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a backup or a restore may take. After an error of the store, nodes pause for up to 30 seconds.
 const JOB_TIMEOUT: Duration = Duration::from_secs(45);
 /// How much the clock of a partition can differ from the correct time.
 const CLOCK_TOLERANCE: u64 = EXPIRY_TOLERANCE.as_nanos() as u64;
+/// The longest pause between two restores during a workload.
+const MAX_RESTORE_PAUSE: Duration = Duration::from_secs(2);
 const NANOS_PER_MS: u64 = 1_000_000;
 
 /// Backups of a table. All times are those of its history.
@@ -82,9 +85,8 @@ impl<'a> BackupWorkload<'a> {
     /// faults. Returns the names of the restored tables.
     pub async fn restore(&self, client: &Client) -> anyhow::Result<Vec<String>> {
         let admin = client.admin().with_deadline(JOB_TIMEOUT);
-        let date = turmoil::since_epoch().context("not called within a simulation")?;
         // The date at the start of the history.
-        let start_ms = date.as_millis() as u64 - self.history.now() / NANOS_PER_MS;
+        let start_ms = now_ms() - self.history.now() / NANOS_PER_MS;
         let time_ms = self.time.get().map(|time| start_ms + time / NANOS_PER_MS);
         let newest = await_backup(&admin, time_ms.unwrap_or_default()).await?;
 
@@ -127,17 +129,7 @@ impl<'a> BackupWorkload<'a> {
     /// Waits for a restored table, and adds its items to the history.
     async fn check(&self, client: &Client, admin: &Admin, state: &RestoredState) -> anyhow::Result<()> {
         let name = &state.request.name;
-        until_every("the restored table is complete", JOB_TIMEOUT, POLL_INTERVAL, async || {
-            let described = admin
-                .describe_table(DescribeTableRequest {
-                    name: name.clone(),
-                    ..DescribeTableRequest::default()
-                })
-                .await?;
-            ensure!(described.restore.is_none(), "{:?}", described.restore);
-            Ok(())
-        })
-        .await?;
+        await_restore(admin, name).await?;
         let items = watchers::contents(&client.table(name).with_deadline(JOB_TIMEOUT)).await?;
         if state.has_one_moment {
             let number = |key: &str| items.get(key).map_or(Ok(0), |(_, value)| value.parse::<u64>());
@@ -150,6 +142,47 @@ impl<'a> BackupWorkload<'a> {
         self.history.record_state(state.began, state.ended, items.collect());
         Ok(())
     }
+}
+
+/// Restores the newest saved state again and again while the table is written, and collects the names of the new
+/// tables. Requests are allowed to fail.
+pub async fn restore_latest(stage: &Stage<'_>, admin: &Admin, table: &str, restored: &mut Vec<String>) {
+    for number in 1_u64.. {
+        tokio::time::sleep(stage.up_to(MAX_RESTORE_PAUSE)).await;
+        // The end of a continuous backup adds an increment for all tables, so the next restore differs.
+        if let Some(name) = restored.last().cloned() {
+            let options =
+                Some(TableOptions { history: Some(HistorySettings::default()), ..TableOptions::default() });
+            let _ =
+                admin.alter_table(AlterTableRequest { name, options, ..AlterTableRequest::default() }).await;
+        }
+        let name = format!("latest-{number}");
+        let request = RestoreTableRequest {
+            name: name.clone(),
+            table: table.to_owned(),
+            ..RestoreTableRequest::default()
+        };
+        match admin.restore_table(request).await {
+            Ok(_) => {
+                restored.push(name.clone());
+                // The result is checked after the faults.
+                let _ = await_restore(admin, &name).await;
+            }
+            Err(error) => stage.clients.trace.say(format_args!("{name} is not restored: {error}")),
+        }
+    }
+}
+
+/// Waits until a restored table is complete. Returns a date up to which it must have all writes.
+pub async fn await_restore(admin: &Admin, name: &str) -> anyhow::Result<u64> {
+    until_every("the restored table is complete", JOB_TIMEOUT, POLL_INTERVAL, async || {
+        let request = DescribeTableRequest { name: name.to_owned(), ..DescribeTableRequest::default() };
+        let described = admin.describe_table(request).await?;
+        ensure!(described.restore.is_none(), "{:?}", described.restore);
+        let restored = described.table.and_then(|table| table.restored).context("it was not restored")?;
+        Ok(restored.time_ms.saturating_sub(CLOCK_TOLERANCE / NANOS_PER_MS))
+    })
+    .await
 }
 
 /// Starts a backup, or finds the running one, and waits until it is complete.

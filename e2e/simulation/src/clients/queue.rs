@@ -5,53 +5,75 @@
 //!                                 └─ LMOVE, BLMOVE ─▶ done
 //! ```
 //!
-//! Producers push in bursts. So the first list gets pages and loses them again, and consumers must wait.
+//! With bursts, the first list gets pages and loses them again. Consumers also leave while they are blocked.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use e2e::limit::until;
+use anyhow::{Context as _, bail, ensure};
+use e2e::redis::Reply;
 use futures::future::{join, join_all};
-use proto::v1::ExecuteRequest;
-use rand::rngs::StdRng;
-use rand::{RngExt as _, SeedableRng as _};
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
-use super::{HISTORY_TABLE, RECOVERY_TIMEOUT};
-use crate::redis::{self, RedisClient, RedisPort};
+use self::losses::Period;
+use super::stage::Stage;
+use crate::wire::redis::{self, RedisConnection};
 
-const WAITING: &str = "{queue} waiting";
-const DONE: &str = "{queue} done";
+mod losses;
+
+const WAITING: &str = "{queue}waiting";
+const DONE: &str = "{queue}done";
 const PRODUCERS: u64 = 2;
 const CONSUMERS: u64 = 2;
 const MAX_BURST_COMMANDS: usize = 12;
 /// An element is its id, filled up with dots.
 const ELEMENT_BYTES: usize = 400;
 /// A list of this length needs several pages.
-const PAGED_LENGTH: usize = 12;
-const BLOCK_MS: u64 = 300;
-const SCRIPT: &str = "return redis.call(unpack(ARGV))";
+const PAGED_LENGTH: i64 = 12;
+/// With sparse traffic, the longest pause of a producer, and of a consumer that has left.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(4);
+/// Half of the blocked consumers leave within this time.
+const MAX_BLOCK_TIME: Duration = Duration::from_secs(1);
+/// The time until a node sees that a client has left, and until its last attempt reaches the leader.
+const TRANSIT_TIME: Duration = Duration::from_millis(100);
+/// A command that does not block gets its first attempt even after its client has left. It may wait this long.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Traffic {
+    /// One burst follows the other, and consumers use all kinds of commands.
+    Bursts,
+    /// The queue is mostly empty, and consumers block.
+    Sparse,
+}
 
 /// The clients of the queue, and their observations.
-#[derive(Default)]
-pub struct Queue {
-    ports: Vec<RedisPort>,
-    pause: Duration,
+pub struct Queue<'a> {
+    stage: &'a Stage<'a>,
+    table: &'a str,
+    traffic: Traffic,
     /// The number of events so far, by which they are ordered.
     events: Cell<u64>,
-    /// The ids of the elements that may have been pushed, and whether that was acknowledged.
-    pushes: RefCell<BTreeMap<String, bool>>,
+    /// The elements that may have been pushed, by their ids.
+    pushes: RefCell<BTreeMap<String, Push>>,
     pops: RefCell<Takes>,
     moves: RefCell<Takes>,
+    /// The reads that have found the queue empty.
+    empty_reads: RefCell<Vec<Period>>,
+}
+
+#[derive(Clone, Copy)]
+struct Push {
+    began: Duration,
+    acknowledged: Option<Duration>,
 }
 
 #[derive(Default)]
 struct Takes {
     acknowledged: Vec<Take>,
-    /// Each command with an unknown outcome may have taken one element.
-    unknown: usize,
+    /// Each command without a reply may have taken one element.
+    unknown: Vec<Period>,
 }
 
 /// An element has left the queue between two events.
@@ -63,45 +85,47 @@ struct Take {
     ended: u64,
 }
 
-impl Queue {
-    pub fn new(ports: &[RedisPort], pause: Duration) -> Self {
-        Self { ports: ports.to_vec(), pause, ..Self::default() }
+impl<'a> Queue<'a> {
+    pub fn new(stage: &'a Stage<'a>, table: &'a str, traffic: Traffic) -> Self {
+        Self {
+            stage,
+            table,
+            traffic,
+            events: Cell::default(),
+            pushes: RefCell::default(),
+            pops: RefCell::default(),
+            moves: RefCell::default(),
+            empty_reads: RefCell::default(),
+        }
     }
 
-    /// Uses the queue for some time, and waits for the outcome of all commands.
-    pub async fn run(&self, seed: u64, duration: Duration) {
-        let end = Instant::now() + duration;
-        let client = |number: u64| {
-            let seed = seed.wrapping_add(number);
-            (RedisClient::new(&self.ports, seed), StdRng::seed_from_u64(seed))
-        };
-        let producers = (0..PRODUCERS).map(|number| self.produce(number, client(number), end));
-        let consumers = (0..CONSUMERS).map(|number| self.consume(client(PRODUCERS + number), end));
+    /// Uses the queue until the end of the workload.
+    pub async fn run(&self) {
+        let producers =
+            (0..PRODUCERS).map(|id| self.repeat(async move |connection| self.produce(connection, id).await));
+        let consumers =
+            (0..CONSUMERS).map(|_| self.repeat(async |connection| self.consume(connection).await));
         join(join_all(producers), join_all(consumers)).await;
     }
 
-    /// Compares the lists with the replies. Returns the number of elements that were taken.
-    pub async fn check(&self) -> anyhow::Result<usize> {
-        let [waiting, done] = self.read(HISTORY_TABLE).await?;
-        let (pushes, pops, moves) = (self.pushes.borrow(), self.pops.borrow(), self.moves.borrow());
+    /// Compares the lists with the replies.
+    pub async fn check(&self) -> anyhow::Result<()> {
+        let [waiting, done] = self.read(self.table).await?;
+        let pops = self.pops.borrow();
+        let moves = self.moves.borrow();
         self.check_order(pops.acknowledged.iter().chain(&moves.acknowledged).chain(&waiting))?;
-        let found = distinct_ids(pops.acknowledged.iter().chain(&waiting).chain(&done))?;
-        let missing =
-            pushes.iter().filter(|(id, is_acknowledged)| **is_acknowledged && !found.contains(id.as_str()));
-        let missing: Vec<_> = missing.map(|(id, _)| id).collect();
+        self.check_losses(&distinct_ids(pops.acknowledged.iter().chain(&waiting).chain(&done))?)?;
+        let moved = distinct_ids(&moves.acknowledged)?;
+        let done = distinct_ids(&done)?;
         ensure!(
-            missing.len() <= pops.unknown,
-            "the queue has lost {missing:?}, but only {} pops had an unknown outcome",
-            pops.unknown
-        );
-        let (moved, done) = (distinct_ids(&moves.acknowledged)?, distinct_ids(&done)?);
-        ensure!(
-            moved.is_subset(&done) && done.len() <= moved.len() + moves.unknown,
+            moved.is_subset(&done) && done.len() <= moved.len() + moves.unknown.len(),
             "the acknowledged moves and their target differ in {:?}, and {} moves had an unknown outcome",
             moved.symmetric_difference(&done).collect::<Vec<_>>(),
-            moves.unknown
+            moves.unknown.len()
         );
-        Ok(pops.acknowledged.len() + moved.len())
+        let taken = pops.acknowledged.len() + moved.len();
+        self.stage.clients.trace.say(format_args!("{taken} elements were taken from a queue, each once"));
+        Ok(())
     }
 
     /// Checks that the lists of a restored table can be read, and are a possible state of the queue.
@@ -109,87 +133,120 @@ impl Queue {
         self.read(table).await.map(drop).with_context(|| format!("the queue in the restored table {table}"))
     }
 
-    async fn produce(&self, producer: u64, (client, mut random): (RedisClient, StdRng), end: Instant) {
-        while Instant::now() < end {
-            for _ in 0..random.random_range(1..=MAX_BURST_COMMANDS) {
-                let count: usize = random.random_range(1..=2);
-                self.push(
-                    &client,
-                    (0..count).map(|_| format!("{producer}-{:08}", self.next_event())).collect(),
-                )
-                .await;
-            }
-            let mut length = None;
-            while length != Some(0) && Instant::now() < end {
-                let response = client.execute(redis::request(HISTORY_TABLE, &[&["LLEN", WAITING]])).await;
-                length = response
-                    .ok()
-                    .and_then(|response| redis::values(&response, 0).pop()?.parse::<usize>().ok());
-                if length >= Some(PAGED_LENGTH) {
-                    tracing::debug!("Redis: the queue has pages");
-                }
-                sleep(self.pause * 2).await;
-            }
+    /// Repeats an action, with a new connection after each failure.
+    async fn repeat(&self, action: impl AsyncFn(&mut RedisConnection<'_>) -> Option<()>) {
+        while self.stage.is_running() {
+            let mut connection = self.stage.connect_redis(self.table).await;
+            while self.stage.is_running() && action(&mut connection).await.is_some() {}
+            drop(connection);
+            self.idle().await;
         }
     }
 
-    async fn push(&self, client: &RedisClient, ids: Vec<String>) {
+    async fn idle(&self) {
+        if self.traffic == Traffic::Sparse {
+            sleep(self.stage.up_to(MAX_IDLE_TIME).min(self.stage.time_left())).await;
+        }
+    }
+
+    /// Pushes elements, and waits until the queue is empty.
+    async fn produce(&self, connection: &mut RedisConnection<'_>, producer: u64) -> Option<()> {
+        let stage = self.stage;
+        let further = if self.traffic == Traffic::Bursts { stage.number(0..MAX_BURST_COMMANDS) } else { 0 };
+        for _ in 0..=further {
+            stage.or_leave(self.push(connection, producer)).await?;
+        }
+        while stage.is_running() {
+            stage.pause(2).await;
+            let began = stage.now();
+            match connection.call(&format!("LLEN {WAITING}")).await? {
+                Reply::Integer(0) => {
+                    self.empty_reads.borrow_mut().push(began..=stage.now());
+                    break;
+                }
+                Reply::Integer(PAGED_LENGTH..) => tracing::debug!("event: the queue has pages"),
+                _ => {}
+            }
+        }
+        self.idle().await;
+        Some(())
+    }
+
+    async fn push(&self, connection: &mut RedisConnection<'_>, producer: u64) -> Option<()> {
+        let ids: Vec<_> =
+            (0..self.stage.number(1..3)).map(|_| format!("{producer}-{:08}", self.next_event())).collect();
         let elements: Vec<_> = ids.iter().map(|id| format!("{id:.<ELEMENT_BYTES$}")).collect();
-        let words: Vec<_> =
-            ["RPUSH", WAITING].into_iter().chain(elements.iter().map(String::as_str)).collect();
-        let is_acknowledged = match client.execute(redis::request(HISTORY_TABLE, &[&words[..]])).await {
-            Err(error) if error.is_definite() => return,
-            result => result.is_ok(),
+        let began = self.stage.now();
+        let record = |acknowledged| {
+            self.pushes.borrow_mut().extend(ids.iter().map(|id| (id.clone(), Push { began, acknowledged })));
         };
-        self.pushes.borrow_mut().extend(ids.into_iter().map(|id| (id, is_acknowledged)));
+        record(None);
+        connection.call(&format!("RPUSH {WAITING} {}", elements.join(" "))).await?;
+        record(Some(self.stage.now()));
+        Some(())
     }
 
-    async fn consume(&self, (client, mut random): (RedisClient, StdRng), end: Instant) {
-        while Instant::now() < end {
-            let moves: bool = random.random();
-            let (command, blocking): (&[&str], &[&str]) = match moves {
-                true => (
-                    &["LMOVE", WAITING, DONE, "LEFT", "RIGHT"],
-                    &["BLMOVE", WAITING, DONE, "LEFT", "RIGHT", "0"],
-                ),
-                false => (&["LPOP", WAITING], &["BLPOP", WAITING, "0"]),
-            };
-            let began = self.next_event();
-            let (way, request) = match random.random_range(0..4) {
-                0 => ("alone", redis::request(HISTORY_TABLE, &[command])),
-                1 => ("in a transaction", redis::request(HISTORY_TABLE, &[command, &["LLEN", WAITING]])),
-                2 => {
-                    let words = [&["EVAL", SCRIPT, "2", WAITING, DONE][..], command].concat();
-                    ("in a script", redis::request(HISTORY_TABLE, &[&words[..]]))
-                }
-                _ => {
-                    let request = redis::request(HISTORY_TABLE, &[blocking]);
-                    ("by blocking", ExecuteRequest { block_ms: BLOCK_MS, blocked_since_ms: began, ..request })
-                }
-            };
-            let takes = if moves { &self.moves } else { &self.pops };
-            match client.execute(request).await {
-                Ok(response) if response.blocked.is_some() => tracing::debug!("Redis: a consumer has waited"),
-                Ok(response) => {
-                    if let Some(element) = redis::values(&response, 0).pop() {
-                        tracing::debug!("Redis: {} {way}", if moves { "moved" } else { "popped" });
-                        takes.borrow_mut().acknowledged.push(self.take(&element, began));
-                    }
-                }
-                Err(error) => takes.borrow_mut().unknown += usize::from(!error.is_definite()),
-            }
-            sleep(self.pause).await;
+    /// Tries to take an element.
+    async fn consume(&self, connection: &mut RedisConnection<'_>) -> Option<()> {
+        let stage = self.stage;
+        let moves = stage.once_in(3);
+        let line =
+            if moves { format!("LMOVE {WAITING} {DONE} LEFT RIGHT") } else { format!("LPOP {WAITING}") };
+        let blocks = self.traffic == Traffic::Sparse || stage.once_in(4);
+        let (way, commands) = match stage.number(0..3) {
+            _ if blocks => ("by blocking", vec![redis::command(&format!("B{line} {}", stage.number(0..3)))]),
+            0 => ("alone", vec![redis::command(&line)]),
+            1 => ("in a transaction", redis::transaction(&[line, format!("LLEN {WAITING}")])),
+            _ => ("in a script", vec![redis::script(WAITING, &[line])]),
+        };
+        let takes = if moves { &self.moves } else { &self.pops };
+        let began = self.next_event();
+        let sent = stage.now();
+        let limit = if blocks && stage.once_in(2) { stage.up_to(MAX_BLOCK_TIME) } else { stage.time_left() };
+        let Ok(Some(reply)) = timeout(limit, connection.call_all(&commands)).await else {
+            let last_attempt = stage.now() + if blocks { Duration::ZERO } else { COMMAND_TIMEOUT };
+            takes
+                .borrow_mut()
+                .unknown
+                .push(sent..=stage.with_delays(last_attempt + TRANSIT_TIME, TRANSIT_TIME));
+            tracing::debug!("event: a consumer has no reply");
+            return None;
+        };
+        if let Some(element) = redis::strings(&reply).pop() {
+            tracing::debug!("event: {} {way}", if moves { "moved" } else { "popped" });
+            takes.borrow_mut().acknowledged.push(self.take(&element, began));
         }
+        stage.pause(1).await;
+        Some(())
+    }
+
+    /// Checks that an element is missing only if the connection of a pop broke while it was pushed or queued.
+    fn check_losses(&self, found: &BTreeSet<&str>) -> anyhow::Result<()> {
+        let pushes = self.pushes.borrow();
+        let empty_reads = self.empty_reads.borrow();
+        let missing =
+            pushes.iter().filter(|(id, _)| !found.contains(id.as_str())).filter_map(|(id, push)| {
+                let acknowledged = push.acknowledged?;
+                let empty = empty_reads.iter().find(|read| *read.start() >= acknowledged);
+                Some((id, push.began..=empty.map_or(self.stage.now(), |read| *read.end())))
+            });
+        let (ids, periods): (Vec<_>, Vec<_>) = missing.unzip();
+        let pops = &self.pops.borrow().unknown;
+        let Some(lost) = losses::find_unexplained(&periods, pops) else { return Ok(()) };
+        bail!(
+            "the queue in table {} has lost {} within {:?} of the workload; pops without a reply: {pops:?}",
+            self.table,
+            ids[lost],
+            periods[lost]
+        )
     }
 
     /// Reads both lists at one moment, and checks them. Their elements count as taken one after the other.
     async fn read(&self, table: &str) -> anyhow::Result<[Vec<Take>; 2]> {
-        let client = RedisClient::new(&self.ports, 0);
-        let request = redis::request(table, &[&["LRANGE", WAITING, "0", "-1"], &["LRANGE", DONE, "0", "-1"]]);
-        let read = async || anyhow::Ok(client.execute(request.clone()).await?);
-        let response = until("the queue can be read", RECOVERY_TIMEOUT, read).await?;
-        let lists = [0, 1].map(|command| {
-            let elements = redis::values(&response, command);
+        let replies =
+            self.stage.read(table, &[WAITING, DONE].map(|list| format!("LRANGE {list} 0 -1"))).await?;
+        let lists = [0, 1].map(|list| {
+            let elements = redis::strings(&replies[list]);
             elements.iter().map(|element| self.take(element, self.next_event())).collect::<Vec<_>>()
         });
         distinct_ids(lists.iter().flatten())?;
@@ -198,13 +255,13 @@ impl Queue {
     }
 
     /// Checks that each element was pushed, and was not taken before an earlier one of its producer.
-    fn check_order<'a>(&self, takes: impl IntoIterator<Item = &'a Take>) -> anyhow::Result<()> {
+    fn check_order<'t>(&self, takes: impl IntoIterator<Item = &'t Take>) -> anyhow::Result<()> {
         let mut takes: Vec<&Take> = takes.into_iter().collect();
         takes.sort_by(|one, other| one.id.cmp(&other.id));
         // The earlier element of the same producer that was taken last.
         let mut latest: Option<&Take> = None;
         for take in takes {
-            let pushed = self.pushes.borrow().get(&take.id).copied();
+            let pushed = self.pushes.borrow().get(&take.id).map(|push| push.acknowledged.is_some());
             let is_acknowledged =
                 pushed.with_context(|| format!("the queue had {:?}, which was not pushed", take.id))?;
             latest = latest.filter(|earlier| earlier.id.get(..1) == take.id.get(..1));
@@ -225,7 +282,6 @@ impl Queue {
         Take { id: element.trim_end_matches('.').to_owned(), began, ended: self.next_event() }
     }
 
-    /// It is never 0.
     fn next_event(&self) -> u64 {
         self.events.set(self.events.get() + 1);
         self.events.get()

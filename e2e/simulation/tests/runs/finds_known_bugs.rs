@@ -153,3 +153,27 @@ fn finds_effects_that_are_applied_to_another_state() -> anyhow::Result<()> {
 fn finds_redis_commands_that_a_node_applies_twice() -> anyhow::Result<()> {
     is_found("effects-without-responses", 1, 100)
 }
+
+#[test]
+#[ignore = "make test-bugs"]
+fn finds_writes_to_the_wrong_table_after_a_failed_select() -> anyhow::Result<()> {
+    is_found("failed-select-ignored", 1, 60)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
+fn finds_a_pipeline_that_continues_after_a_failure() -> anyhow::Result<()> {
+    is_found("pipeline-with-hole", 1, 60)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
+fn finds_pops_for_clients_that_have_left() -> anyhow::Result<()> {
+    is_found("pop-without-client", 1, 60)
+}
+
+#[test]
+#[ignore = "make test-bugs"]
+fn finds_a_part_of_a_transaction_in_a_restore() -> anyhow::Result<()> {
+    is_found("increment-within-entry", 1, 60)
+}

@@ -23,8 +23,10 @@ fn the_same_seed_gives_the_same_run() -> anyhow::Result<()> {
     assert_eq!(trace("7")?, first);
     // This cluster has backups.
     let other = trace("10")?;
-    assert!(other.contains("states were restored"), "{other}");
+    assert!(other.contains("has only whole transactions"), "{other}");
     assert_eq!(trace("10")?, other);
+    // So far, all had the workload of the protocols.
+    assert_eq!(trace("4")?, trace("4")?);
     assert_ne!(other, first);
     Ok(())
 }

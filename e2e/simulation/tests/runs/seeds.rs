@@ -19,7 +19,7 @@ fn five_seeds_have_no_errors() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "make test-simulation"]
-fn forty_seeds_have_no_errors_and_cover_pipelining_hibernation_and_redis() -> anyhow::Result<()> {
+fn forty_seeds_have_no_errors_and_cover_pipelining_hibernation_and_all_protocols() -> anyhow::Result<()> {
     let log = simulate(&[
         "--runs",
         "40",
@@ -33,9 +33,22 @@ fn forty_seeds_have_no_errors_and_cover_pipelining_hibernation_and_redis() -> an
     ensure!(log.lines().any(is_incomplete), "no group hibernated while a node did not respond");
     let ways = ["alone", "in a transaction", "in a script", "by blocking"];
     let takes = ways.into_iter().flat_map(|way| [format!("popped {way}"), format!("moved {way}")]);
-    let others = ["GET", "SET", "DEL", "the queue has pages", "a consumer has waited"].map(str::to_owned);
-    for event in takes.chain(others) {
-        ensure!(log.matches(&format!("Redis: {event}")).count() >= 10, "too few Redis events: {event}");
+    let protocols = ["Redis", "text", "gRPC"].into_iter();
+    let pipelines =
+        protocols.flat_map(|name| ["complete", "cut"].map(|end| format!("a {name} pipeline is {end}")));
+    let shared = ["Redis", "REST", "text"].map(|name| format!("a shared key over {name}"));
+    let others = [
+        "the queue has pages",
+        "a consumer has no reply",
+        "a client has left",
+        "WATCH has aborted a transaction",
+        "XREAD has waited for an entry",
+    ];
+    for event in takes.chain(pipelines).chain(shared).chain(others.map(str::to_owned)) {
+        ensure!(log.matches(&format!("event: {event}")).count() >= 10, "too few events: {event}");
+    }
+    for event in ["an isolated node is not ready", "all nodes serve with a broken link"] {
+        ensure!(log.contains(event), "no long outage has checked that {event}");
     }
     Ok(())
 }
