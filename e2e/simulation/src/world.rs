@@ -246,6 +246,7 @@ impl World<'_> {
             ensure!(now < MAX_RUN_DURATION, "the run does not end");
             if clients.has_started.get() {
                 let started = *started.get_or_insert(now);
+                simulation::set_backup_backlog(now < started + clients.duration);
                 while let Some((_, begins, fault)) = changes.next_if(|(at, ..)| started + *at <= now) {
                     if begins { self.begin(fault)? } else { self.end(fault) }
                 }

@@ -59,6 +59,7 @@ thread_local! {
     static NETWORK: OnceCell<Network> = const { OnceCell::new() };
     static DISABLED_RULE: Cell<Option<Rule>> = const { Cell::new(None) };
     static NODE_SPEED: Cell<u64> = const { Cell::new(0) };
+    static HAS_BACKUP_BACKLOG: Cell<bool> = const { Cell::new(false) };
     static STOPS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -88,6 +89,16 @@ pub fn disable_rule(rule: Option<Rule>) {
 /// the processor time of simulated nodes is unknown.
 pub fn set_node_speed(operations_per_second: u64) {
     NODE_SPEED.set(operations_per_second);
+}
+
+/// Begins or ends a fault in which some increments of continuous backup reach their time limit.
+pub fn set_backup_backlog(has_backlog: bool) {
+    HAS_BACKUP_BACKLOG.set(has_backlog);
+}
+
+/// Always false on a real node.
+pub(crate) fn has_backup_backlog() -> bool {
+    HAS_BACKUP_BACKLOG.get()
 }
 
 /// The speed of simulated nodes; 0: it is unknown. None: this is a real node.

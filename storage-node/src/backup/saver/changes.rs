@@ -31,9 +31,9 @@ use crate::seams::{clock, threads};
 const PAGE_BYTES: usize = 2 << 20;
 /// An increment ends after about this time. The next one continues.
 const MAX_SAVE_TIME: Duration = Duration::from_secs(5);
-/// Simulated nodes have too little data to reach that time. So one in this many of their increments has pages of
-/// one change, and is late after some of them.
-const SIMULATED_INCREMENTS_PER_CUT: u64 = 3;
+/// Simulated nodes have too little data to reach that time. So with a simulated backlog, one in this many
+/// increments has pages of one change, and is late after some of them.
+const SIMULATED_INCREMENTS_PER_CUT: u64 = 2;
 const SIMULATED_PAGES_PER_CUT: u64 = 16;
 
 impl Saver {
@@ -150,7 +150,9 @@ async fn save_table(
             UnsavedChanges::new(&*state, group, table, buckets, clock_ms, &saved)
         });
         let mut unsaved = unsaved.await?;
-        let is_cut = deadline.is_some() && simulation::happens_once_in(SIMULATED_INCREMENTS_PER_CUT);
+        let is_cut = deadline.is_some()
+            && simulation::has_backup_backlog()
+            && simulation::happens_once_in(SIMULATED_INCREMENTS_PER_CUT);
         let page_bytes = if is_cut { 1 } else { PAGE_BYTES };
         let mut has_more = true;
         while has_more {
