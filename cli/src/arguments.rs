@@ -89,9 +89,9 @@ impl Global {
         };
         // The user may not know where these endpoints come from.
         connected.map_err(|error| match error {
-            trilith_client::Error::Unreachable { endpoints, why } if !self.access.source.is_empty() => {
+            trilith_client::Error::Unreachable { endpoints, kind, why } if !self.access.source.is_empty() => {
                 let endpoints = format!("{endpoints} ({})", self.access.source);
-                trilith_client::Error::Unreachable { endpoints, why }
+                trilith_client::Error::Unreachable { endpoints, kind, why }
             }
             error => error,
         })

@@ -4,7 +4,7 @@ use std::io;
 use std::process::ExitCode;
 
 use serde_json::json;
-use trilith_client::Error;
+use trilith_client::{ConnectErrorKind, Error};
 
 use crate::output::{Format, note};
 
@@ -115,7 +115,7 @@ pub fn exit_of(error: &anyhow::Error) -> Exit {
 
 fn hint_for(error: &anyhow::Error) -> Option<&'static str> {
     match error.downcast_ref::<Error>()? {
-        Error::Unreachable { endpoints, why } => Some(connection_hint(endpoints, why)),
+        Error::Unreachable { endpoints, kind, .. } => Some(connection_hint(endpoints, *kind)),
         Error::UnknownTable(_) => {
             Some("`trilith table list` lists the tables; `trilith table create NAME` creates one")
         }
@@ -141,22 +141,26 @@ fn hint_for(error: &anyhow::Error) -> Option<&'static str> {
     }
 }
 
-/// The clients of all languages have one error for failed connections, so only its text has the cause.
-fn connection_hint(endpoints: &str, why: &str) -> &'static str {
+fn connection_hint(endpoints: &str, kind: ConnectErrorKind) -> &'static str {
     let is_local = ["127.", "localhost:", "[::1]", "unix:"].iter().any(|start| endpoints.starts_with(start));
-    if why.contains("not valid for name") {
-        "connect to a name in the node's certificate, or add this one: in spec.listeners.alternativeNames of \
-         a KVCluster, or with `trilith cert node`"
-    } else if why.contains("certificate expired") || why.contains("certificate not valid yet") {
-        "check the clock of this machine, or renew the node's certificate"
-    } else if why.contains("invalid peer certificate") {
-        "use the current ca.crt of this cluster: in TRILITH_USER_FOLDER, or with `trilith login --ca`"
-    } else if why.starts_with("cannot use ") {
-        "correct the file, or select another one with `trilith login`"
-    } else if is_local {
-        "is a cluster running? `trilith dev` starts one; or give --endpoint HOST:PORT"
-    } else {
-        "check the address and the port, and that a node runs there and this machine may connect to it"
+    match kind {
+        ConnectErrorKind::WrongName => {
+            "connect to a name in the node's certificate, or add this one: in spec.listeners.alternativeNames of \
+             a KVCluster, or with `trilith cert node`"
+        }
+        ConnectErrorKind::OutsideValidity => {
+            "check the clock of this machine, or renew the node's certificate"
+        }
+        ConnectErrorKind::Untrusted => {
+            "use the current ca.crt of this cluster: in TRILITH_USER_FOLDER, or with `trilith login --ca`"
+        }
+        ConnectErrorKind::UnusableFile => "correct the file, or select another one with `trilith login`",
+        ConnectErrorKind::Other if is_local => {
+            "is a cluster running? `trilith dev` starts one; or give --endpoint HOST:PORT"
+        }
+        ConnectErrorKind::Other => {
+            "check the address and the port, and that a node runs there and this machine may connect to it"
+        }
     }
 }
 
@@ -196,27 +200,20 @@ mod tests {
 
     #[test]
     fn the_hint_for_a_failed_connection_fits_its_cause() {
-        use rustls::CertificateError::{BadSignature, ExpiredContext, NotValidForNameContext, UnknownIssuer};
-        use rustls::pki_types::UnixTime;
-
-        let hint = |endpoints: &str, why: String| {
-            hint_for(&Error::Unreachable { endpoints: endpoints.to_owned(), why }.into()).unwrap()
+        let hint = |endpoints: &str, kind| {
+            hint_for(&Error::Unreachable { endpoints: endpoints.to_owned(), kind, why: String::new() }.into())
+                .unwrap()
         };
-        let other_name =
-            NotValidForNameContext { expected: "localhost".try_into().unwrap(), presented: Vec::new() };
-        let expired = ExpiredContext { time: UnixTime::now(), not_after: UnixTime::now() };
-        for (error, advice) in [
-            (other_name, "alternativeNames"),
-            (expired, "renew"),
-            (UnknownIssuer, "ca.crt"),
-            (BadSignature, "ca.crt"),
+        for (kind, advice) in [
+            (ConnectErrorKind::WrongName, "alternativeNames"),
+            (ConnectErrorKind::OutsideValidity, "renew"),
+            (ConnectErrorKind::Untrusted, "ca.crt"),
         ] {
-            let hint = hint("localhost:7400", rustls::Error::from(error).to_string());
+            let hint = hint("localhost:7400", kind);
             assert!(hint.contains(advice), "{hint}");
         }
-        let refused = || io::Error::from(io::ErrorKind::ConnectionRefused).to_string();
-        assert!(hint("127.0.0.1:7400", refused()).contains("trilith dev"));
-        assert!(!hint("kv.example.com:7400", refused()).contains("trilith dev"));
+        assert!(hint("127.0.0.1:7400", ConnectErrorKind::Other).contains("trilith dev"));
+        assert!(!hint("kv.example.com:7400", ConnectErrorKind::Other).contains("trilith dev"));
     }
 
     #[test]

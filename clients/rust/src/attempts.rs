@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 use crate::channels::{Connection, socket_path};
 use crate::client::Client;
 use crate::core::Core;
-use crate::error::Error;
+use crate::error::{ConnectErrorKind, Error};
 use crate::retry::{self, AttemptFailure, AttemptHistory, Decision, Delay, Effect};
 use crate::route::Address;
 use crate::sequence::Ticket;
@@ -152,6 +152,7 @@ impl Attempts {
         let avoid = self.last_node.as_ref().filter(|_| self.history.failed > 0);
         chosen.or_else(|| self.core.any_node(avoid)).ok_or_else(|| Error::Unreachable {
             endpoints: "(none)".to_owned(),
+            kind: ConnectErrorKind::Other,
             why: "no endpoint was given".to_owned(),
         })
     }

@@ -16,7 +16,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Status};
 use tower::service_fn;
 
-use crate::error::Error;
+use crate::error::{ConnectErrorKind, Error};
 use crate::options::{Connect, Credentials, Options, Tls};
 use crate::probe::{self, ProbeError};
 use crate::route::Address;
@@ -107,11 +107,14 @@ impl Channels {
 
     /// Opens a connection now, to check whether a node listens at the address.
     pub(crate) async fn try_connect(&self, address: &Address) -> Result<(), ProbeError> {
-        let endpoint = self.endpoint(address).map_err(|error| ProbeError::Unreachable(error.to_string()))?;
+        let endpoint = self
+            .endpoint(address)
+            .map_err(|error| ProbeError::Unreachable(ConnectErrorKind::Other, error.to_string()))?;
         if self.connect.is_some() {
             return Ok(());
         }
-        let unreachable = |error: std::io::Error| ProbeError::Unreachable(error.to_string());
+        let unreachable =
+            |error: std::io::Error| ProbeError::Unreachable(tls::error_kind(&error), error.to_string());
         if let Some(path) = socket_path(address) {
             return UnixStream::connect(path).await.map(drop).map_err(unreachable);
         }

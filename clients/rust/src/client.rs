@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::channels::socket_path;
 use crate::core::Core;
-use crate::error::Error;
+use crate::error::{ConnectErrorKind, Error};
 use crate::map_watcher::MapWatcher;
 use crate::options::{Options, variable};
 use crate::probe::ProbeError;
@@ -38,13 +38,13 @@ impl Client {
     /// client uses only the given endpoints.
     pub async fn connect(endpoints: Vec<String>, options: Options) -> Result<Self, Error> {
         let core = Self::core(endpoints, options)?;
-        let mut last_error = "no endpoint was given".to_owned();
+        let mut last_error = (ConnectErrorKind::Other, "no endpoint was given".to_owned());
         let mut not_grpc = None;
         for endpoint in core.endpoints() {
             match core.channels.try_connect(endpoint).await {
                 Ok(()) => return Ok(Self::start(core)),
                 Err(ProbeError::NotGrpc) => not_grpc = Some(endpoint.to_string()),
-                Err(ProbeError::Unreachable(error)) => last_error = error,
+                Err(ProbeError::Unreachable(kind, why)) => last_error = (kind, why),
             }
             // The first calls use other nodes.
             drop(core.channels.get(endpoint));
@@ -54,7 +54,8 @@ impl Client {
             return Err(Error::NotGrpc { endpoint });
         }
         let endpoints: Vec<&str> = core.endpoints().iter().map(AsRef::as_ref).collect();
-        Err(Error::Unreachable { endpoints: endpoints.join(", "), why: last_error })
+        let (kind, why) = last_error;
+        Err(Error::Unreachable { endpoints: endpoints.join(", "), kind, why })
     }
 
     /// Connects to the nodes in `TRILITH_ENDPOINT`, separated by commas, or else to `127.0.0.1:7400`.

@@ -26,6 +26,8 @@ pub enum Error {
     Unreachable {
         /// The endpoints.
         endpoints: String,
+        /// The kind of the error of the last one.
+        kind: ConnectErrorKind,
         /// The error of the last one.
         why: String,
     },
@@ -145,6 +147,21 @@ pub enum Error {
     /// An unexpected error of the node.
     #[error("internal error of the node: {0}")]
     Internal(Cause),
+}
+
+/// Why a connection could not be opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConnectErrorKind {
+    /// The certificate of the node is for other names.
+    WrongName,
+    /// The certificate of the node has expired, or is not valid yet.
+    OutsideValidity,
+    /// The certificate of the node is not from a trusted authority, or is invalid.
+    Untrusted,
+    /// A file with certificates or a key cannot be used.
+    UnusableFile,
+    /// Any other cause, such as a refused connection.
+    Other,
 }
 
 /// The cause of an error that can have several reasons.

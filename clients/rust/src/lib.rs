@@ -88,7 +88,7 @@ pub use admin::Admin;
 pub use batch::BatchOutcome;
 pub use client::Client;
 pub use election::{Election, Leader};
-pub use error::{Cause, Error};
+pub use error::{Cause, ConnectErrorKind, Error};
 pub use json::ItemExt;
 pub use lock::{Lock, LockOptions};
 pub use operation::{AddOptions, Condition, GetOptions, Operation, OperationResult, Patch, PutOptions};

@@ -7,6 +7,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::error::ConnectErrorKind;
+
 /// The preface of an HTTP/2 client, with an empty SETTINGS frame. A server responds with a SETTINGS
 /// frame first.
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -18,7 +20,7 @@ const SETTINGS: u8 = 4;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ProbeError {
     /// It does not accept connections.
-    Unreachable(String),
+    Unreachable(ConnectErrorKind, String),
     /// It uses another protocol.
     NotGrpc,
 }
@@ -27,7 +29,8 @@ pub(crate) enum ProbeError {
 /// not respond in time may be a busy node, so it is accepted.
 pub(crate) async fn probe(address: &str, within: Duration) -> Result<(), ProbeError> {
     let stream = connect(address, within).await;
-    let stream = stream.map_err(|error| ProbeError::Unreachable(error.to_string()))?;
+    let stream =
+        stream.map_err(|error| ProbeError::Unreachable(ConnectErrorKind::Other, error.to_string()))?;
     let Ok(response) = timeout(within, exchange(stream, HTTP2_PREFACE)).await else { return Ok(()) };
     let is_other = match response {
         Ok(frame) => !matches!(frame, [_, _, _, SETTINGS, _, 0, 0, 0, 0]),
@@ -99,6 +102,6 @@ mod tests {
         let address = silent.local_addr().unwrap().to_string();
         assert_eq!(probe(&address, Duration::from_millis(50)).await, Ok(()));
         drop(silent);
-        assert!(matches!(probe(&address, TEST_TIMEOUT).await, Err(ProbeError::Unreachable(_))));
+        assert!(matches!(probe(&address, TEST_TIMEOUT).await, Err(ProbeError::Unreachable(..))));
     }
 }

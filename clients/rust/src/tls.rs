@@ -7,16 +7,24 @@ use std::time::Duration;
 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::error::ConnectErrorKind;
 use crate::options::Tls;
 
 /// The protocol that is negotiated: HTTP/2.
 const ALPN: &[u8] = b"h2";
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot use {}: {why}", file.display())]
+struct UnusableFile {
+    file: PathBuf,
+    why: String,
+}
 
 /// Connects to `host:port`, and verifies the node's certificate.
 pub(crate) async fn connect(tls: &Tls, address: &str, within: Duration) -> io::Result<TlsStream<TcpStream>> {
@@ -33,6 +41,25 @@ pub(crate) async fn connect(tls: &Tls, address: &str, within: Duration) -> io::R
         TlsConnector::from(config).connect(name, stream).await
     };
     timeout(within, connecting).await?
+}
+
+/// Classifies the error of a connection.
+pub(crate) fn error_kind(error: &io::Error) -> ConnectErrorKind {
+    let Some(inner) = error.get_ref() else { return ConnectErrorKind::Other };
+    match inner.downcast_ref() {
+        Some(rustls::Error::InvalidCertificate(invalid)) => match invalid {
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+                ConnectErrorKind::WrongName
+            }
+            CertificateError::Expired
+            | CertificateError::ExpiredContext { .. }
+            | CertificateError::NotValidYet
+            | CertificateError::NotValidYetContext { .. } => ConnectErrorKind::OutsideValidity,
+            _ => ConnectErrorKind::Untrusted,
+        },
+        _ if inner.is::<UnusableFile>() => ConnectErrorKind::UnusableFile,
+        _ => ConnectErrorKind::Other,
+    }
 }
 
 /// Trusts the certificate authorities in a file. The client can have its own certificate and key.
@@ -70,7 +97,7 @@ async fn certificates(file: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
 }
 
 fn unusable(file: &Path, why: &dyn std::fmt::Display) -> io::Error {
-    io::Error::other(format!("cannot use {}: {why}", file.display()))
+    io::Error::other(UnusableFile { file: file.to_owned(), why: why.to_string() })
 }
 
 /// The name that the certificate must have: the host of `host:port`, without the brackets of an IPv6
@@ -79,4 +106,19 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     ServerName::try_from(host.to_owned()).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::UnixTime;
+
+    use super::*;
+
+    #[test]
+    fn an_expired_certificate_is_told_from_an_untrusted_one() {
+        let kind = |error: CertificateError| error_kind(&io::Error::other(rustls::Error::from(error)));
+        let expired = CertificateError::ExpiredContext { time: UnixTime::now(), not_after: UnixTime::now() };
+        assert_eq!(kind(expired), ConnectErrorKind::OutsideValidity);
+        assert_eq!(kind(CertificateError::UnknownIssuer), ConnectErrorKind::Untrusted);
+    }
 }

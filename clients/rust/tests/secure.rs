@@ -10,7 +10,7 @@ use scripted::{Cluster, Step, quick};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio_rustls::TlsAcceptor;
-use trilith_client::{Client, Error, Options, PutOptions, Tls};
+use trilith_client::{Client, ConnectErrorKind, Error, Options, PutOptions, Tls};
 
 /// Forwards a connection to a node.
 async fn forward(mut client: impl AsyncRead + AsyncWrite + Unpin, node: String) {
@@ -65,10 +65,16 @@ async fn a_client_verifies_the_certificate_of_a_node() {
     let ca = folder.path().join("ca.crt");
     let options = Options { tls: Some(Tls::Ca(ca.clone())), watch_map: false, ..quick() };
     let connect = |host: &str| Client::connect(vec![format!("{host}:{port}")], options.clone());
+    let error_kind = async |host| match connect(host).await {
+        Err(Error::Unreachable { kind, .. }) => kind,
+        other => panic!("{other:?}"),
+    };
+    std::fs::write(&ca, "").unwrap();
+    assert_eq!(error_kind("localhost").await, ConnectErrorKind::UnusableFile);
     std::fs::write(&ca, other.cert.pem()).unwrap();
-    assert!(matches!(connect("localhost").await, Err(Error::Unreachable { .. })), "another authority");
+    assert_eq!(error_kind("localhost").await, ConnectErrorKind::Untrusted);
     std::fs::write(&ca, own.cert.pem()).unwrap();
-    assert!(matches!(connect("127.0.0.1").await, Err(Error::Unreachable { .. })), "another name");
+    assert_eq!(error_kind("127.0.0.1").await, ConnectErrorKind::WrongName);
     let table = connect("localhost").await.unwrap().table("");
     assert!(table.put("k", "v", PutOptions::default()).await.unwrap().applied);
 }
