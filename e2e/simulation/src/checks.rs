@@ -75,12 +75,16 @@ impl Checks {
         for site in sites {
             let member = site.node().and_then(|node| node.member().ok());
             let groups = member.as_ref().map(|member| member.groups.all()).unwrap_or_default();
+            let damaged = member.map(|member| member.groups.damaged()).unwrap_or_default();
             for (replica, positions) in site.disk.positions()? {
-                let group = groups.iter().find(|group| group.replica == replica);
-                if let Some((group, purged)) = group.zip(positions.purged) {
-                    let applied = applied_in(group.group, &*site.disk.state().memory)?;
+                let running = groups.iter().find(|group| group.replica == replica).map(|group| group.group);
+                let stopped =
+                    damaged.iter().find(|damaged| damaged.replica == replica).map(|damaged| damaged.group);
+                if let Some((group, purged)) = running.or(stopped).zip(positions.purged) {
+                    let applied = applied_in(group, &*site.disk.state().memory)?;
+                    // A damaged replica has no state until it gets a copy.
                     ensure!(
-                        applied.is_some_and(|applied| applied.index() >= purged.index()),
+                        applied.map_or(running.is_none(), |applied| applied.index() >= purged.index()),
                         "replica {replica} on {} has a gap between its state and its log",
                         site.name
                     );
@@ -100,8 +104,7 @@ impl Checks {
                     .filter(|committed| committed.term == last.term && committed.index <= last.index);
                 *promised = (term, promised.1.max(held.unwrap_or_default().index));
             }
-            let is_repairing = member.is_some_and(|member| !member.groups.damaged().is_empty())
-                || groups.iter().any(|group| !is_healthy(group));
+            let is_repairing = !damaged.is_empty() || groups.iter().any(|group| !is_healthy(group));
             ensure!(
                 site.may_have_damage.get() || !is_repairing,
                 "{} repairs data that was never damaged",

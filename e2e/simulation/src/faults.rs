@@ -276,15 +276,17 @@ pub fn add_damage(
             return all.get(if bug.is_some() { 0 } else { random.random_range(0..3) }).copied();
         }
         (Some(_), _) | (None, 1) => {
-            // Another node falls behind, and only the damaged one can reach it. The end of another
-            // fault would connect it again.
+            // Another node falls behind. Then only the damaged one can reach it, until that relays the
+            // others. The end of another fault would connect it again.
             plan.clear();
             let (behind, from) = ((node + random.random_range(1..nodes)) % nodes, any_time / 10);
             // Until then the log is purged several times.
             let (damaged_at, to) = (within, within + Duration::from_secs(2));
             let others = (0..nodes).filter(|other| ![node, behind].contains(other));
-            let cuts = others.map(|other| ScheduledFault { from, to, fault: Fault::Cut(behind, other) });
-            cuts.chain([at(damaged_at, node, DiskDamage::Manifest)]).collect()
+            let cuts =
+                others.map(|other| ScheduledFault { from: damaged_at, to, fault: Fault::Cut(behind, other) });
+            let isolation = ScheduledFault { from, to: damaged_at, fault: Fault::Isolated(behind) };
+            cuts.chain([isolation, at(damaged_at, node, DiskDamage::Manifest)]).collect()
         }
         (None, 2 | 3) => vec![at(any_time, node, DiskDamage::Log)],
         (None, 4 | 5) => {

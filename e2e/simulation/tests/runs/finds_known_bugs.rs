@@ -47,14 +47,14 @@ fn finds_a_log_purged_before_the_state_is_flushed() -> anyhow::Result<()> {
 #[ignore = "make test-bugs"]
 fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
     // The leader must be isolated for longer than the election timeout, and still receive reads.
-    is_found("lease-too-long", 8, 40)
+    is_found("lease-too-long", 23, 80)
 }
 
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
-    is_found("missing-vote-guard", 15, 200)
+    is_found("missing-vote-guard", 21, 200)
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn finds_later_changes_in_a_restore_to_a_time() -> anyhow::Result<()> {
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_expiry_by_a_clock_that_jumps() -> anyhow::Result<()> {
-    is_found("unchecked-clock", 5, 10)
+    is_found("unchecked-clock", 7, 30)
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn finds_a_repair_from_an_old_copy() -> anyhow::Result<()> {
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_a_repair_from_a_damaged_replica() -> anyhow::Result<()> {
-    is_found("repair-from-damaged-replica", 3, 40)
+    is_found("repair-from-damaged-replica", 6, 40)
 }
 
 #[test]
