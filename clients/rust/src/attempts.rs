@@ -180,7 +180,7 @@ impl Attempts {
             // Another node would forward the call, which costs both of them more.
             _ if failure.reason() == Reason::Overloaded => {}
             _ => {
-                self.busy = matches!(failure.row().retry, failure::Retry::Soon(_) | failure::Retry::Later(_))
+                self.busy = matches!(failure.row().retry, failure::Retry::Soon(_) | failure::Retry::Later(_));
             }
         }
     }

@@ -35,7 +35,7 @@ fn scan(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
             [name, value] if is(name, "MATCH") => pattern = value.clone(),
             [name, value] if is(name, "TYPE") => kind = Some(value),
             [name, value] if is(name, "COUNT") && integer(value)? > 0 => {
-                count = integer(value)?.unsigned_abs()
+                count = integer(value)?.unsigned_abs();
             }
             _ => return Err(Error::syntax()),
         }

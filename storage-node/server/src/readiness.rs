@@ -27,7 +27,7 @@ pub async fn follow(node: Arc<Node>, reporter: HealthReporter, connections: Vec<
             match &readiness {
                 Ok(()) => tracing::info!("this node is ready"),
                 Err(NotReady::CutOff(why)) if previous == Some(Ok(())) => {
-                    tracing::warn!(%why, "this node is not ready")
+                    tracing::warn!(%why, "this node is not ready");
                 }
                 Err(why) => tracing::debug!(%why, "this node is not ready"),
             }

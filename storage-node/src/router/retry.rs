@@ -162,7 +162,7 @@ impl Fingerprint {
                 execute.commands.iter().flat_map(|line| &line.words).for_each(|word| self.add(28, 0, word));
             }
             OperationKind::Clear(clear) => {
-                self.add(29, clear.first_bucket.into(), &clear.last_bucket.to_le_bytes())
+                self.add(29, clear.first_bucket.into(), &clear.last_bucket.to_le_bytes());
             }
         }
     }

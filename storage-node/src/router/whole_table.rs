@@ -85,7 +85,7 @@ impl Router {
                     });
                 }
                 Err(PageError::Failed(failure)) if read_snapshots::is_lost(&failure) => {
-                    pause(context).await?
+                    pause(context).await?;
                 }
                 Err(PageError::Failed(failure)) => return Err(failure),
                 Err(PageError::MapChanged | PageError::SnapshotEndsAt(_)) => pause(context).await?,

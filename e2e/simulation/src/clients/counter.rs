@@ -20,7 +20,7 @@ pub async fn run(stage: &Stage<'_>, table: &str) -> anyhow::Result<()> {
         }
         anyhow::Ok(())
     };
-    futures::future::try_join_all((0..CLIENTS).map(|number| client(number))).await.map(drop)
+    futures::future::try_join_all((0..CLIENTS).map(client)).await.map(drop)
 }
 
 /// Increments over one connection.
@@ -41,7 +41,7 @@ async fn increment(stage: &Stage<'_>, table: &str, committed: &RefCell<BTreeSet<
             None => break,
             Some(Reply::Array(None)) => tracing::debug!("event: WATCH has aborted a transaction"),
             Some(_) => {
-                ensure!(committed.borrow_mut().insert(count + 1), "an update of the counter {count} is lost")
+                ensure!(committed.borrow_mut().insert(count + 1), "an update of the counter {count} is lost");
             }
         }
     }

@@ -83,7 +83,7 @@ pub fn error(code: Code, message: &str) -> Vec<u8> {
 }
 
 fn error_line(code: &str, message: &str) -> Vec<u8> {
-    let mut response = format!("ERROR|{}|", code).into_bytes();
+    let mut response = format!("ERROR|{code}|").into_bytes();
     escape(message.as_bytes(), &mut response);
     response.push(b'\n');
     response

@@ -38,10 +38,12 @@ pub struct ServerStream {
     expiry: Option<Pin<Box<Sleep>>>,
 }
 
+type Handshake = Timeout<Accept<Box<dyn Socket>>>;
+
 enum State {
     /// The client has sent nothing yet.
     Undecided(Box<dyn Socket>, Arc<Tls>, Audience),
-    Handshake(Pin<Box<Timeout<Accept<Box<dyn Socket>>>>>, Audience),
+    Handshake(Pin<Box<Handshake>>, Audience),
     Plain(Box<dyn Socket>),
     /// A peer without TLS, and a future that ends once security is required.
     PlainPeer(Box<dyn Socket>, BoxFuture<'static, ()>),

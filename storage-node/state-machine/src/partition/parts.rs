@@ -54,5 +54,5 @@ pub fn part_of(item: StoredItem, part: Vec<u8>) -> StoredItem {
 
 /// Parses the paths of a request.
 pub fn projection_of(paths: &[String]) -> Result<Option<Projection>, Failure> {
-    Projection::parse(paths).map_err(|why| failure::invalid(why))
+    Projection::parse(paths).map_err(failure::invalid)
 }
