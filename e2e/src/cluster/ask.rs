@@ -264,6 +264,20 @@ impl Cluster {
         healthy.await
     }
 
+    /// Waits until all nodes of a cluster of three know that they vote in the meta group. Until then, the first node
+    /// is its majority.
+    pub async fn await_meta_voters(&self) -> anyhow::Result<()> {
+        until("the meta group has three voters", async || {
+            for node in self.running() {
+                let group =
+                    self.group_at(node, placement::PartitionId::META.0).await?.context("no replica")?;
+                ensure!(group.voters.len() == 3 && !group.joint, "{group:?}");
+            }
+            Ok(())
+        })
+        .await
+    }
+
     /// Runs a scrub to its end.
     pub async fn scrub(&self) -> anyhow::Result<ScrubStatus> {
         self.start_scrub().await?;

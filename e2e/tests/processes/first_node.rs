@@ -22,8 +22,12 @@ async fn a_cluster_grows_from_one_node() -> anyhow::Result<()> {
     let mut line = String::new();
     text.read_line(&mut line).await?;
     ensure!(line.trim_end() == "OK|1", "the text protocol returns {line:?}");
-    let log = cluster.log_of(0)?;
-    ensure!(log.contains("--listen-grpc IP:") && log.contains("--listen-peer IP:"), "{log}");
+    until("the node says how others can join", async || {
+        let log = cluster.log_of(0)?;
+        ensure!(log.contains("--listen-grpc IP:") && log.contains("--listen-peer IP:"), "{log}");
+        Ok(())
+    })
+    .await?;
 
     let data = cluster.data(0)?.to_owned();
     use_sockets(&data).await?;

@@ -159,13 +159,7 @@ async fn the_duration_of_an_outage_outlasts_a_restart_of_the_other_nodes() -> an
 /// A cluster of three nodes in which any two can elect a metadata leader.
 async fn form() -> anyhow::Result<Cluster> {
     let cluster = Cluster::form(ClusterOptions::default()).await?;
-    until("every node is a voter of the meta group", async || {
-        let group = cluster.group_at(cluster.leader_of(META_GROUP).await?, META_GROUP).await?;
-        let group = group.context("the leader has no replica")?;
-        ensure!(group.voters.len() == 3 && !group.joint, "{group:?}");
-        Ok(())
-    })
-    .await?;
+    cluster.await_meta_voters().await?;
     Ok(cluster)
 }
 

@@ -16,6 +16,7 @@ const OUTAGE_DURATION: Duration = Duration::from_secs(6);
 /// A cluster, and its nodes from the leader of `default` on.
 async fn start() -> anyhow::Result<(Cluster, [usize; 3])> {
     let cluster = Cluster::form(ClusterOptions { partitions: 1, ..ClusterOptions::default() }).await?;
+    cluster.await_meta_voters().await?;
     let leader = cluster.leader_of(cluster.partition_of("default", b"jobs").await?).await?;
     Ok((cluster, [0, 1, 2].map(|offset| (leader + offset) % 3)))
 }

@@ -145,7 +145,7 @@ async fn form(mut arguments: Vec<String>) -> anyhow::Result<Cluster> {
     let cluster =
         Cluster::form(ClusterOptions { partitions: 1, arguments, network, ..ClusterOptions::default() })
             .await?;
-    cluster.await_healthy().await?;
+    cluster.await_meta_voters().await?;
     Ok(cluster)
 }
 
