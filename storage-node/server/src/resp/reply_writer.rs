@@ -33,8 +33,6 @@ pub struct ReplyWriter<'a> {
     /// Encoded replies that were not sent yet.
     pub bytes: &'a mut BytesMut,
     client: ReplyTarget<'a>,
-    /// Whether the client has closed the connection while a command waited.
-    has_input_ended: bool,
     /// From this time on, replies are sent whenever a command waits.
     send_at: Option<Instant>,
 }
@@ -84,7 +82,7 @@ impl From<std::io::Error> for ConnectionError {
 impl<'a> ReplyWriter<'a> {
     /// A writer that sends replies to a client.
     pub fn new(bytes: &'a mut BytesMut, client: ReplyTarget<'a>) -> Self {
-        Self { bytes, client, has_input_ended: false, send_at: None }
+        Self { bytes, client, send_at: None }
     }
 
     /// Sends the buffered replies if there are many. `waiting` is the size of results that will
@@ -106,13 +104,14 @@ impl<'a> ReplyWriter<'a> {
 
     /// The same for a blocking command, which would pop an element that is pushed after the client has left.
     pub fn run_blocking_command<F: Future + Unpin>(&mut self, command: F) -> impl Future<Output = F::Output> {
-        self.client.presence.set_left(self.has_input_ended);
+        let has_left = self.has_client_left();
+        self.client.presence.set_left(has_left);
         self.watch_client(command, None)
     }
 
     /// Whether the client has closed the connection.
     pub fn has_client_left(&mut self) -> bool {
-        self.has_input_ended || self.client.end_of_input(self.bytes.len()).now_or_never().is_some()
+        tokio::task::unconstrained(self.client.end_of_input(self.bytes.len())).now_or_never().is_some()
     }
 
     /// The running attempt is awaited in any case: a client that has closed only its side gets the reply.
@@ -138,7 +137,6 @@ impl<'a> ReplyWriter<'a> {
             () = end_of_input => {}
             output = &mut command => return output,
         }
-        self.has_input_ended = true;
         self.client.presence.set_left(true);
         command.await
     }
