@@ -47,14 +47,14 @@ fn finds_a_log_purged_before_the_state_is_flushed() -> anyhow::Result<()> {
 #[ignore = "make test-bugs"]
 fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
     // The leader must be isolated for longer than the election timeout, and still receive reads.
-    is_found("lease-too-long", 23, 80)
+    is_found("lease-too-long", 35, 80)
 }
 
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
-    is_found("missing-vote-guard", 21, 200)
+    is_found("missing-vote-guard", 35, 200)
 }
 
 #[test]
