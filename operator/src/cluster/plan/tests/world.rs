@@ -726,10 +726,11 @@ impl World {
         let awaits_pod = missing_pods.iter().any(|pod| now - pod.since < MISSING_POD_TIMEOUT);
         self.record_status();
         self.observed.recorded.missing_pods = missing_pods;
-        // Planning waits until a new pod has run for longer than a crashed one.
+        // Planning waits until a new pod has run for longer than a crashed one. The last plan must have seen that.
         let is_ready = |pod: &Pod| pod.ready && self.offline.is_none();
-        let is_new =
-            |pod: &Pod| !is_ready(pod) && !pod.has_run_for(CRASHED_AFTER, now) && pod.running.is_some();
+        let is_new = |pod: &Pod| {
+            !is_ready(pod) && !pod.has_run_for(CRASHED_AFTER, before.now) && pod.running.is_some()
+        };
         let waits = awaits_pod || self.observed.pods.iter().any(is_new);
         let mut after = self.observed.clone();
         after.now = before.now;
