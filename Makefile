@@ -119,7 +119,7 @@ torture-kube: binaries ## Inject faults into a cluster on Kubernetes, for exampl
 	@$(if $(SEED),E2E_SEED='$(SEED)') E2E_SECONDS='$(SECONDS)' TRILITH_E2E_PROGRAMS='$(PROGRAMS)' \
 		scripts/e2e.sh torture
 
-# Each seed is a separate cluster with 30 seconds of load in simulated time, which takes about
+# Each seed is a separate cluster with 25 seconds of load or more in simulated time, which takes about
 # four seconds of a core. The optimised build of `make soak` needs a third of that.
 RUNS ?= 10
 
