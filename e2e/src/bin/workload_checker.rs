@@ -15,7 +15,6 @@ use e2e::workload_checker::data_types::DataTypes;
 use e2e::workload_checker::isolated_reader::IsolatedReader;
 use e2e::workload_checker::report::Verdict;
 use e2e::workload_checker::server::{self, ServerState};
-use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, watch};
 use tokio::time::interval;
@@ -26,7 +25,7 @@ const REDIS_PORT: u16 = 6379;
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
     let settings = Settings::parse();
-    let listener = TcpListener::bind(settings.http).await.context("cannot bind the HTTP address")?;
+    let listener = listener::bind(settings.http).await.context("cannot bind the HTTP address")?;
     let mut terminate = signal(SignalKind::terminate())?;
     if settings.isolated || settings.data_types {
         let routes = if settings.isolated {

@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Parser, Subcommand};
-use tokio::net::TcpListener;
 use trilith_client::wire::{CreateTableRequest, IndexSettings, IndexType, ListTablesRequest};
 use trilith_client::{Admin, Client, Condition, ContentKind, Options, PutOptions};
 
@@ -103,7 +102,7 @@ async fn main() -> anyhow::Result<()> {
     match command {
         Command::Serve => {
             let listener =
-                TcpListener::bind(listen).await.with_context(|| format!("cannot listen on {listen}"))?;
+                listener::bind(listen).await.with_context(|| format!("cannot listen on {listen}"))?;
             println!("The shop is at http://{listen}, and order management at http://{listen}/admin");
             tokio::spawn(complete_interrupted_orders(orders.clone()));
             axum::serve(listener, web::router(orders)).await?;

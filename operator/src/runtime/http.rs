@@ -10,7 +10,6 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use prometheus_client::encoding::prometheus_text;
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::metrics::Metrics;
@@ -43,7 +42,7 @@ pub async fn serve(
     ready: Readiness,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
-    let listener = TcpListener::bind(address).await?;
+    let listener = listener::bind(address).await?;
     axum::serve(listener, router(metrics, ready)).with_graceful_shutdown(stop.cancelled_owned()).await
 }
 

@@ -21,7 +21,7 @@ use storage_node::node::{Environment, Node};
 use storage_node::observability::logging;
 use storage_node::seams::network::Acceptor;
 use storage_node::seams::{clock, threads};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::UnixListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use units::ByteSize;
@@ -221,7 +221,7 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
 }
 
 async fn bind(address: SocketAddr, protocol: &str, flag: &str) -> anyhow::Result<Box<dyn Acceptor>> {
-    let listener = TcpListener::bind(address).await.with_context(|| {
+    let listener = listener::bind(address).await.with_context(|| {
         format!("cannot listen on {address} for {protocol} connections: if another node uses the port, choose a different one with {flag} or --port-offset")
     })?;
     Ok(Box::new(listener))

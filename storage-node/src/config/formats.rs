@@ -156,7 +156,7 @@ fn path(text: &str) -> Result<PathBuf, &'static str> {
 }
 
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    let advice = "write IP:PORT, such as 127.0.0.1:7400, or 0.0.0.0:7400 for all addresses";
+    let advice = "write IP:PORT, such as 127.0.0.1:7400, or [::]:7400 for all addresses";
     text.parse().map_err(|_| format!("{text:?} is not a listen address: {advice}"))
 }
 

@@ -30,7 +30,8 @@ pub trait Socket: ByteStream {
 
 impl Socket for TcpStream {
     fn peer_addr(&self) -> io::Result<SocketAddr> {
-        Self::peer_addr(self)
+        // A listener on `[::]` reports an IPv4 client as `::ffff:a.b.c.d`.
+        Self::peer_addr(self).map(|address| SocketAddr::new(address.ip().to_canonical(), address.port()))
     }
 
     fn poll_peek(&mut self, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<usize>> {
