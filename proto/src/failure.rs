@@ -15,7 +15,7 @@ use crate::code::Code;
 use crate::redact::redact;
 use crate::v1::{
     BadCursor, BadToken, Compacted, ErrorDetail, Failure, IndexNotReady, Limit, NotLeader, OutcomeUnknown,
-    OverLimit, Reason, SnapshotExpired, UniqueViolation, UnknownIndex, UnknownTable, WrongEpoch,
+    OverLimit, Reason, SnapshotExpired, UniqueViolation, UnknownIndex, UnknownTable, User, WrongEpoch,
     error_detail::Detail,
 };
 
@@ -146,9 +146,10 @@ pub fn token_expired() -> Failure {
 }
 
 /// The user lacks a right.
-pub fn permission_denied(user: &str, action: &str) -> Failure {
-    let message =
-        format!("user {user:?} has no right to {action}: an admin can grant it with `trilith user`");
+pub fn permission_denied(user: &User, action: &str) -> Failure {
+    // The operator reverts other changes to a user that it owns.
+    let how = if user.owner.is_empty() { "with `trilith user`" } else { "in the KVUser" };
+    let message = format!("user {:?} has no right to {action}: an admin can grant it {how}", user.name);
     Failure::new(Reason::PermissionDenied, message)
 }
 

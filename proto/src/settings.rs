@@ -50,6 +50,9 @@ macro_rules! settings {
                 /// Whether clients need TLS and a user: `open`, `offered` or `required`. Once the cluster has
                 /// this setting, its value applies to all nodes.
                 Live security: SecurityMode = "open";
+                /// Whether clients may authenticate without TLS although `security` is `required`. Their
+                /// secrets and data are then readable on the network. Nodes still use TLS with each other.
+                Live plaintext_clients: Switch = "off";
                 /// The folder with the certificates, as `trilith cert` creates it. Changed files are loaded
                 /// without a restart. Default: `certificates` in the data folder.
                 Node certificates: Folder;

@@ -109,7 +109,7 @@ impl ClientConnection {
         policy: &AccessPolicy,
         caller: &Caller,
     ) -> Result<(), Failure> {
-        let checked = if policy.mode == SecurityMode::Required && !self.transport.is_secure() {
+        let checked = if policy.requires_client_tls() && !self.transport.is_secure() {
             Err(failure::tls_required())
         } else {
             policy.check(caller, Action::Inspect)

@@ -14,6 +14,9 @@ use crate::config::NodeConfig;
 use crate::config::cluster_settings::{CachedSettings, SECURITY};
 use crate::raft::network::throttle::SnapshotThrottle;
 
+/// The name of the setting that allows clients without TLS.
+const PLAINTEXT_CLIENTS: &str = "plaintext_clients";
+
 impl Node {
     /// The settings of a cluster that this node creates. The security mode of the node becomes that of
     /// the cluster, so it does not depend on how other nodes are started.
@@ -46,6 +49,7 @@ pub async fn apply_changes(
 ) {
     let mut current = node.settings.cached_at_start().clone();
     let mut mode = node.config.security;
+    let mut plaintext_clients = node.config.plaintext_clients;
     let mut is_first = true;
     loop {
         let received = {
@@ -62,10 +66,14 @@ pub async fn apply_changes(
                 match node.settings.update(&node.config, &received) {
                     Ok(next) => {
                         mode = next.security;
+                        plaintext_clients = next.plaintext_clients;
                         apply(&node, &next, &throttle);
                     }
                     Err(error) => {
                         mode = received.security().unwrap_or(mode);
+                        // A conflict must not keep plaintext allowed after the cluster has forbidden it.
+                        plaintext_clients &= received.settings.get(PLAINTEXT_CLIENTS)
+                            == current.settings.get(PLAINTEXT_CLIENTS);
                         tracing::error!(%error, "the new cluster settings are ignored: they conflict with this node's own settings");
                     }
                 }
@@ -87,7 +95,10 @@ pub async fn apply_changes(
                      config set security {mode}`"
                 );
             }
-            node.access.update(AccessPolicy { mode, users, ..AccessPolicy::default() });
+            if plaintext_clients && !node.access.policy().plaintext_clients {
+                tracing::warn!(target: "audit", "clients may authenticate without TLS");
+            }
+            node.access.update(AccessPolicy { mode, plaintext_clients, users, ..AccessPolicy::default() });
         }
         if map.changed().await.is_err() {
             return;

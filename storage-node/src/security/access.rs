@@ -354,11 +354,12 @@ impl AccessControl {
     }
 
     async fn log_in(&self, transport: &Transport, name: &str, secret: &str) -> Result<Caller, Failure> {
-        if self.policy().mode == SecurityMode::Required && !transport.is_secure() {
-            return Err(failure::tls_required());
-        }
+        // First, because the node learns with the users whether plaintext clients are allowed.
         if !self.has_users.load(Ordering::Acquire) {
             return Err(users_not_received());
+        }
+        if self.policy().requires_client_tls() && !transport.is_secure() {
+            return Err(failure::tls_required());
         }
         let is_token = tokens::is_token(secret) && self.accepts_tokens();
         let max_bytes = if is_token { tokens::MAX_TOKEN_BYTES } else { MAX_SECRET_BYTES };

@@ -157,7 +157,8 @@ mod tests {
     fn repeated_refusals_are_counted_and_logged_once_per_interval() {
         let (mut refusals, start) = (Refusals::default(), clock::now());
         let refused = |table: usize| {
-            let failure = failure::permission_denied("ann", &format!("read table {table}"));
+            let user = proto::v1::User { name: "ann".to_owned(), ..Default::default() };
+            let failure = failure::permission_denied(&user, &format!("read table {table}"));
             refusal(Protocol::Redis, None, &Caller::Anonymous, &failure)
         };
         assert_eq!((0..500).filter(|_| refusals.record(&refused(0), start)).count(), 1);

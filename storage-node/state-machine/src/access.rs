@@ -142,6 +142,8 @@ impl fmt::Display for Action<'_> {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AccessPolicy {
     pub mode: SecurityMode,
+    /// Whether clients may authenticate without TLS although security is required.
+    pub plaintext_clients: bool,
     /// The users, by name.
     pub users: Arc<BTreeMap<String, User>>,
     /// Logins that ended until then are invalid, in milliseconds since 1970. It is part of the policy
@@ -150,13 +152,18 @@ pub struct AccessPolicy {
 }
 
 impl AccessPolicy {
+    /// Whether clients on other machines must use TLS.
+    pub fn requires_client_tls(&self) -> bool {
+        self.mode == SecurityMode::Required && !self.plaintext_clients
+    }
+
     /// Checks whether the caller may do this.
     pub fn check(&self, caller: &Caller, action: Action<'_>) -> Result<(), Failure> {
         let Some(user) = self.user(caller)? else { return Ok(()) };
         if permits(user, action) {
             return Ok(());
         }
-        Err(failure::permission_denied(&user.name, &action.to_string()))
+        Err(failure::permission_denied(user, &action.to_string()))
     }
 
     /// Checks whether the caller may run this operation.
@@ -175,14 +182,14 @@ impl AccessPolicy {
             return Ok(());
         }
         let action = if kind.is_write() { "run this write on" } else { "run this read on" };
-        Err(failure::permission_denied(&user.name, &format!("{action} table {:?}", name_of(table))))
+        Err(failure::permission_denied(user, &format!("{action} table {:?}", name_of(table))))
     }
 
     /// Checks whether the caller may run a Redis command.
     pub fn check_command(&self, caller: &Caller, table: &str, words: &[Bytes]) -> Result<(), Failure> {
         match self.user(caller)? {
             Some(user) if !permits_command(user, table, words) => Err(failure::permission_denied(
-                &user.name,
+                user,
                 &format!("run this command on table {:?}", name_of(table)),
             )),
             _ => Ok(()),
@@ -219,7 +226,7 @@ impl AccessPolicy {
                 Err(failure::token_expired())
             }
             // A stream may have begun before security was required.
-            Caller::User(login) if self.mode == SecurityMode::Required && !login.is_secure => {
+            Caller::User(login) if self.requires_client_tls() && !login.is_secure => {
                 Err(failure::tls_required())
             }
             Caller::User(login) => {
@@ -303,7 +310,7 @@ mod tests {
         let credentials = vec![credential(1)];
         let user = User { name: "ann".to_owned(), grants, credentials, ..User::default() };
         let users = Arc::new(BTreeMap::from([("ann".to_owned(), user)]));
-        AccessPolicy { mode, users, time_ms: 5 }
+        AccessPolicy { mode, plaintext_clients: false, users, time_ms: 5 }
     }
 
     fn ann(byte: u8) -> Caller {
@@ -372,6 +379,22 @@ mod tests {
         };
         assert_eq!(code(SecurityMode::Offered, plain()), Ok(()));
         assert_eq!(code(SecurityMode::Required, plain()), Err(Code::Unauthenticated), "it has no TLS");
+
+        let mut plaintext = policy(SecurityMode::Required, vec![grant("t", "", Right::Read)]);
+        plaintext.plaintext_clients = true;
+        assert_eq!(plaintext.check(&plain(), Action::Inspect), Ok(()));
+        assert_eq!(plaintext.check(&Caller::Anonymous, Action::Inspect), Err(failure::unauthenticated()));
+    }
+
+    #[test]
+    fn a_denial_says_where_the_right_is_granted() {
+        for (owner, advice) in [("", "with `trilith user`"), ("uid-1", "in the KVUser")] {
+            let mut policy = policy(SecurityMode::Required, Vec::new());
+            Arc::make_mut(&mut policy.users).get_mut("ann").unwrap().owner = owner.to_owned();
+            let read = Action::Keys { table: "t", prefix: b"", right: Right::Read };
+            let message = policy.check(&ann(1), read).unwrap_err().message;
+            assert!(message.ends_with(advice), "{message}");
+        }
     }
 
     #[test]
