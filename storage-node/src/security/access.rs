@@ -44,6 +44,8 @@ const MAX_LOGIN_RATE: u32 = 20;
 const MAX_PASSWORDS: usize = 10_000;
 /// Longer secrets are rejected before they are hashed.
 const MAX_SECRET_BYTES: usize = 1024;
+/// How long a stream of operations lasts with a secret that is not the newest one of its user.
+const PREVIOUS_SECRET_STREAM_DURATION: Duration = Duration::from_secs(10);
 
 /// Whether secrets can be read on the way, and the client's certificate. Each connection has one.
 #[derive(Debug, Default)]
@@ -225,6 +227,23 @@ impl AccessControl {
                 Some(left) => tokio::time::sleep(left.saturating_sub(CLOCK_TOLERANCE.min(left / 2))).await,
                 None => std::future::pending().await,
             }
+        }
+    }
+
+    /// Waits until a stream of operations should end because its user has a newer secret. The client then
+    /// opens another one with the secret that it has now, before the previous one is revoked.
+    pub fn until_rotation(&self, caller: &Caller) -> impl Future<Output = ()> + Send + use<> {
+        let caller = caller.clone();
+        let mut changes = self.changes();
+        let has_previous_secret = move |policy: &Arc<AccessPolicy>| {
+            let Caller::User(login) = &caller else { return false };
+            let Some(user) = policy.users.get(&login.name) else { return false };
+            user.credentials.iter().skip(1).any(|previous| *previous == login.credential)
+        };
+        async move {
+            // An error means that the node has stopped.
+            drop(changes.wait_for(has_previous_secret).await);
+            tokio::time::sleep(PREVIOUS_SECRET_STREAM_DURATION).await;
         }
     }
 
@@ -480,6 +499,23 @@ mod tests {
     use state_machine::meta::users::PASSWORD_HASH_PREFIX;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_streams_with_the_previous_secret_end_after_a_rotation() {
+        let credential = |byte: u8| Credential { kind: Some(Kind::TokenSha256(vec![byte; 32].into())) };
+        let access = AccessControl::new(SecurityMode::Required);
+        let [previous, newest] = [1, 2].map(|byte| {
+            let caller = Transport::new(None).authenticated_caller("ann".to_owned(), credential(byte), None);
+            access.until_rotation(&caller)
+        });
+        let credentials = vec![credential(2), credential(1)];
+        let user = User { name: "ann".to_owned(), credentials, ..User::default() };
+        let users = Arc::new(BTreeMap::from([("ann".to_owned(), user)]));
+        access.update(AccessPolicy { users, ..AccessPolicy::default() });
+        let within = PREVIOUS_SECRET_STREAM_DURATION * 2;
+        assert!(tokio::time::timeout(within, previous).await.is_ok());
+        assert!(tokio::time::timeout(within, newest).await.is_err());
+    }
 
     #[tokio::test]
     async fn a_token_and_a_password_authenticate_until_they_are_revoked() {

@@ -140,6 +140,7 @@ impl KvCall {
         let Self { operations, memory, .. } = self;
         let closing = operations.member().map_err(status)?.client_stream_end();
         let renewal = operations.node().access.until_renewal(operations.caller());
+        let rotation = operations.node().access.until_rotation(operations.caller());
         let connection = memory.connection().clone();
         let start = move |kind: OperationKind| {
             let context = operations.context(super::STREAM_OPERATION_TIMEOUT).in_trace(trace.clone());
@@ -169,6 +170,7 @@ impl KvCall {
             tokio::select! {
                 () = closing.cancelled_owned() => {}
                 () = renewal => {}
+                () = rotation => {}
             }
         });
         Ok(respond(Pipeline::new(requests.boxed(), start).map_ok(move |response| {

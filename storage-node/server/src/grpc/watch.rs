@@ -6,7 +6,7 @@ use proto::v1::{Failure, Reason, WatchRequest, WatchResponse, watch_request::Req
 use storage_node::router::context::DEFAULT_TIMEOUT;
 use storage_node::watch::Watch;
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::requests::{Requests, decode};
 use super::{no_memory, status};
@@ -40,6 +40,8 @@ pub async fn begin(
         let mut state = state?;
         match state.next().await {
             Ok(response) => Some((Ok(response), Some(state))),
+            // The client resumes the watch with the secret that it has now. Without a valid one, that fails.
+            Err(status) if status.code() == Code::Unauthenticated => None,
             Err(status) => Some((Err(status), None)),
         }
     }))
