@@ -10,15 +10,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
+use issuer::{Identity, Subject};
+use jiff::Timestamp;
 use proto::PEER_NAME;
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
-};
 
 use crate::atomic_file;
 use crate::exit::Exit;
@@ -34,11 +31,7 @@ Examples:
 A node loads changed certificates without a restart. Clients need authorities/clients/ca.crt:
 see `trilith login --ca`. Keep the folder with the authorities off the nodes.";
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-const AUTHORITY_VALIDITY: Duration = DAY.saturating_mul(3652);
-const CERTIFICATE_VALIDITY: Duration = DAY.saturating_mul(365);
-/// Certificates are valid from this long ago, for machines whose clock is slow.
-const CLOCK_TOLERANCE: Duration = Duration::from_secs(60 * 60);
+const CERTIFICATE_SECONDS: i64 = 365 * 24 * 60 * 60;
 
 /// The folders of the two authorities.
 const CLIENTS: &str = "clients";
@@ -108,11 +101,7 @@ impl CertCommand {
             }
             Self::User(User { folder, name, out, renew }) => {
                 check_absent(&[out.join("tls.key")], renew)?;
-                let san = match name.contains(':') {
-                    true => SanType::URI(name.as_str().try_into()?),
-                    false => SanType::DnsName(name.to_ascii_lowercase().try_into()?),
-                };
-                issue(&folder.join(CLIENTS), vec![san], vec![ExtendedKeyUsagePurpose::ClientAuth], &out)?;
+                issue(&folder.join(CLIENTS), Subject::User(&name), &out)?;
                 note(format_args!("created the certificate of {name} in {}", out.display()));
             }
         }
@@ -142,65 +131,34 @@ pub fn clients_authority(folder: &Path) -> PathBuf {
 pub fn create_authorities(folder: &Path) -> anyhow::Result<()> {
     ensure!(!has_authorities(folder), "{} already has certificate authorities", folder.display());
     for kind in [CLIENTS, PEERS] {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-        let mut parameters = parameters(&format!("Trilith {kind} CA"), AUTHORITY_VALIDITY)?;
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate = parameters.self_signed(&key)?;
+        let authority = Identity::authority(Timestamp::now().as_second())?;
         let folder = folder.join(kind);
-        atomic_file::write_private(&folder.join("ca.crt"), &certificate.pem())?;
-        atomic_file::write_private(&folder.join("ca.key"), &key.serialize_pem())?;
+        atomic_file::write_private(&folder.join("ca.crt"), &authority.certificate)?;
+        atomic_file::write_private(&folder.join("ca.key"), &authority.key)?;
     }
     Ok(())
 }
 
 /// Creates or replaces the certificates of a node. The keys of the authorities are not copied.
 pub fn create_node_certificates(authorities: &Path, hosts: Vec<String>, out: &Path) -> anyhow::Result<()> {
-    let server = ExtendedKeyUsagePurpose::ServerAuth;
-    // Nodes are clients of each other.
-    let both = vec![server.clone(), ExtendedKeyUsagePurpose::ClientAuth];
-    for (kind, names, usages) in [(CLIENTS, hosts, vec![server]), (PEERS, vec![PEER_NAME.to_owned()], both)] {
-        let names = CertificateParams::new(names)?.subject_alt_names;
-        issue(&authorities.join(kind), names, usages, &out.join(kind))?;
-    }
+    issue(&authorities.join(CLIENTS), Subject::Server(&hosts), &out.join(CLIENTS))?;
+    issue(&authorities.join(PEERS), Subject::Peer(PEER_NAME), &out.join(PEERS))?;
     let users = fs::read_to_string(clients_authority(authorities))?;
     atomic_file::write_private(&out.join(CLIENTS).join("users.crt"), &users)
 }
 
 /// Creates or replaces a certificate.
-fn issue(
-    authority: &Path,
-    names: Vec<SanType>,
-    usages: Vec<ExtendedKeyUsagePurpose>,
-    out: &Path,
-) -> anyhow::Result<()> {
+fn issue(authority: &Path, subject: Subject<'_>, out: &Path) -> anyhow::Result<()> {
     let read = |name: &str| {
         let path = authority.join(name);
         fs::read_to_string(&path)
             .with_context(|| format!("cannot read {}: `trilith cert init` creates it", path.display()))
     };
-    let authority = read("ca.crt")?;
-    let issuer = Issuer::from_ca_cert_pem(&authority, KeyPair::from_pem(&read("ca.key")?)?)?;
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-    let mut parameters = parameters("Trilith", CERTIFICATE_VALIDITY)?;
-    parameters.subject_alt_names = names;
-    parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    parameters.extended_key_usages = usages;
-    parameters.use_authority_key_identifier_extension = true;
-    let certificate = parameters.signed_by(&key, &issuer)?;
-    atomic_file::write_private(&out.join("ca.crt"), &authority)?;
-    atomic_file::write_private(&out.join("tls.key"), &key.serialize_pem())?;
-    atomic_file::write_private(&out.join("tls.crt"), &certificate.pem())
-}
-
-fn parameters(name: &str, validity: Duration) -> anyhow::Result<CertificateParams> {
-    let mut parameters = CertificateParams::default();
-    let now = date_time_ymd(1970, 1, 1) + SystemTime::now().duration_since(UNIX_EPOCH)?;
-    parameters.not_before = now - CLOCK_TOLERANCE;
-    parameters.not_after = now + validity;
-    parameters.distinguished_name = DistinguishedName::new();
-    parameters.distinguished_name.push(DnType::CommonName, name);
-    Ok(parameters)
+    let authority = Identity { certificate: read("ca.crt")?, key: read("ca.key")? };
+    let issued = authority.issue(subject, Timestamp::now().as_second(), CERTIFICATE_SECONDS)?;
+    atomic_file::write_private(&out.join("ca.crt"), &authority.certificate)?;
+    atomic_file::write_private(&out.join("tls.key"), &issued.key)?;
+    atomic_file::write_private(&out.join("tls.crt"), &issued.certificate)
 }
 
 #[cfg(test)]

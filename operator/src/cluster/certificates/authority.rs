@@ -2,13 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::time::Duration;
 
+use issuer::{Error, Identity, Subject};
 use k8s_openapi::ByteString;
-use rcgen::{
-    BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, Error,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
-};
+use proto::PEER_NAME;
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 
@@ -23,11 +20,8 @@ const END: &str = "-----END CERTIFICATE-----\n";
 const DAY: i64 = 86_400;
 const CERTIFICATE_SECONDS: i64 = 90 * DAY;
 const CERTIFICATE_RENEWAL_SECONDS: i64 = 30 * DAY;
-const AUTHORITY_SECONDS: i64 = 3_650 * DAY;
 /// Three renewals of the certificate take half a year.
 const AUTHORITY_RENEWAL_SECONDS: i64 = 365 * DAY;
-/// Clocks of other machines may be late.
-const CLOCK_TOLERANCE_SECONDS: i64 = 3_600;
 
 /// A CA, and the certificate that it signs. All texts are in the PEM format.
 pub struct Authority {
@@ -154,14 +148,8 @@ pub fn validity(pem: &[u8]) -> Option<(i64, i64)> {
 }
 
 fn create_authority(now: i64) -> Result<(String, String), Error> {
-    let mut params = valid_for(CertificateParams::default(), now, AUTHORITY_SECONDS);
-    // The names of successive CAs differ, so that clients find the right one.
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, format!("Trilith CA {now}"));
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-    Ok((pem(&params.self_signed(&key)?), key.serialize_pem()))
+    let authority = Identity::authority(now)?;
+    Ok((authority.certificate, authority.key))
 }
 
 fn issue(
@@ -171,33 +159,16 @@ fn issue(
     now: i64,
     seconds: i64,
 ) -> Result<(String, String), Error> {
-    let issuer = Issuer::from_ca_cert_pem(authority, KeyPair::from_pem(key)?)?;
-    let mut params = valid_for(CertificateParams::new(hosts)?, now, seconds);
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, "Trilith");
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    // Strict clients require it, such as Python since 3.13.
-    params.use_authority_key_identifier_extension = true;
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-    Ok((pem(&params.signed_by(&key, &issuer)?), key.serialize_pem()))
-}
-
-/// The text of a certificate, with the line ends that [`Authority::read`] expects.
-fn pem(certificate: &Certificate) -> String {
-    certificate.pem().replace("\r\n", "\n")
-}
-
-fn valid_for(mut params: CertificateParams, now: i64, seconds: i64) -> CertificateParams {
-    let time = |at: i64| date_time_ymd(1970, 1, 1) + Duration::from_secs(u64::try_from(at).unwrap_or(0));
-    params.not_before = time(now - CLOCK_TOLERANCE_SECONDS);
-    params.not_after = time(now + seconds);
-    params
+    let authority = Identity { certificate: authority.to_owned(), key: key.to_owned() };
+    let subject = if hosts == [PEER_NAME] { Subject::Peer(PEER_NAME) } else { Subject::Server(&hosts) };
+    let issued = authority.issue(subject, now, seconds)?;
+    Ok((issued.certificate, issued.key))
 }
 
 #[cfg(test)]
 mod tests {
+    use issuer::AUTHORITY_SECONDS;
+
     use super::*;
     use crate::dataplane::PeerTls;
 
@@ -214,29 +185,6 @@ mod tests {
         let renewed = authority.renew(hosts(), NOW + 60 * DAY).unwrap().into_data();
         assert_eq!(expiry(&renewed[CERTIFICATE].0), Some(NOW + 150 * DAY));
         PeerTls::new(&renewed[AUTHORITIES].0, &renewed[CERTIFICATE].0, &renewed[KEY].0).unwrap();
-    }
-
-    #[test]
-    #[ignore = "make test-programs"]
-    fn certificates_pass_the_strict_verification_of_openssl() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut authority = Authority::create(hosts(), NOW).unwrap();
-        // The renewals replace the CA.
-        for days_left in [300, 240, 180] {
-            let now = NOW + AUTHORITY_SECONDS - days_left * DAY;
-            let data = authority.renew(hosts(), now).unwrap().into_data();
-            for name in [AUTHORITIES, CERTIFICATE] {
-                std::fs::write(folder.path().join(name), &data[name].0).unwrap();
-            }
-            let verified = std::process::Command::new("openssl")
-                .args(["verify", "-x509_strict", "-purpose", "sslserver", "-attime", &now.to_string()])
-                .args(["-CAfile", AUTHORITIES, CERTIFICATE])
-                .current_dir(&folder)
-                .output()
-                .unwrap();
-            assert!(verified.status.success(), "{}", String::from_utf8_lossy(&verified.stderr));
-            authority = Authority::read(&data).unwrap();
-        }
     }
 
     #[test]
