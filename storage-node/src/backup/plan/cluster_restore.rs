@@ -135,7 +135,8 @@ pub fn missing_parts(existing: Option<&User>, saved: &User) -> Vec<PutUserReques
         grants: is_new.then(|| Grants { grants: saved.grants.clone() }),
         credential: credential.cloned(),
         revoke: false,
-        owner: String::new(),
+        // Another owner would remove the secrets that the user has.
+        owner: existing.unwrap_or(saved).owner.clone(),
         max_rate: is_new.then_some(saved.max_rate),
         identities: is_new.then(|| Identities { identities: saved.identities.clone() }),
     };
@@ -203,7 +204,7 @@ mod tests {
             credentials,
             max_rate: 7,
             identities,
-            ..User::default()
+            owner: "uid".to_owned(),
         }
     }
 
@@ -227,6 +228,7 @@ mod tests {
             assert!(requests.iter().all(|request| request.grants.is_some() == is_new));
             assert!(requests.iter().all(|request| request.max_rate == is_new.then_some(7)));
             assert!(requests.iter().all(|request| request.identities.is_some() == is_new));
+            assert!(requests.iter().all(|request| request.owner == "uid"));
             requests.into_iter().map(|request| request.credential).collect::<Vec<_>>()
         };
         let saved = user(&[2, 1]);
