@@ -216,8 +216,8 @@ pub struct KVClusterSpec {
     #[schemars(extend(
         "maxProperties" = 64,
         "x-kubernetes-validations" = [{
-            "rule": "self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'certificates', 'security', 'snapshot_bytes_per_second', 'rebalance']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))",
-            "message": "data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for certificates and security use spec.security, for rebalance and snapshot_bytes_per_second spec.rebalance",
+            "rule": "self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'certificates', 'security', 'plaintext_clients', 'snapshot_bytes_per_second', 'rebalance']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))",
+            "message": "data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for certificates, security and plaintext_clients use spec.security, for rebalance and snapshot_bytes_per_second spec.rebalance",
         }],
     ))]
     pub config: BTreeMap<String, SettingValue>,

@@ -44,7 +44,7 @@ names! {
         Degraded,
         /// No move would improve the balance of replicas and leaders.
         Balanced,
-        /// Clients must use TLS and authenticate.
+        /// Clients must authenticate. They must also use TLS, unless the reason is `PlaintextClients`.
         Secure,
         /// Backups are scheduled, and none has failed or is overdue.
         BackedUp,
@@ -168,6 +168,8 @@ names! {
         CopyNotAccepted,
         /// Everyone who reaches a node can read and change all data.
         Open,
+        /// Clients must authenticate, but may do so without TLS.
+        PlaintextClients,
         /// The nodes do not have their certificates yet.
         CertificatesMissing,
         /// The state could not be determined.

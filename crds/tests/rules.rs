@@ -220,7 +220,14 @@ fn a_wrong_storage_class_or_zone_can_be_corrected_before_there_are_volumes() {
 #[test]
 fn reserved_settings_are_rejected() {
     let good = cluster("orders", vec![Pool::new("a", 3)]);
-    for name in ["data", "listen_grpc", "advertise_peer", "snapshot_bytes_per_second", "rebalance"] {
+    for name in [
+        "data",
+        "listen_grpc",
+        "advertise_peer",
+        "snapshot_bytes_per_second",
+        "rebalance",
+        "plaintext_clients",
+    ] {
         let mut bad = good.clone();
         bad.spec.config = serde_json::from_value(json!({ name: "x" })).unwrap();
         assert!(cluster_errors(&bad, None).contains("are set by the operator"), "{name}");
@@ -407,7 +414,14 @@ fn security_is_only_removed_by_opening_the_cluster() {
         cluster.spec.security = security;
         cluster
     };
-    let mode = |mode| Some(Security { mode, certificates: Certificates::default(), encryption_key: None });
+    let mode = |mode| {
+        Some(Security {
+            mode,
+            plaintext_clients: Switch::Disabled,
+            certificates: Certificates::default(),
+            encryption_key: None,
+        })
+    };
     let required = cluster(mode(SecurityMode::Required));
     assert_eq!(cluster_errors(&cluster(mode(SecurityMode::Open)), Some(&required)), "");
     assert!(cluster_errors(&cluster(None), Some(&required)).contains("set security.mode to Open"));
@@ -419,6 +433,7 @@ fn encryption_is_chosen_when_a_cluster_is_created() {
         let mut cluster = KVCluster::new("orders", KVClusterSpec::of_pools(vec![Pool::new("main", 3)]));
         cluster.spec.security = Some(Security {
             mode: SecurityMode::Open,
+            plaintext_clients: Switch::Disabled,
             certificates: Certificates::default(),
             encryption_key: key.map(|name| EncryptionKey { name: name.to_owned(), key: "key".to_owned() }),
         });

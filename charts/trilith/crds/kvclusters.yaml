@@ -116,8 +116,8 @@ spec:
                 maxProperties: 64
                 type: object
                 x-kubernetes-validations:
-                - message: data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for certificates and security use spec.security, for rebalance and snapshot_bytes_per_second spec.rebalance
-                  rule: self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'certificates', 'security', 'snapshot_bytes_per_second', 'rebalance']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))
+                - message: data, name, zone, host, join, port_offset, exit_with_parent, backup_name, listen_* and advertise_* are set by the operator; for certificates, security and plaintext_clients use spec.security, for rebalance and snapshot_bytes_per_second spec.rebalance
+                  rule: self.all(k, !(k in ['data', 'name', 'zone', 'host', 'join', 'port_offset', 'exit_with_parent', 'backup_name', 'certificates', 'security', 'plaintext_clients', 'snapshot_bytes_per_second', 'rebalance']) && !k.startsWith('listen_') && !k.startsWith('advertise_'))
               engine:
                 default:
                   backgroundBytesPerSecond: '0'
@@ -3942,6 +3942,13 @@ spec:
                     - Open
                     - Offered
                     - Required
+                    type: string
+                  plaintextClients:
+                    default: Disabled
+                    description: Enabled lets clients authenticate without TLS in the mode Required. Their passwords and data are then readable on the network, unless a service mesh encrypts them. The nodes and the operator still use TLS. A change restarts no nodes.
+                    enum:
+                    - Enabled
+                    - Disabled
                     type: string
                 required:
                 - mode

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::pod_template::is_default;
+use crate::switch::Switch;
 
 /// Encryption and authentication.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -13,6 +14,11 @@ pub struct Security {
     /// themselves and report insecure clients. Required accepts only clients that use TLS and
     /// authenticate as a KVUser. A change restarts no nodes and interrupts no secure client.
     pub mode: SecurityMode,
+    /// Enabled lets clients authenticate without TLS in the mode Required. Their passwords and data are
+    /// then readable on the network, unless a service mesh encrypts them. The nodes and the operator
+    /// still use TLS. A change restarts no nodes.
+    #[serde(default)]
+    pub plaintext_clients: Switch,
     /// Certificates from elsewhere, such as from cert-manager. By default the operator creates and
     /// renews them.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -14,6 +14,7 @@
 //!   isolation      keys of other users in errors and events, and their idempotency keys
 //!   local_cluster  `trilith dev --security required`
 //!   mode           the security mode after a join, a restart and a reset
+//!   plaintext      passwords without TLS, from another machine
 //! ```
 
 mod access;
@@ -27,6 +28,7 @@ mod isolation;
 mod local_cluster;
 mod matrix;
 mod mode;
+mod plaintext;
 mod programs;
 mod sessions;
 

@@ -16,7 +16,7 @@ use crds::cluster::{
     ServiceAccount, SettingValue, Spread, Unavailability, UpdatePolicy, Weekday,
 };
 use crds::conditions::{ConditionType, find_condition};
-use crds::{ByteQuantity, KVCluster, KVClusterSpec, TimeSpan};
+use crds::{ByteQuantity, KVCluster, KVClusterSpec, Switch, TimeSpan};
 use k8s_openapi::api::core::v1::LocalObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Resource;
@@ -192,8 +192,10 @@ pub struct Problem {
 #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
 pub struct Invalid(pub Vec<Problem>);
 
+/// The setting that lets clients authenticate without TLS.
+pub const PLAINTEXT_CLIENTS: &str = "plaintext_clients";
 /// Settings that the operator sets itself.
-const RESERVED_SETTINGS: [&str; 13] = [
+const RESERVED_SETTINGS: [&str; 14] = [
     BACKUP_NAME,
     "data",
     "name",
@@ -205,6 +207,7 @@ const RESERVED_SETTINGS: [&str; 13] = [
     "certificates",
     "encryption_key",
     "security",
+    PLAINTEXT_CLIENTS,
     "snapshot_bytes_per_second",
     "rebalance",
 ];
@@ -246,6 +249,11 @@ pub fn validate(
     };
     let security = security(cluster);
     let is_required = security.as_ref().is_some_and(|security| security.mode == SecurityMode::Required);
+    // It is also declared while it is off, so that it cannot be enabled by hand.
+    let plaintext_clients = security.as_ref().map(|security| {
+        let value = if security.plaintext_clients.is_enabled() { "on" } else { "off" };
+        (PLAINTEXT_CLIENTS.to_owned(), value.to_owned())
+    });
     Ok(ValidCluster {
         name,
         namespace,
@@ -271,6 +279,7 @@ pub fn validate(
             .map(|(name, value)| (name, value.to_string().trim().to_owned()))
             .filter(|(_, value)| !value.is_empty())
             .chain([("snapshot_bytes_per_second".to_owned(), rebalance.bytes_per_second.to_string())])
+            .chain(plaintext_clients)
             // The operator starts the moves, so that none runs during an update or a repair.
             .chain([(
                 "rebalance".to_owned(),
@@ -335,6 +344,7 @@ pub fn security(cluster: &KVCluster) -> Option<Security> {
     let created = || {
         was_created_secure(cluster).then(|| Security {
             mode: SecurityMode::Required,
+            plaintext_clients: Switch::Disabled,
             certificates: Certificates::default(),
             encryption_key: None,
         })

@@ -18,8 +18,11 @@ const USERNAME: &str = "username";
 const ENDPOINT: &str = "endpoint";
 const URI: &str = "uri";
 const REDIS_URI: &str = "redis-uri";
+const PLAINTEXT_URI: &str = "plaintext-uri";
+const PLAINTEXT_REDIS_URI: &str = "plaintext-redis-uri";
 /// All keys that the Secret can have.
-pub const KEYS: [&str; 6] = [USERNAME, PASSWORD, ENDPOINT, URI, REDIS_URI, AUTHORITIES];
+pub const KEYS: [&str; 8] =
+    [USERNAME, PASSWORD, ENDPOINT, URI, REDIS_URI, PLAINTEXT_URI, PLAINTEXT_REDIS_URI, AUTHORITIES];
 /// The characters that a password cannot have in a URI.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
@@ -39,17 +42,25 @@ pub fn secret(
 ) -> Secret {
     let (name, namespace) = (user.name_any(), user.namespace().unwrap_or_default());
     let host = format!("{}.{namespace}.svc", names::client_service(&cluster.name_any()));
-    let uri = |scheme: &str, port: ports::Port| {
-        let encrypted = if authorities.is_some() { "s" } else { "" };
+    let uri = |scheme: &str, port: ports::Port, uses_tls: bool| {
+        let encrypted = if uses_tls { "s" } else { "" };
         let password = password.map(|password| utf8_percent_encode(password, RESERVED));
         let login = password.map(|password| format!("{name}:{password}@")).unwrap_or_default();
         format!("{scheme}{encrypted}://{login}{host}:{}", port.number)
     };
     let endpoint = format!("{host}:{}", ports::GRPC.number);
-    let mut texts = vec![(USERNAME, name.clone()), (ENDPOINT, endpoint), (URI, uri("http", ports::HTTP))];
+    let mut texts = vec![(USERNAME, name.clone()), (ENDPOINT, endpoint)];
     texts.extend(password.map(|password| (PASSWORD, password.to_owned())));
-    if cluster.spec.listeners.redis.is_enabled() {
-        texts.push((REDIS_URI, uri("redis", ports::REDIS)));
+    let mut add_uris = |http_key, redis_key, uses_tls| {
+        texts.push((http_key, uri("http", ports::HTTP, uses_tls)));
+        if cluster.spec.listeners.redis.is_enabled() {
+            texts.push((redis_key, uri("redis", ports::REDIS, uses_tls)));
+        }
+    };
+    add_uris(URI, REDIS_URI, authorities.is_some());
+    // These are further keys, so that the other applications of the cluster keep TLS.
+    if cluster.spec.security.as_ref().is_some_and(|security| security.plaintext_clients.is_enabled()) {
+        add_uris(PLAINTEXT_URI, PLAINTEXT_REDIS_URI, false);
     }
     let texts = texts.into_iter().map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes())));
     let authorities = authorities.map(|authorities| (AUTHORITIES.to_owned(), authorities));

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crds::KVClusterSpec;
 use crds::annotations::{FENCED, FINALIZER, NODE_ID, POOL, SCALED, SECURITY};
 use crds::cluster::{Certificates, Pool};
+use crds::{KVClusterSpec, Switch};
 use insta::assert_snapshot;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{LocalObjectReference, PersistentVolumeClaim, Pod, Secret};
@@ -272,8 +272,12 @@ async fn a_declared_certificate_between_nodes_is_trusted_before_it_is_used() {
     let [new_ca, new] = ["ca.crt", "tls.crt"].map(|key| secret_entry(&server, "own", key));
 
     let certificates = Certificates { peers: Some("own".to_owned()), ..Certificates::default() };
-    cluster.spec.security =
-        Some(Security { mode: SecurityMode::Required, certificates, encryption_key: None });
+    cluster.spec.security = Some(Security {
+        mode: SecurityMode::Required,
+        plaintext_clients: Switch::Disabled,
+        certificates,
+        encryption_key: None,
+    });
     let pod = json!({ "metadata": {
         "name": "kv-a-0", "namespace": "shop", "labels": { "app.kubernetes.io/instance": "kv" },
     } });

@@ -16,6 +16,7 @@ use crate::cluster::plan::{
     security_obstacle, shared_machine,
 };
 use crate::cluster::validate::Invalid;
+use crate::cluster::validate::PLAINTEXT_CLIENTS;
 use crate::dataplane::{ClusterView, NodeView, percent};
 
 /// The maximum number of lost machines in a message.
@@ -392,7 +393,13 @@ fn balanced(facts: Facts<'_>) -> Finding {
 fn secure(facts: Facts<'_>) -> Option<Finding> {
     let view = view(&facts)?;
     let (mode, declared) = (current_mode(view), facts.intent.security);
+    let allows_plaintext = view.settings.get(PLAINTEXT_CLIENTS).is_some_and(|set| set.value == "on");
     let (reason, message) = match security_obstacle(view) {
+        _ if mode == declared && mode == SecurityMode::Required && allows_plaintext => {
+            let message = "clients must authenticate, but may send passwords and data without TLS; the nodes \
+                           use TLS with each other";
+            (Reason::PlaintextClients, message.to_owned())
+        }
         _ if mode == declared && mode == SecurityMode::Required => {
             (Reason::AsDeclared, "clients must use TLS and authenticate".to_owned())
         }

@@ -154,6 +154,20 @@ fn runtime_settings_are_separated() {
 }
 
 #[test]
+fn plaintext_clients_are_off_unless_the_field_enables_them() {
+    for (security, value) in [
+        (json!({ "mode": "Required" }), "off"),
+        (json!({ "mode": "Required", "plaintextClients": "Enabled" }), "on"),
+    ] {
+        let cluster = cluster(json!({ "pools": [{ "name": "a" }], "security": security }));
+        assert_eq!(validate(&cluster, DEFAULT, None).unwrap().runtime_settings[PLAINTEXT_CLIENTS], value);
+    }
+    assert_eq!(scope_of(PLAINTEXT_CLIENTS), Some(Scope::Live));
+    let by_name = cluster(json!({ "pools": [{ "name": "a" }], "config": { "plaintext_clients": "on" } }));
+    assert_eq!(problems(&by_name), ["spec.config[plaintext_clients]: is set by the operator"]);
+}
+
+#[test]
 fn an_engine_with_defaults_adds_no_settings() {
     let explicit = json!({
         "compression": "Lz4",

@@ -100,6 +100,26 @@ async fn a_password_that_can_be_guessed_is_replaced() {
     assert_ne!(users[1].credential, Some(token_credential("summer")));
 }
 
+#[test]
+fn plaintext_uris_are_added_to_those_with_tls() {
+    let uris = |plaintext: &str| -> Vec<String> {
+        let spec = json!({
+            "pools": [{ "name": "a" }],
+            "listeners": { "redis": "Enabled" },
+            "security": { "mode": "Required", "plaintextClients": plaintext },
+        });
+        let cluster = KVCluster::new("kv", serde_json::from_value(spec).unwrap());
+        let secret = crate::user::secret::secret(&user(), &cluster, Some("p"), Some(ByteString::default()));
+        let uris = secret.data.unwrap().into_iter().filter(|(key, _)| key.ends_with("uri"));
+        uris.map(|(key, uri)| format!("{key} {}", String::from_utf8(uri.0).unwrap())).collect()
+    };
+    let with_tls = ["redis-uri rediss://ann:p@kv.shop.svc:6379", "uri https://ann:p@kv.shop.svc:7402"];
+    let plaintext =
+        ["plaintext-redis-uri redis://ann:p@kv.shop.svc:6379", "plaintext-uri http://ann:p@kv.shop.svc:7402"];
+    assert_eq!(uris("Disabled"), with_tls);
+    assert_eq!(uris("Enabled"), [plaintext, with_tls].concat());
+}
+
 #[tokio::test]
 async fn a_user_with_service_accounts_has_no_password() {
     let server = ApiServer::default();

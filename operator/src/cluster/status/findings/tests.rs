@@ -172,6 +172,21 @@ fn the_balance_is_unknown_until_a_new_node_has_reported() {
     assert_eq!(condition(&case.report(), ConditionType::Balanced).0, ConditionStatus::Unknown);
 }
 
+/// The operator uses only TLS while the condition is true.
+#[test]
+fn a_cluster_with_plaintext_clients_says_so_and_stays_secure() {
+    for (plaintext, reason) in [("off", Reason::AsDeclared), ("on", Reason::PlaintextClients)] {
+        let mut case = Case::healthy();
+        case.cluster.security = serde_json::from_str(r#"{"mode": "Required"}"#).unwrap();
+        let DataPlane::Known(view) = &mut case.found.observed.data else { panic!("no view") };
+        for (name, value) in [("security", "required"), (PLAINTEXT_CLIENTS, plaintext)] {
+            let setting = SettingView { value: value.to_owned(), declared_in: String::new(), changed_at: 0 };
+            view.settings.insert(name.to_owned(), setting);
+        }
+        assert_eq!(condition(&case.report(), ConditionType::Secure), (ConditionStatus::True, reason));
+    }
+}
+
 #[test]
 fn an_overloaded_cluster_is_degraded_but_ready() {
     let report = Case::healthy().with_problem(Kind::SlowOperations, Severity::Warning).report();
