@@ -90,6 +90,13 @@ bring_images() {
     echo "$stamp" >"$cache/images/on-cluster"
 }
 
+# Builds and loads the image that only scenario 33 needs.
+bring_celery_image() {
+    local archive
+    archive=$(scripts/images.sh trilith-celery)
+    "$cluster" load "$archive"
+}
+
 # Removes the remains of an interrupted run from a cluster that is used again.
 clear_up() {
     local machine
@@ -162,6 +169,7 @@ main() {
     eval "$("$cluster" env)"
     if ! is_existing; then
         bring_images
+        [[ $# -gt 0 && " $* " != *" 33 "* ]] || bring_celery_image
         [ "${1:-}" != upgrade ] || bring_previous_images
         [ "$keep" != yes ] || clear_up
     fi

@@ -4,7 +4,8 @@
 #   scripts/images.sh [--tag TAG] [--revision R] [--binaries FOLDER] [--out FOLDER] [IMAGE...]
 #
 # IMAGE is trilith-node, trilith-operator, trilith or trilith-shop (default: all four), or
-# trilith-workload-checker, which is for tests. The paths of the archives are printed, one per line. Another
+# trilith-workload-checker, which is for tests, or trilith-celery for examples/celery, which has its own
+# Dockerfile. The paths of the archives are printed, one per line. Another
 # revision than that of the commit gives an image with another digest. The images are named
 # local.test/IMAGE:TAG. This host does not exist, so a cluster never tries to pull a missing image.
 #
@@ -23,6 +24,7 @@ binaries=
 revision=$(git rev-parse HEAD 2>/dev/null || echo unknown)
 out=${XDG_CACHE_HOME:-$HOME/.cache}/trilith/images
 selected=()
+wants_celery=
 
 say() { printf 'images: %s\n' "$*" >&2; }
 fail() {
@@ -41,10 +43,14 @@ while [ $# -gt 0 ]; do
             selected+=("$1")
             shift
             ;;
+        trilith-celery)
+            wants_celery=yes
+            shift
+            ;;
         *) fail "$1 is not a known image; choose trilith-node, trilith-operator, trilith or trilith-shop" ;;
     esac
 done
-[ ${#selected[@]} -gt 0 ] || selected=(trilith-node trilith-operator trilith trilith-shop)
+[ ${#selected[@]} -gt 0 ] || [ -n "$wants_celery" ] || selected=(trilith-node trilith-operator trilith trilith-shop)
 
 version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 # Files in an image have the time of the commit, so that the same commit gives the same layers.
@@ -77,6 +83,40 @@ gather() {
             [ -f "$work/programs/out/$program" ] || strip --strip-debug -o "$work/programs/out/$program" "$binaries/$program"
         done
     done
+}
+
+# Builds examples/celery. With micromamba, this needs no registry.
+celery() {
+    local name=$registry/trilith-celery:$tag context=examples/celery
+    say "building trilith-celery"
+    if command -v micromamba >/dev/null && command -v dpkg-query >/dev/null; then
+        context=$work/celery
+        celery_context "$context"
+    fi
+    if [ "$builder" = docker ]; then
+        docker buildx build --load --tag "$name" "$context" >&2
+        docker save --output "$work/image.tar" "$name"
+    else
+        build_with build --quiet --isolation chroot --tag "$name" "$context" >/dev/null
+        build_with push --quiet --disable-compression "$name" "docker-archive:$work/image.tar:$name"
+    fi
+    finished trilith-celery
+}
+
+# Copies the example to a folder. Files from conda-forge and pip replace FROM and RUN of its Dockerfile.
+celery_context() {
+    local folder=$1 python from to=$1/root/usr/local
+    python=$(scripts/prebuilt.sh python3.13)
+    from=${python%/bin/*}
+    cp -r examples/celery "$folder"
+    base_files "$folder/root"
+    mkdir -p "$to"/{bin,lib}
+    strip -o "$to/bin/python" "$python"
+    cp -a "$from"/lib/{python3.13,lib{bz2,crypto,expat,ffi,lzma,mpdec,ssl,uuid,z}.so*} "$to/lib"
+    rm -rf "$to"/lib/python3.13/{config-*,ensurepip,idlelib,site-packages}
+    "$python" -m pip install --quiet --disable-pip-version-check --root-user-action ignore \
+        --target "$to/lib/python3.13/site-packages" --requirement "$folder/requirements.txt" >&2
+    sed -i -e 's|^FROM .*|FROM scratch\nCOPY root /\nENV PATH=/usr/local/bin|' -e '/^RUN /d' "$folder/Dockerfile"
 }
 
 with_docker() {
@@ -155,8 +195,10 @@ finished() {
 
 # The Docker package of Debian has no buildx.
 if docker info >/dev/null 2>&1 && docker buildx version >/dev/null 2>&1; then
-    with_docker
+    builder=docker
 else
     command -v buildah >/dev/null || fail "this needs Docker with buildx, or buildah: install one of them, and run this again"
-    with_buildah
+    builder=buildah
 fi
+[ -z "$wants_celery" ] || celery
+[ ${#selected[@]} -eq 0 ] || "with_$builder"

@@ -14,6 +14,7 @@ case $1 in
     buf) packages=(buf=1.66.0) ;;
     actionlint) packages=(actionlint=1.7.12) ;;
     mdbook) packages=(mdbook=0.5.2) ;;
+    python3.13) packages=(python=3.13 pip) ;;
     valkey-server) packages=(valkey-server=9.1.0) ;;
     docker-compose | docker-buildx | nginx) packages=(docker-compose=5.5.1 docker-buildx=0.34.1 nginx=1.30.0) ;;
     *) exit 1 ;;

@@ -58,6 +58,10 @@ fn samples_use_only_known_fields() {
     assert_eq!(Some(user.spec.cluster), cluster.metadata.name);
     let user: KVUser = round_trip(&documents("service-account.yaml")[1]);
     assert!(!user.spec.authentication.is_default());
+    let celery = documents("celery/trilith.yaml");
+    round_trip::<KVCluster>(&celery[0]);
+    round_trip::<KVTable>(&celery[1]);
+    round_trip::<KVUser>(&celery[2]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod application;
 mod backup;
 mod bad_spec;
 mod capacity;
+mod celery;
 mod cost;
 mod create;
 mod damaged_volume;
@@ -77,7 +78,7 @@ const fn scenario(number: u32, name: &'static str, needs: Access, run: Run) -> S
     Scenario { number, name, needs, run }
 }
 
-static SCENARIOS: [Scenario; 29] = [
+static SCENARIOS: [Scenario; 30] = [
     scenario(1, "create", Api, |stage| Box::pin(create::run(stage))),
     scenario(2, "scale", Api, |stage| Box::pin(scale::run(stage))),
     scenario(3, "roll", Api, |stage| Box::pin(roll::run(stage))),
@@ -107,6 +108,7 @@ static SCENARIOS: [Scenario; 29] = [
     scenario(27, "kubectl-scale", Api, |stage| Box::pin(scale_subresource::run(stage))),
     scenario(28, "rejected-pods", Api, |stage| Box::pin(rejected_pods::run(stage))),
     scenario(29, "tenants", Machines, |stage| Box::pin(tenants::run(stage))),
+    scenario(33, "celery", Api, |stage| Box::pin(celery::run(stage))),
 ];
 
 /// These run only on request, by their names.
