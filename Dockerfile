@@ -79,9 +79,9 @@ COPY --from=node-programs /out/trilith /usr/local/bin/trilith
 COPY --from=node-programs /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=node-programs --chown=10001:10001 /out/data /var/lib/trilith
 ENV TRILITH_DATA=/var/lib/trilith \
-    TRILITH_LISTEN_GRPC=0.0.0.0:7400 \
-    TRILITH_LISTEN_PEER=0.0.0.0:7401 \
-    TRILITH_LISTEN_HTTP=0.0.0.0:7402
+    TRILITH_LISTEN_GRPC=[::]:7400 \
+    TRILITH_LISTEN_PEER=[::]:7401 \
+    TRILITH_LISTEN_HTTP=[::]:7402
 EXPOSE 7400 7401 7402
 ENTRYPOINT ["/usr/local/bin/trilith-node"]
 

@@ -22,7 +22,7 @@ pub mod status;
 
 pub use backup::{Backup, Restore};
 pub use engine::{Compression, Engine};
-pub use listeners::{ExternalTrafficPolicy, Listeners, Service, ServiceType};
+pub use listeners::{ExternalTrafficPolicy, IpFamilyPolicy, Listeners, Service, ServiceType};
 pub use pod_template::{PodMetadata, PodTemplate};
 pub use policies::{
     ClaimRetention, ClusterVersion, ImagePullPolicy, LeaderTransferTimeoutAction, MaintenanceWindow,

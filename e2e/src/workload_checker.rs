@@ -65,7 +65,7 @@ pub struct Settings {
     #[arg(long)]
     pub data_types: bool,
     /// The listen address of the HTTP API.
-    #[arg(long, default_value = "0.0.0.0:8080")]
+    #[arg(long, default_value = "[::]:8080")]
     pub http: SocketAddr,
 }
 

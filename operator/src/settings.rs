@@ -51,7 +51,7 @@ pub struct RunSettings {
     #[arg(long, env = "TRILITH_OPERATOR_NODE_IMAGE", value_name = "IMAGE", default_value = DEFAULT_NODE_IMAGE)]
     pub node_image: String,
     /// The listen address for /metrics, /livez and /readyz.
-    #[arg(long, env = "TRILITH_OPERATOR_HTTP", value_name = "IP:PORT", default_value = "0.0.0.0:8080")]
+    #[arg(long, env = "TRILITH_OPERATOR_HTTP", value_name = "IP:PORT", default_value = "[::]:8080")]
     pub http: SocketAddr,
     /// The name of the Lease for leader election.
     #[arg(long, env = "TRILITH_OPERATOR_LEASE", value_name = "NAME", default_value = "trilith-operator")]

@@ -214,6 +214,7 @@ spec:
                   redis: Disabled
                   redisCluster: Disabled
                   service:
+                    ipFamilyPolicy: PreferDualStack
                     type: ClusterIP
                   text: Disabled
                 description: Listeners for clients, and their Service.
@@ -244,6 +245,7 @@ spec:
                     type: string
                   service:
                     default:
+                      ipFamilyPolicy: PreferDualStack
                       type: ClusterIP
                     description: The Service for client connections. It has the name of the cluster.
                     properties:
@@ -258,6 +260,14 @@ spec:
                         enum:
                         - Cluster
                         - Local
+                        type: string
+                      ipFamilyPolicy:
+                        default: PreferDualStack
+                        description: 'The IP families of the Service: PreferDualStack, SingleStack or RequireDualStack.'
+                        enum:
+                        - PreferDualStack
+                        - SingleStack
+                        - RequireDualStack
                         type: string
                       loadBalancerClass:
                         description: The load balancer class of the Service.

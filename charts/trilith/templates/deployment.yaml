@@ -41,7 +41,7 @@ spec:
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: TRILITH_OPERATOR_HTTP, value: "0.0.0.0:8080"}
+            - {name: TRILITH_OPERATOR_HTTP, value: "[::]:8080"}
             - {name: TRILITH_OPERATOR_LEASE, value: {{ include "trilith.operator" . }}}
             - {name: TRILITH_OPERATOR_NAMESPACES, value: {{ join "," .Values.watchNamespaces | quote }}}
             - {name: TRILITH_OPERATOR_NODE_IMAGE, value: {{ include "trilith.image" (list $ .Values.node.image) | quote }}}

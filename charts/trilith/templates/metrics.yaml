@@ -11,6 +11,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector:
     {{- include "trilith.selector" . | nindent 4 }}
   ports:

@@ -51,7 +51,7 @@ spec:
           env:
             - {name: TRILITH_ENDPOINT, value: {{ printf "%s.%s.svc:7400" $cluster .Release.Namespace | quote }}}
             - {name: SHOP_USER_FOLDER, value: /user}
-            - {name: SHOP_LISTEN, value: "0.0.0.0:8000"}
+            - {name: SHOP_LISTEN, value: "[::]:8000"}
             - {name: SHOP_TABLE_REPLICAS, value: {{ .Values.shop.tableReplicas | default 3 | quote }}}
           ports:
             - {name: http, containerPort: 8000}
@@ -82,6 +82,7 @@ metadata:
   labels:
     {{- toYaml $selector | nindent 4 }}
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector:
     {{- toYaml $selector | nindent 4 }}
   ports:

@@ -45,6 +45,9 @@ pub struct Service {
     /// The type of the Service: ClusterIP, NodePort or LoadBalancer.
     #[serde(default, rename = "type")]
     pub type_: ServiceType,
+    /// The IP families of the Service: PreferDualStack, SingleStack or RequireDualStack.
+    #[serde(default)]
+    pub ip_family_policy: IpFamilyPolicy,
     /// Annotations of the Service, for example to choose the type of a cloud load balancer.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32))]
@@ -73,6 +76,18 @@ pub enum ServiceType {
     NodePort,
     /// Also through a load balancer.
     LoadBalancer,
+}
+
+/// The IP families in which a Service has an address.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum IpFamilyPolicy {
+    /// All families of the Kubernetes cluster.
+    #[default]
+    PreferDualStack,
+    /// Only its primary family.
+    SingleStack,
+    /// Both families. A Kubernetes cluster with only one rejects the Service.
+    RequireDualStack,
 }
 
 /// How external traffic is routed: Cluster sends it to any node, Local only to nodes on the machine

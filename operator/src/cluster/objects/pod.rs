@@ -289,7 +289,7 @@ fn environment(cluster: &ValidCluster, pool: &ValidPool) -> Vec<EnvVar> {
             None => field("TRILITH_ZONE", &format!("metadata.labels['{ZONE}']")),
         },
     ];
-    let listens = |port: ports::Port| text(port.variable, format!("0.0.0.0:{}", port.number));
+    let listens = |port: ports::Port| text(port.variable, format!("[::]:{}", port.number));
     variables.extend(ports::all(&cluster.listeners).into_iter().map(listens));
     variables.extend(ports::disabled(&cluster.listeners).map(|port| text(port.variable, "off".to_owned())));
     variables.extend([

@@ -1,6 +1,6 @@
 //! A DNS name for each node, and one address for clients.
 
-use crds::cluster::{ExternalTrafficPolicy, ServiceType};
+use crds::cluster::{ExternalTrafficPolicy, IpFamilyPolicy, ServiceType};
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
@@ -18,6 +18,7 @@ pub fn nodes(cluster: &ValidCluster) -> Service {
         metadata,
         spec: Some(ServiceSpec {
             cluster_ip: Some("None".to_owned()),
+            ip_family_policy: Some(family_policy(IpFamilyPolicy::PreferDualStack).to_owned()),
             publish_not_ready_addresses: Some(true),
             selector: Some(labels::pods(&cluster.name)),
             ports: Some(ports::all(&cluster.listeners).into_iter().map(service_port).collect()),
@@ -41,6 +42,7 @@ pub fn client(cluster: &ValidCluster) -> Service {
         metadata,
         spec: Some(ServiceSpec {
             type_: Some(service_type(declared.type_).to_owned()),
+            ip_family_policy: Some(family_policy(declared.ip_family_policy).to_owned()),
             selector: Some(labels::pods(&cluster.name)),
             ports: Some(ports::for_clients(&cluster.listeners).into_iter().map(service_port).collect()),
             load_balancer_class: declared.load_balancer_class.clone().filter(|_| load_balancer),
@@ -71,6 +73,14 @@ fn service_type(type_: ServiceType) -> &'static str {
         ServiceType::ClusterIP => "ClusterIP",
         ServiceType::NodePort => "NodePort",
         ServiceType::LoadBalancer => "LoadBalancer",
+    }
+}
+
+fn family_policy(policy: IpFamilyPolicy) -> &'static str {
+    match policy {
+        IpFamilyPolicy::PreferDualStack => "PreferDualStack",
+        IpFamilyPolicy::SingleStack => "SingleStack",
+        IpFamilyPolicy::RequireDualStack => "RequireDualStack",
     }
 }
 

@@ -71,6 +71,7 @@ fn everything() -> ValidCluster {
                 "type": "LoadBalancer",
                 "annotations": { "cloud.example/internal": "true" },
                 "loadBalancerClass": "cloud.example/l4",
+                "ipFamilyPolicy": "SingleStack",
                 "loadBalancerSourceRanges": ["10.0.0.0/8"],
                 "externalTrafficPolicy": "Local",
             },
