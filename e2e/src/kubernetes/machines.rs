@@ -1,6 +1,6 @@
 //! Stops, starts and disconnects machines, with the commands of `e2e/cluster/cluster`.
 
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -59,10 +59,12 @@ impl Kubernetes {
         let machine = Api::<Node>::all(self.client.clone()).get(self.stable_machine()?).await?;
         let addresses = machine.status.and_then(|status| status.addresses).unwrap_or_default();
         let internal = addresses.iter().find(|address| address.type_ == "InternalIP");
-        let internal = internal.context("the machine has no internal address")?;
+        let internal: IpAddr = internal.context("the machine has no internal address")?.address.parse()?;
+        let any: IpAddr =
+            if internal.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         // This sends nothing. The socket gets the local address of the route to the machine.
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-        socket.connect((internal.address.as_str(), 9))?;
+        let socket = UdpSocket::bind((any, 0))?;
+        socket.connect((internal, 9))?;
         Ok(socket.local_addr()?.ip())
     }
 

@@ -1,6 +1,7 @@
 //! A running scenario: its own namespace, and the operations on it.
 
 use std::fmt::{Debug, Display};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -355,7 +356,7 @@ impl Stage {
         address: &str,
         table: &str,
     ) -> anyhow::Result<WorkloadChecker> {
-        let endpoint = format!("{address}:7400");
+        let endpoint = SocketAddr::new(address.parse()?, 7400).to_string();
         let arguments = ["--isolated", "--endpoint", &endpoint, "--table", table];
         self.start_checker_pod("isolated-reader", machine, &arguments).await
     }

@@ -2,6 +2,7 @@
 //! and has only the rights that the owner of the cluster declares. A client outside of Kubernetes connects
 //! through a `NodePort` with TLS, once the certificate has the name that it uses.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -174,7 +175,7 @@ impl<'a> Outside<'a> {
     }
 
     async fn get(&self) -> anyhow::Result<commands::CommandResult> {
-        let endpoint = format!("{}:{}", self.address, self.grpc_port);
+        let endpoint = SocketAddr::new(self.address.parse()?, self.grpc_port.try_into()?).to_string();
         let user = [("TRILITH_USER_FOLDER", &*self.folder.to_string_lossy())];
         commands::run("trilith", &["--endpoint", &endpoint, "get", "invoice/1"], &user).await
     }
