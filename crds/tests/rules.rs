@@ -182,13 +182,15 @@ fn immutable_fields_are_rejected_with_a_reason() {
     let mut after = before.clone();
     after.spec.pools[0].zone = Some("zone-1".to_owned());
     assert!(cluster_errors(&after, Some(&before)).contains("the zone of a pool cannot change"));
-    let mut after = before.clone();
-    after.spec.pools[0].storage.size = ByteQuantity::new("9Gi");
-    assert!(cluster_errors(&after, Some(&before)).contains("volumes cannot shrink"));
-    after.spec.pools[0].storage.size = ByteQuantity::new("10240Mi");
-    assert_eq!(cluster_errors(&after, Some(&before)), "");
-    after.spec.pools[0].storage.size = ByteQuantity::new("1Ti");
-    assert_eq!(cluster_errors(&after, Some(&before)), "");
+}
+
+#[test]
+fn a_larger_storage_size_can_be_reverted() {
+    let original = cluster("orders", vec![Pool::new("a", 3)]);
+    let mut mistaken = original.clone();
+    mistaken.spec.pools[0].storage.size = ByteQuantity::new("120Gi");
+    assert_eq!(cluster_errors(&mistaken, Some(&original)), "");
+    assert_eq!(cluster_errors(&original, Some(&mistaken)), "");
 }
 
 #[test]

@@ -3735,7 +3735,7 @@ spec:
                           type: string
                         size:
                           default: 10Gi
-                          description: The size of each volume. It can grow if the storage class allows volume expansion, but cannot shrink.
+                          description: The size of each volume. Smaller volumes grow if the storage class allows volume expansion. Larger ones keep their size, because volumes cannot shrink.
                           maxLength: 17
                           pattern: ^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$
                           type: string
@@ -3749,8 +3749,6 @@ spec:
                           type: string
                       type: object
                       x-kubernetes-validations:
-                      - message: 'volumes cannot shrink: add a pool with smaller volumes, and remove this one when the new pool is ready'
-                        rule: quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0
                       - message: maxSize must not be smaller than size
                         rule: '!has(self.maxSize) || quantity(self.maxSize).compareTo(quantity(self.size)) >= 0'
                     volumeMounts:

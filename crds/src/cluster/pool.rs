@@ -91,17 +91,13 @@ impl Pool {
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [
     {
-        "rule": "quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0",
-        "message": "volumes cannot shrink: add a pool with smaller volumes, and remove this one when the new pool is ready",
-    },
-    {
         "rule": "!has(self.maxSize) || quantity(self.maxSize).compareTo(quantity(self.size)) >= 0",
         "message": "maxSize must not be smaller than size",
     },
 ]))]
 pub struct Storage {
-    /// The size of each volume. It can grow if the storage class allows volume expansion, but
-    /// cannot shrink.
+    /// The size of each volume. Smaller volumes grow if the storage class allows volume expansion.
+    /// Larger ones keep their size, because volumes cannot shrink.
     #[serde(default = "size")]
     #[schemars(extend("x-kubernetes-validations" = [{
         "rule": "quantity(self).isGreaterThan(quantity('0'))",

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use crds::{KVCluster, KVTable};
+use crds::{ByteQuantity, KVCluster, KVTable};
 use e2e::kubernetes::conditions::HasConditions as _;
 use e2e::kubernetes::{Stage, chart, pods, samples};
 use e2e::limit;
@@ -23,6 +23,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     checker.await_first_write().await?;
     stage.await_settled("orders").await?;
     two_tables_with_one_name(stage).await?;
+    reverted_size(stage).await?;
     impossible_pool(stage).await?;
     pod_template(stage).await?;
     bad_image(stage).await?;
@@ -114,6 +115,35 @@ async fn impossible_pool(stage: &Stage) -> anyhow::Result<()> {
     stage.declare(&orders).await?;
     stage.await_settled("orders").await?;
     stage.log("impossible pools are rejected or reported, and can be reverted");
+    Ok(())
+}
+
+/// A size that no claim can get is reported, and can be reverted.
+async fn reverted_size(stage: &Stage) -> anyhow::Result<()> {
+    stage.kubectl("create quota storage --hard=requests.storage=40Gi").await?;
+    let is_active = |quota: &ResourceQuota| {
+        ensure!(quota.status.as_ref().is_some_and(|status| status.used.is_some()), "it has no usage");
+        Ok(())
+    };
+    stage.await_check("the quota is active", "storage", is_active).await?;
+    let mut mistaken = samples::cluster("orders", 3);
+    mistaken.spec.pools[0].storage.size = ByteQuantity::new("120Gi");
+    stage.declare(&mistaken).await?;
+    let has_obstacle = |cluster: &KVCluster| {
+        // The storage class of kind cannot expand volumes, so no request reaches the quota there.
+        let obstacles = ["exceeded quota: storage", "does not allow volume expansion"];
+        let mut conditions = cluster.status.iter().flat_map(|status| &status.conditions);
+        conditions.any(|condition| obstacles.iter().any(|obstacle| condition.message.contains(obstacle)))
+    };
+    let is_reported =
+        |cluster: &KVCluster| has_obstacle(cluster).then_some(()).context("no condition has it");
+    stage.await_check("the obstacle is reported", "orders", is_reported).await?;
+    stage.declare(&samples::cluster("orders", 3)).await?;
+    let is_gone = |cluster: &KVCluster| (!has_obstacle(cluster)).then_some(()).context("a condition has it");
+    stage.await_check("the obstacle is gone", "orders", is_gone).await?;
+    stage.await_settled("orders").await?;
+    stage.delete::<ResourceQuota>("storage").await?;
+    stage.log("a wrong size of the volumes was reverted");
     Ok(())
 }
 
