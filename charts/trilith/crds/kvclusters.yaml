@@ -3510,7 +3510,7 @@ spec:
                         requests:
                           cpu: 100m
                           memory: 512Mi
-                      description: Resource requests and limits of a node. The memory limit, or else the request, determines the sizes of caches and buffers, and the number of replicas that a node can hold.
+                      description: Resource requests and limits of a node. The memory limit, or else the request, determines the sizes of caches and buffers, and the number of replicas that a node can hold. If neither is set, both are 512Mi.
                       properties:
                         claims:
                           description: |-

@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::pod_template::{PodTemplate, is_default};
 use crate::byte_quantity::ByteQuantity;
 
+/// The memory request and limit of a node that declares neither.
+const DEFAULT_MEMORY: &str = "512Mi";
+
 /// A pool of storage nodes with the same configuration. A cluster has one pool, or one for each
 /// zone or type of machine.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -29,7 +32,8 @@ pub struct Pool {
     #[schemars(regex(pattern = r"^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$"), length(min = 1, max = 63))]
     pub zone: Option<String>,
     /// Resource requests and limits of a node. The memory limit, or else the request, determines the
-    /// sizes of caches and buffers, and the number of replicas that a node can hold.
+    /// sizes of caches and buffers, and the number of replicas that a node can hold. If neither is
+    /// set, both are 512Mi.
     #[serde(default = "resources")]
     pub resources: ResourceRequirements,
     /// The volume of a node.
@@ -84,6 +88,21 @@ impl Pool {
             pod_template: PodTemplate::default(),
         }
     }
+
+    /// The declared resources, with the default memory if they have none. The default of the schema
+    /// only applies if the whole field is missing.
+    pub fn effective_resources(&self) -> ResourceRequirements {
+        let mut resources = self.resources.clone();
+        let mut declared = self.resources.requests.iter().chain(&self.resources.limits);
+        if !declared.any(|amounts| amounts.contains_key("memory")) {
+            for amounts in [&mut resources.requests, &mut resources.limits] {
+                amounts
+                    .get_or_insert_default()
+                    .insert("memory".to_owned(), Quantity(DEFAULT_MEMORY.to_owned()));
+            }
+        }
+        resources
+    }
 }
 
 /// The volume of a node.
@@ -129,8 +148,8 @@ fn size() -> ByteQuantity {
 fn resources() -> ResourceRequirements {
     let amount = |(name, amount): (&str, &str)| (name.to_owned(), Quantity(amount.to_owned()));
     ResourceRequirements {
-        requests: Some([("cpu", "100m"), ("memory", "512Mi")].map(amount).into()),
-        limits: Some([("memory", "512Mi")].map(amount).into()),
+        requests: Some([("cpu", "100m"), ("memory", DEFAULT_MEMORY)].map(amount).into()),
+        limits: Some([("memory", DEFAULT_MEMORY)].map(amount).into()),
         ..ResourceRequirements::default()
     }
 }

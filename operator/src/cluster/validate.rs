@@ -111,7 +111,7 @@ pub struct ValidPool {
     pub storage_bytes: u64,
     /// The size in bytes up to which full volumes grow.
     pub max_storage_bytes: Option<u64>,
-    /// The declared pool.
+    /// The declared pool, with its effective resources.
     pub spec: Pool,
 }
 
@@ -452,7 +452,8 @@ impl Problems {
             }
             self.volume_mounts(&field("volumeMounts"), &pool.volume_mounts);
             let storage_bytes = storage_bytes.unwrap_or_default();
-            valid.push(ValidPool { replicas, storage_bytes, max_storage_bytes, spec: pool.clone() });
+            let spec = Pool { resources: pool.effective_resources(), ..pool.clone() };
+            valid.push(ValidPool { replicas, storage_bytes, max_storage_bytes, spec });
         }
         let total = resource.nodes();
         if total < 1 {

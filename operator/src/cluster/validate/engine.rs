@@ -82,7 +82,8 @@ impl Problems {
             self.add(field, format!("{} is less than 256Mi, the minimum for a node", given.0));
         }
         for pool in pools {
-            let limit = pool.resources.limits.as_ref().and_then(|limits| limits.get("memory"));
+            let resources = pool.effective_resources();
+            let limit = resources.limits.as_ref().and_then(|limits| limits.get("memory"));
             // Limits in other notations, such as 1.5Gi or 1e9, are checked by the node, which logs
             // a warning.
             let limit = limit.map(|limit| ByteQuantity::new(&limit.0));

@@ -38,6 +38,23 @@ fn the_smallest_cluster_is_valid() {
 }
 
 #[test]
+fn resources_without_memory_keep_the_default_memory() {
+    let effective = |resources: &serde_json::Value| {
+        let declared = cluster(json!({ "pools": [{ "name": "a", "resources": resources }] }));
+        json!(validate(&declared, DEFAULT, None).unwrap().pools[0].spec.resources)
+    };
+    let only_cpu = json!({ "requests": { "cpu": "1" } });
+    let expected = json!({ "requests": { "cpu": "1", "memory": "512Mi" }, "limits": { "memory": "512Mi" } });
+    assert_eq!(effective(&only_cpu), expected);
+    // A default beside these would put the request above the limit.
+    for own in [json!({ "requests": { "memory": "2Gi" } }), json!({ "limits": { "memory": "300Mi" } })] {
+        assert_eq!(effective(&own), own);
+    }
+    let spec = json!({ "pools": [{ "name": "a", "resources": only_cpu }], "engine": { "memory": "1Gi" } });
+    assert!(problems(&cluster(spec)).concat().contains("more than the memory limit"));
+}
+
+#[test]
 fn alternative_names_are_allowed_hosts() {
     let named = |names: &[&str]| {
         let (listeners, config) =
