@@ -11,6 +11,7 @@ use crate::switch::Switch;
 
 pub mod backup;
 pub mod engine;
+pub mod inherited_metadata;
 pub mod listeners;
 pub mod pod_template;
 pub mod policies;
@@ -22,6 +23,7 @@ pub mod status;
 
 pub use backup::{Backup, Restore};
 pub use engine::{Compression, Engine};
+pub use inherited_metadata::InheritedMetadata;
 pub use listeners::{ExternalTrafficPolicy, IpFamilyPolicy, Listeners, Service, ServiceType};
 pub use pod_template::{PodMetadata, PodTemplate};
 pub use policies::{
@@ -252,6 +254,11 @@ pub struct KVClusterSpec {
     /// The ServiceAccount of the pods.
     #[serde(default)]
     pub service_account: ServiceAccount,
+    /// Labels and annotations for all objects that the operator creates for this cluster, including
+    /// pods, volume claims and the Secrets of users. A change also applies to existing objects, and
+    /// restarts no nodes.
+    #[serde(default, skip_serializing_if = "pod_template::is_default")]
+    pub inherited_metadata: InheritedMetadata,
 }
 
 impl KVClusterSpec {
@@ -281,6 +288,7 @@ impl KVClusterSpec {
             monitoring: Monitoring::default(),
             network_policy: NetworkAccess::default(),
             service_account: ServiceAccount::default(),
+            inherited_metadata: InheritedMetadata::default(),
         }
     }
 }

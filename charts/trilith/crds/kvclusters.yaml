@@ -209,6 +209,22 @@ spec:
                 maxItems: 16
                 type: array
                 x-kubernetes-list-type: atomic
+              inheritedMetadata:
+                description: Labels and annotations for all objects that the operator creates for this cluster, including pods, volume claims and the Secrets of users. A change also applies to existing objects, and restarts no nodes.
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Further annotations. Those that the operator sets or reads are reserved.
+                    maxProperties: 32
+                    type: object
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: Further labels. Those that the operator sets or reads are reserved.
+                    maxProperties: 32
+                    type: object
+                type: object
               listeners:
                 default:
                   redis: Disabled

@@ -37,6 +37,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.await_check("three nodes are in the status", "orders", check).await?;
     history(stage).await?;
     settings(stage).await?;
+    inherited_labels(stage).await?;
     let verdict = checker.finish_without_failures().await?;
     ensure!(verdict.report.reads > 0, "there were no reads");
     stage.record("writes", verdict.report.acknowledged);
@@ -84,6 +85,27 @@ async fn settings(stage: &Stage) -> anyhow::Result<()> {
         "a node was restarted for a setting that applies at runtime"
     );
     stage.log("a setting is applied at runtime, and can be changed only where it is declared");
+    Ok(())
+}
+
+/// A label reaches all existing objects and leaves them again, without a restart.
+async fn inherited_labels(stage: &Stage) -> anyhow::Result<()> {
+    let before = stage.pod_uids("orders").await?;
+    let kinds = "statefulsets,pods,pvc,services,configmaps,secrets,serviceaccounts,pdb";
+    for (team, outdated) in [(Some("shop"), "team!=shop"), (None, "team")] {
+        let patch = json!({ "spec": { "inheritedMetadata": { "labels": { "team": team } } } });
+        stage.patch::<KVCluster>("orders", &patch).await?;
+        let command = format!("get {kinds} --selector=app.kubernetes.io/instance=orders,{outdated} -o name");
+        until("all objects have the declared labels", async || {
+            let names = stage.kubectl(&command).await?;
+            ensure!(names.is_empty(), "these do not: {names}");
+            Ok(())
+        })
+        .await?;
+    }
+    stage.await_settled("orders").await?;
+    ensure!(stage.pod_uids("orders").await? == before, "a node was restarted for a label");
+    stage.log("a label was added to all objects, and removed again");
     Ok(())
 }
 

@@ -31,6 +31,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use kube::{Api, Resource, ResourceExt};
 use serde_json::json;
 
+use super::objects::inheritance::inherit;
 use super::objects::{labels, names};
 use super::validate::security;
 use crate::context::{CertificateSecrets, Context, Data, ReadSecret};
@@ -233,13 +234,16 @@ fn owner(cluster: &KVCluster) -> Option<OwnerReference> {
 
 fn empty_secret(cluster: &KVCluster, name: String) -> Secret {
     Secret {
-        metadata: ObjectMeta {
-            name: Some(name),
-            namespace: cluster.namespace(),
-            labels: Some(labels::of_cluster(&cluster.name_any())),
-            owner_references: owner(cluster).map(|owner| vec![owner]),
-            ..ObjectMeta::default()
-        },
+        metadata: inherit(
+            &cluster.spec.inherited_metadata,
+            ObjectMeta {
+                name: Some(name),
+                namespace: cluster.namespace(),
+                labels: Some(labels::of_cluster(&cluster.name_any())),
+                owner_references: owner(cluster).map(|owner| vec![owner]),
+                ..ObjectMeta::default()
+            },
+        ),
         type_: Some("Opaque".to_owned()),
         ..Secret::default()
     }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!     names.rs, labels.rs      names, labels and selectors
+//!     inheritance.rs           the declared labels and annotations for all objects
 //!     service.rs               a DNS name for each node, one address for clients
 //!     config_map.rs            the settings of the nodes
 //!     stateful_set.rs          a pool ──▶ pod.rs: its nodes ──▶ inputs.rs: what restarts them
@@ -17,6 +18,7 @@
 pub mod claim;
 pub mod config_map;
 pub mod disruption_budget;
+pub mod inheritance;
 pub mod inputs;
 pub mod labels;
 pub mod names;
@@ -37,11 +39,12 @@ use super::validate::ValidCluster;
 
 /// The metadata of an object that Kubernetes deletes together with the cluster.
 pub(super) fn owned_metadata(cluster: &ValidCluster, name: String) -> ObjectMeta {
-    ObjectMeta {
+    let own = ObjectMeta {
         name: Some(name),
         namespace: Some(cluster.namespace.clone()),
         labels: Some(labels::of_cluster(&cluster.name)),
         owner_references: Some(vec![cluster.owner.clone()]),
         ..ObjectMeta::default()
-    }
+    };
+    inheritance::inherit(&cluster.inherited_metadata, own)
 }

@@ -7,10 +7,12 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{DynamicObject, Patch, PatchParams};
+use kube::runtime::reflector::Store;
 use kube::{Api, Client, ResourceExt};
+use serde_json::json;
 
 use super::objects::{
-    config_map, disruption_budget, network_policy, service, service_account, service_monitor,
+    config_map, disruption_budget, inheritance, network_policy, service, service_account, service_monitor,
 };
 use super::observe::ClusterState;
 use super::observed::Observed;
@@ -18,7 +20,7 @@ use super::validate::ValidCluster;
 use crate::context::Context;
 use crate::dataplane::NamespacedName;
 use crate::runtime::caches::{Caches, of_cluster};
-use crate::runtime::objects::{self, MANAGER, ObjectError};
+use crate::runtime::objects::{self, MANAGER, ManagedObject, ObjectError};
 
 /// Applies all objects except pools and claims. A failure does not stop the others, since it may be
 /// a quota on one kind. The first error is returned.
@@ -46,7 +48,33 @@ pub async fn apply(
     if let Some(policy) = network_policy::network_policy(cluster, &context.operator_namespace) {
         note(objects::apply_if_changed(client, &caches.policies, &policy).await);
     }
-    failed.map_or(Ok(()), Err)
+    let pods = update_metadata(client, &caches.pods, cluster).await;
+    let claims = update_metadata(client, &caches.claims, cluster).await;
+    failed.map_or(pods.and(claims), Err)
+}
+
+/// Updates the inherited labels and annotations of objects that are never applied again.
+async fn update_metadata<K: ManagedObject>(
+    client: &Client,
+    cache: &Store<K>,
+    cluster: &ValidCluster,
+) -> Result<(), ObjectError> {
+    let key = NamespacedName { namespace: cluster.namespace.clone(), name: cluster.name.clone() };
+    let api: Api<K> = Api::namespaced(client.clone(), &key.namespace);
+    for object in of_cluster(cache, &key) {
+        let Some(patch) = inheritance::patch(&cluster.inherited_metadata, object.meta()) else { continue };
+        let name = object.name_any();
+        match objects::merge_patch(&api, &name, &json!({ "metadata": patch })).await {
+            Ok(_) => {}
+            // The cache is behind. Its update triggers another reconcile.
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
+            Err(error) => {
+                let kind = K::kind(&()).into_owned();
+                return Err(ObjectError::Rejected { kind, name, source: Box::new(error) });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Deletes objects that are no longer declared: disabled disruption budgets and network policies,

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use crds::annotations::{APPROVED_PLAN, FENCED, RESTARTED_AT, SECURITY};
 use crds::cluster::{
-    Certificates, ClaimRetention, ClusterVersion, Engine, ImagePullPolicy, LeaderTransferTimeoutAction,
-    Listeners, MAX_CLUSTER_AND_POOL_NAME_LEN, MAX_CLUSTER_NAME_LEN, MAX_NODES, MaintenanceWindow,
-    NODES_SUFFIX, NetworkAccess, Pool, Rebalance, RebalanceMode, Repair, Rollout, Security, SecurityMode,
-    ServiceAccount, SettingValue, Spread, Unavailability, UpdatePolicy, Weekday,
+    Certificates, ClaimRetention, ClusterVersion, Engine, ImagePullPolicy, InheritedMetadata,
+    LeaderTransferTimeoutAction, Listeners, MAX_CLUSTER_AND_POOL_NAME_LEN, MAX_CLUSTER_NAME_LEN, MAX_NODES,
+    MaintenanceWindow, NODES_SUFFIX, NetworkAccess, Pool, Rebalance, RebalanceMode, Repair, Rollout,
+    Security, SecurityMode, ServiceAccount, SettingValue, Spread, Unavailability, UpdatePolicy, Weekday,
 };
 use crds::conditions::{ConditionType, find_condition};
 use crds::{ByteQuantity, KVCluster, KVClusterSpec, Switch, TimeSpan};
@@ -29,10 +29,12 @@ use crate::reconciler::is_paused;
 mod alternative_names;
 mod backup;
 mod engine;
+mod inherited_metadata;
 mod volume_mounts;
 
 pub use alternative_names::certificate_name;
 pub use backup::{BACKUP_NAME, BACKUP_STORE, RestoreChoice, RestoreSources};
+pub use inherited_metadata::valid_metadata;
 
 /// A validated cluster.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent choices")]
@@ -98,6 +100,8 @@ pub struct ValidCluster {
     pub network_policy: NetworkAccess,
     /// The `ServiceAccount` of the pods.
     pub service_account: ServiceAccount,
+    /// The labels and annotations for all objects.
+    pub inherited_metadata: InheritedMetadata,
     /// Whether the operator may only update the status.
     pub paused: bool,
 }
@@ -241,6 +245,7 @@ pub fn validate(
     let rebalance = problems.rebalance(&spec.rebalance, annotation(cluster, APPROVED_PLAN));
     let repair_after = problems.repair(&spec.repair);
     let service_monitor = problems.service_monitor(spec);
+    let inherited_metadata = problems.inherited_metadata(&spec.inherited_metadata);
     let image = problems.image(spec, default_image, recorded_image);
     let uid = problems.uid(cluster.metadata.uid.as_deref());
     let owner = cluster.controller_owner_ref(&());
@@ -298,6 +303,7 @@ pub fn validate(
         service_monitor,
         network_policy: spec.network_policy.clone(),
         service_account: spec.service_account.clone(),
+        inherited_metadata,
         paused: is_paused(cluster),
     })
 }

@@ -10,6 +10,7 @@ use kube::{Resource, ResourceExt};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::cluster::certificates::AUTHORITIES;
+use crate::cluster::objects::inheritance::inherit;
 use crate::cluster::objects::{labels, names, ports};
 
 /// The key of the password.
@@ -69,14 +70,17 @@ pub fn secret(
     // The operator recognizes its objects by its labels, so they have precedence.
     let labels = template.labels.clone().into_iter().chain(labels::of_cluster(&cluster.name_any()));
     Secret {
-        metadata: ObjectMeta {
-            name: Some(user.secret_name()),
-            namespace: Some(namespace),
-            labels: Some(labels.collect()),
-            annotations: Some(template.annotations.clone()),
-            owner_references: user.controller_owner_ref(&()).map(|owner| vec![owner]),
-            ..ObjectMeta::default()
-        },
+        metadata: inherit(
+            &cluster.spec.inherited_metadata,
+            ObjectMeta {
+                name: Some(user.secret_name()),
+                namespace: Some(namespace),
+                labels: Some(labels.collect()),
+                annotations: Some(template.annotations.clone()),
+                owner_references: user.controller_owner_ref(&()).map(|owner| vec![owner]),
+                ..ObjectMeta::default()
+            },
+        ),
         type_: Some("Opaque".to_owned()),
         data: Some(data),
         ..Secret::default()

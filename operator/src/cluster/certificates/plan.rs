@@ -12,6 +12,7 @@ use super::{
     AUTHORITIES, CERTIFICATE, PEERS_CHECKSUM, Purpose, READ_INTERVAL_SECONDS, bytes, data_of, for_nodes,
     owner, peer_tls, rollover,
 };
+use crate::cluster::objects::inheritance;
 use crate::cluster::validate::security;
 use crate::context::{CertificateSecrets, Data};
 use crate::dataplane::{ClusterView, verify_peer};
@@ -65,8 +66,10 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     let (&Inputs { cluster, secrets, now, .. }, mut plan) = (inputs, Plan::default());
     let Some(security) = security(cluster) else { return plan };
     let has_owner = |secret: &Secret| {
+        let has_inherited = inheritance::patch(&cluster.spec.inherited_metadata, &secret.metadata).is_none();
         // Other tools can add owners, which the operator cannot remove.
-        secret.owner_references().iter().filter(|owner| owner.kind == "KVCluster").eq(&owner(cluster))
+        (has_inherited || inputs.is_paused)
+            && secret.owner_references().iter().filter(|owner| owner.kind == "KVCluster").eq(&owner(cluster))
     };
     for purpose in Purpose::ALL.into_iter().filter(|purpose| purpose.declared(&security).is_none()) {
         let source @ Ok(secret) = purpose.source_in(secrets) else { continue };

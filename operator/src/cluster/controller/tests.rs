@@ -23,6 +23,7 @@ use crate::reconciler::reconcile_at;
 use crate::runtime::caches::Caches;
 
 mod argo_cd;
+mod inherited_metadata;
 
 const UID: &str = "00000000-0000-0000-0000-0000000000c1";
 const PODS: &str = "/api/v1/namespaces/shop/pods";

@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use placement::ClusterId;
 
 use super::super::validate::{ValidCluster, ValidPool};
+use super::inheritance::inherit;
 use super::labels::{self, Labels};
 use super::names;
 
@@ -27,12 +28,15 @@ pub fn claim(
     let mut all = self::labels(&cluster.name, &pool.spec.name, cluster_id);
     all.extend(first.then(|| (FIRST_CLAIM.to_owned(), "true".to_owned())));
     PersistentVolumeClaim {
-        metadata: ObjectMeta {
-            name: Some(names::claim(&cluster.name, &pool.spec.name, ordinal)),
-            namespace: Some(cluster.namespace.clone()),
-            labels: Some(all),
-            ..ObjectMeta::default()
-        },
+        metadata: inherit(
+            &cluster.inherited_metadata,
+            ObjectMeta {
+                name: Some(names::claim(&cluster.name, &pool.spec.name, ordinal)),
+                namespace: Some(cluster.namespace.clone()),
+                labels: Some(all),
+                ..ObjectMeta::default()
+            },
+        ),
         spec: Some(spec(pool, ByteQuantity::from(size).quantity())),
         ..PersistentVolumeClaim::default()
     }

@@ -14,6 +14,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::super::certificates::{AUTHORITIES, CERTIFICATE, KEY, Purpose};
 use super::super::validate::{ValidCluster, ValidPool};
+use super::inheritance::inherit;
 use super::ports::{self, GRPC, HTTP, PEER, REDIS_CLUSTER};
 use super::{config_map, inputs, labels, names};
 
@@ -62,11 +63,10 @@ pub fn template(cluster: &ValidCluster, pool: &ValidPool) -> PodTemplateSpec {
     annotations.insert(INPUTS_HASH.to_owned(), inputs::hash(cluster, pool));
     annotations.insert(PULL_HASH.to_owned(), inputs::pull_hash(cluster));
     PodTemplateSpec {
-        metadata: Some(ObjectMeta {
-            labels: Some(labels),
-            annotations: Some(annotations),
-            ..ObjectMeta::default()
-        }),
+        metadata: Some(inherit(
+            &cluster.inherited_metadata,
+            ObjectMeta { labels: Some(labels), annotations: Some(annotations), ..ObjectMeta::default() },
+        )),
         spec: Some(pod(cluster, pool)),
     }
 }

@@ -33,7 +33,7 @@ pub fn client(cluster: &ValidCluster) -> Service {
     let declared = &cluster.listeners.service;
     let mut metadata = owned_metadata(cluster, names::client_service(&cluster.name));
     if !declared.annotations.is_empty() {
-        metadata.annotations = Some(declared.annotations.clone());
+        metadata.annotations.get_or_insert_default().extend(declared.annotations.clone());
     }
     let external = declared.type_ != ServiceType::ClusterIP;
     let load_balancer = declared.type_ == ServiceType::LoadBalancer;

@@ -12,7 +12,7 @@ pub fn service_account(cluster: &ValidCluster) -> Option<ServiceAccount> {
     wanted.name.is_none().then(|| {
         let mut metadata = owned_metadata(cluster, names::service_account(&cluster.name));
         if !wanted.annotations.is_empty() {
-            metadata.annotations = Some(wanted.annotations.clone());
+            metadata.annotations.get_or_insert_default().extend(wanted.annotations.clone());
         }
         ServiceAccount { metadata, automount_service_account_token: Some(false), ..ServiceAccount::default() }
     })

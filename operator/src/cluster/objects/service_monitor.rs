@@ -26,9 +26,9 @@ pub fn service_monitor(cluster: &ValidCluster) -> Option<DynamicObject> {
     let wanted = cluster.service_monitor.as_ref()?;
     let mut metadata = owned_metadata(cluster, cluster.name.clone());
     // Labels of the operator take precedence, because it finds its objects by them.
-    let mut all = wanted.labels.clone();
+    let all = metadata.labels.get_or_insert_default();
+    all.extend(wanted.labels.clone());
     all.extend(labels::of_cluster(&cluster.name));
-    metadata.labels = Some(all);
     let mut endpoint = json!({
         "port": HTTP.name,
         "path": "/metrics",

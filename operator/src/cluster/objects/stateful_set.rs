@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use placement::ClusterId;
 
 use super::super::validate::{ValidCluster, ValidPool};
+use super::inheritance::inherit;
 use super::{claim, labels, names, owned_metadata, pod};
 
 /// The parameters of a `StatefulSet` that do not follow from the spec.
@@ -28,13 +29,18 @@ pub struct StatefulSetParams {
 /// The `StatefulSet` of a pool.
 pub fn stateful_set(cluster: &ValidCluster, pool: &ValidPool, params: &StatefulSetParams) -> StatefulSet {
     let name = names::stateful_set(&cluster.name, &pool.spec.name);
-    let template = params.template.clone().unwrap_or_else(|| pod::template(cluster, pool));
+    let mut template = params.template.clone().unwrap_or_else(|| pod::template(cluster, pool));
+    // An earlier template has inherited from an earlier spec.
+    template.metadata = template.metadata.map(|metadata| inherit(&cluster.inherited_metadata, metadata));
     let keep = || Some("Retain".to_owned());
     StatefulSet {
-        metadata: ObjectMeta {
-            labels: Some(labels::of_pool(&cluster.name, &pool.spec.name)),
-            ..owned_metadata(cluster, name)
-        },
+        metadata: inherit(
+            &cluster.inherited_metadata,
+            ObjectMeta {
+                labels: Some(labels::of_pool(&cluster.name, &pool.spec.name)),
+                ..owned_metadata(cluster, name)
+            },
+        ),
         spec: Some(StatefulSetSpec {
             replicas: Some(i32::try_from(params.replicas).unwrap_or(i32::MAX)),
             selector: labels::selector(labels::pods_of_pool(&cluster.name, &pool.spec.name)),
@@ -68,17 +74,21 @@ fn claim_template(
     params: &StatefulSetParams,
 ) -> PersistentVolumeClaim {
     let mut template = PersistentVolumeClaim {
-        metadata: ObjectMeta {
-            name: Some(names::DATA.to_owned()),
-            labels: Some(claim::labels(&cluster.name, &pool.spec.name, params.cluster_id)),
-            ..ObjectMeta::default()
-        },
+        metadata: inherit(
+            &cluster.inherited_metadata,
+            ObjectMeta {
+                name: Some(names::DATA.to_owned()),
+                labels: Some(claim::labels(&cluster.name, &pool.spec.name, params.cluster_id)),
+                ..ObjectMeta::default()
+            },
+        ),
         spec: Some(claim::spec(pool, pool.spec.storage.size.quantity())),
         ..PersistentVolumeClaim::default()
     };
     // Only the fields that can differ are copied: the API server adds defaults for others.
     if let Some(present) = &params.claim_template {
         template.metadata.labels.clone_from(&present.metadata.labels);
+        template.metadata.annotations.clone_from(&present.metadata.annotations);
         if let (Some(spec), Some(present)) = (&mut template.spec, &present.spec) {
             spec.resources.clone_from(&present.resources);
             spec.storage_class_name.clone_from(&present.storage_class_name);

@@ -87,6 +87,20 @@ async fn a_user_keeps_its_password_until_its_secret_is_deleted() {
 }
 
 #[tokio::test]
+async fn the_secret_inherits_the_labels_of_the_cluster() {
+    let server = ApiServer::default();
+    server.seed(PATH, &user());
+    let (mut context, _admin) = connected(&server).await;
+    for team in [Some("shop"), Some("billing"), None] {
+        let mut cluster = KVCluster::clone(&clusters().state()[0]);
+        cluster.spec.inherited_metadata.labels.extend(team.map(|team| ("team".to_owned(), team.to_owned())));
+        context.caches.clusters = store(vec![cluster]);
+        reconcile_at(&user(), &context, Timestamp::now()).await.unwrap();
+        assert_eq!(server.object(SECRET).unwrap()["metadata"]["labels"]["team"].as_str(), team);
+    }
+}
+
+#[tokio::test]
 async fn a_password_that_can_be_guessed_is_replaced() {
     let server = ApiServer::default();
     server.seed(PATH, &user());
