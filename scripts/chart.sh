@@ -74,7 +74,15 @@ expect_rejection "the name of the service account is missing" --set serviceAccou
 expect_rejection "an ingress needs a cluster" --set ingress.enabled=true
 expect_rejection "a shop needs a cluster" --set shop.enabled=true
 expect_rejection "the name of the namespace is invalid" --set 'watchNamespaces={No_Name}'
+expect_rejection "selectors use this label" --set 'commonLabels.app\.kubernetes\.io/name=other'
 expect_rejection "the pull policy is invalid" --set image.pullPolicy=Sometimes
+
+# Each object and each pod template has the common labels and annotations, and the cluster passes them on.
+manifests=$(render everything --set 'watchNamespaces={trilith-system}')
+for common in 'cost-center: "42"' 'example.com/owner: ann'; do
+    [ "$(grep -cF "$common" <<<"$manifests")" = "$(grep -cE '^ *(metadata|inheritedMetadata):' <<<"$manifests")" ] ||
+        report "an object lacks $common: include trilith.metadata in its template"
+done
 
 if grep -nE '(apiGroups|resources|resourceNames|verbs): .*\*' charts/tests/*/rendered.yaml; then
     report "a role has a wildcard"

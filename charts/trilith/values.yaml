@@ -11,6 +11,11 @@ image:
   # below. Other KVClusters have their own in spec.imagePullSecrets.
   pullSecrets: []
 
+# Labels and annotations for all objects and pods of this chart, except the CRDs. The objects of the
+# cluster below inherit them. Other KVClusters have their own in spec.inheritedMetadata.
+commonLabels: {}
+commonAnnotations: {}
+
 # The namespaces with KVClusters and KVTables that the operator manages. They must exist. Default:
 # all namespaces. Then the operator may read and write Secrets and run pods everywhere, also in
 # kube-system, which equals the role cluster-admin.

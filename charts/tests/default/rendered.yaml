@@ -6,11 +6,11 @@ metadata:
   name: trilith-operator
   namespace: trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 # Only pods that need the token mount it.
 automountServiceAccountToken: false
@@ -21,11 +21,11 @@ kind: ClusterRole
 metadata:
   name: trilith-trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 rules:
   - apiGroups: [""]
@@ -92,15 +92,15 @@ kind: ClusterRole
 metadata:
   name: trilith-trilith-system-view
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
-    rbac.authorization.k8s.io/aggregate-to-view: "true"
-    rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters, kvtables, kvusers, kvbackups, kvclusters/status, kvtables/status, kvusers/status, kvbackups/status]
@@ -115,14 +115,14 @@ kind: ClusterRole
 metadata:
   name: trilith-trilith-system-edit
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
-    rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters, kvtables, kvusers, kvbackups]
@@ -137,11 +137,11 @@ kind: ClusterRoleBinding
 metadata:
   name: trilith-trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: trilith-trilith-system}
 subjects:
@@ -158,11 +158,11 @@ metadata:
   name: trilith-leader
   namespace: trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 rules:
   - apiGroups: [coordination.k8s.io]
@@ -181,11 +181,11 @@ metadata:
   name: trilith-leader
   namespace: trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: trilith-leader}
 subjects:
@@ -201,13 +201,14 @@ metadata:
   name: trilith-metrics
   namespace: trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector:
     app.kubernetes.io/name: trilith-operator
     app.kubernetes.io/instance: trilith
@@ -221,11 +222,11 @@ metadata:
   name: trilith
   namespace: trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 spec:
   replicas: 1
@@ -236,11 +237,11 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: trilith-operator
-        app.kubernetes.io/instance: trilith
         app.kubernetes.io/component: operator
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/instance: trilith
         app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: trilith-operator
+        app.kubernetes.io/version: 0.1.0
         helm.sh/chart: trilith-0.1.0
     spec:
       serviceAccountName: trilith-operator
@@ -256,7 +257,7 @@ spec:
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: TRILITH_OPERATOR_HTTP, value: "0.0.0.0:8080"}
+            - {name: TRILITH_OPERATOR_HTTP, value: "[::]:8080"}
             - {name: TRILITH_OPERATOR_LEASE, value: trilith-operator}
             - {name: TRILITH_OPERATOR_NAMESPACES, value: ""}
             - {name: TRILITH_OPERATOR_NODE_IMAGE, value: "trilith-node:0.1.0"}
@@ -302,17 +303,17 @@ kind: ServiceAccount
 metadata:
   name: trilith-crds
   namespace: trilith-system
-  labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
-    app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trilith-0.1.0
   annotations:
     helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "-10"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+    helm.sh/hook-weight: "-10"
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: trilith-0.1.0
 automountServiceAccountToken: false
 ---
 # Source: trilith/templates/crds-upgrade.yaml
@@ -320,17 +321,17 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: trilith-crds-trilith-system
-  labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
-    app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trilith-0.1.0
   annotations:
     helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "-10"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+    helm.sh/hook-weight: "-10"
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: trilith-0.1.0
 rules:
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
@@ -346,17 +347,17 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: trilith-crds-trilith-system
-  labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
-    app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trilith-0.1.0
   annotations:
     helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "-9"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+    helm.sh/hook-weight: "-9"
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: trilith-0.1.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: trilith-crds-trilith-system}
 subjects:
   - {kind: ServiceAccount, name: trilith-crds, namespace: trilith-system}
@@ -367,26 +368,26 @@ kind: Job
 metadata:
   name: trilith-crds
   namespace: trilith-system
-  labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
-    app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trilith-0.1.0
+  # A failed Job is kept, so that its log can be read.
   annotations:
     helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "0"
-    # A failed Job is kept, so that its log can be read.
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-weight: "0"
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    helm.sh/chart: trilith-0.1.0
 spec:
   backoffLimit: 3
   activeDeadlineSeconds: 280
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: trilith-crds
         app.kubernetes.io/instance: trilith
+        app.kubernetes.io/name: trilith-crds
     spec:
       serviceAccountName: trilith-crds
       automountServiceAccountToken: true

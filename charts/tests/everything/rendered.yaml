@@ -5,13 +5,17 @@ kind: PodDisruptionBudget
 metadata:
   name: trilith-operator
   namespace: trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     helm.sh/chart: trilith-0.1.0
+    team: platform
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -26,15 +30,18 @@ kind: ServiceAccount
 metadata:
   name: trilith-operator
   namespace: trilith-system
-  labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
-    app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trilith-0.1.0
   annotations:
+    example.com/owner: ann
     example.com/role: operator
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
+    helm.sh/chart: trilith-0.1.0
+    team: platform
 # Only pods that need the token mount it.
 automountServiceAccountToken: false
 ---
@@ -44,14 +51,18 @@ kind: ConfigMap
 metadata:
   name: trilith-dashboard
   namespace: trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trilith-0.1.0
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     grafana_dashboard: "1"
+    helm.sh/chart: trilith-0.1.0
+    team: platform
 data:
   trilith.json: |-
     {
@@ -1765,13 +1776,17 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: trilith-trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     helm.sh/chart: trilith-0.1.0
+    team: platform
 rules:
   - apiGroups: [""]
     resources: [nodes, persistentvolumes]
@@ -1836,16 +1851,20 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: trilith-trilith-system-view
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     helm.sh/chart: trilith-0.1.0
-    rbac.authorization.k8s.io/aggregate-to-view: "true"
-    rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+    team: platform
 rules:
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters, kvtables, kvusers, kvbackups, kvclusters/status, kvtables/status, kvusers/status, kvbackups/status]
@@ -1859,15 +1878,19 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: trilith-trilith-system-edit
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     helm.sh/chart: trilith-0.1.0
-    rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
+    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+    team: platform
 rules:
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters, kvtables, kvusers, kvbackups]
@@ -1881,13 +1904,17 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: trilith-trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     helm.sh/chart: trilith-0.1.0
+    team: platform
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: trilith-trilith-system}
 subjects:
   -
@@ -1902,13 +1929,17 @@ kind: Role
 metadata:
   name: trilith-leader
   namespace: trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     helm.sh/chart: trilith-0.1.0
+    team: platform
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -1925,13 +1956,17 @@ kind: RoleBinding
 metadata:
   name: trilith-leader
   namespace: trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     helm.sh/chart: trilith-0.1.0
+    team: platform
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: trilith-leader}
 subjects:
   -
@@ -1945,16 +1980,20 @@ kind: Service
 metadata:
   name: trilith-metrics
   namespace: trilith-system
-  labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
-    app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trilith-0.1.0
   annotations:
     example.com/a: b
+    example.com/owner: ann
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
+    helm.sh/chart: trilith-0.1.0
+    team: platform
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector:
     app.kubernetes.io/name: trilith-operator
     app.kubernetes.io/instance: trilith
@@ -1967,10 +2006,15 @@ kind: Service
 metadata:
   name: orders-shop
   namespace: trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/name: trilith-shop
+    cost-center: "42"
+    team: platform
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/name: trilith-shop
@@ -1983,13 +2027,17 @@ kind: Deployment
 metadata:
   name: trilith
   namespace: trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     helm.sh/chart: trilith-0.1.0
+    team: platform
 spec:
   replicas: 2
   selector:
@@ -1998,16 +2046,18 @@ spec:
       app.kubernetes.io/instance: trilith
   template:
     metadata:
-      labels:
-        team: storage
-        app.kubernetes.io/name: trilith-operator
-        app.kubernetes.io/instance: trilith
-        app.kubernetes.io/component: operator
-        app.kubernetes.io/version: "0.1.0"
-        app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: trilith-0.1.0
       annotations:
+        example.com/owner: ann
         example.com/scrape: "no"
+      labels:
+        app.kubernetes.io/component: operator
+        app.kubernetes.io/instance: trilith
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: trilith-operator
+        app.kubernetes.io/version: 0.1.0
+        cost-center: "42"
+        helm.sh/chart: trilith-0.1.0
+        team: storage
     spec:
       serviceAccountName: trilith-operator
       automountServiceAccountToken: true
@@ -2023,7 +2073,7 @@ spec:
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: TRILITH_OPERATOR_HTTP, value: "0.0.0.0:8080"}
+            - {name: TRILITH_OPERATOR_HTTP, value: "[::]:8080"}
             - {name: TRILITH_OPERATOR_LEASE, value: trilith-operator}
             - {name: TRILITH_OPERATOR_NAMESPACES, value: ""}
             - {name: TRILITH_OPERATOR_NODE_IMAGE, value: "trilith-node:0.1.0"}
@@ -2074,9 +2124,13 @@ kind: Deployment
 metadata:
   name: orders-shop
   namespace: trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/name: trilith-shop
+    cost-center: "42"
+    team: platform
 spec:
   replicas: 1
   selector:
@@ -2085,9 +2139,13 @@ spec:
       app.kubernetes.io/name: trilith-shop
   template:
     metadata:
+      annotations:
+        example.com/owner: ann
       labels:
         app.kubernetes.io/instance: orders
         app.kubernetes.io/name: trilith-shop
+        cost-center: "42"
+        team: platform
     spec:
       automountServiceAccountToken: false
       securityContext:
@@ -2100,7 +2158,7 @@ spec:
           env:
             - {name: TRILITH_ENDPOINT, value: "orders.trilith-system.svc:7400"}
             - {name: SHOP_USER_FOLDER, value: /user}
-            - {name: SHOP_LISTEN, value: "0.0.0.0:8000"}
+            - {name: SHOP_LISTEN, value: "[::]:8000"}
             - {name: SHOP_TABLE_REPLICAS, value: "3"}
           ports:
             - {name: http, containerPort: 8000}
@@ -2131,13 +2189,17 @@ kind: Ingress
 metadata:
   name: orders
   namespace: trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     helm.sh/chart: trilith-0.1.0
+    team: platform
 spec:
   ingressClassName: nginx
   tls:
@@ -2159,9 +2221,13 @@ kind: Ingress
 metadata:
   name: orders-shop
   namespace: trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
     app.kubernetes.io/instance: orders
     app.kubernetes.io/name: trilith-shop
+    cost-center: "42"
+    team: platform
 spec:
   rules:
     -
@@ -2178,12 +2244,22 @@ kind: KVCluster
 metadata:
   name: orders
   namespace: trilith-system
+  # It has data, so Helm never deletes it. To delete it: kubectl delete kvcluster orders
   annotations:
-    # It has data, so Helm never deletes it. To delete it: kubectl delete kvcluster orders
+    example.com/owner: ann
     helm.sh/resource-policy: keep
+  labels:
+    cost-center: "42"
+    team: platform
 spec:
   config:
     allowed_hosts: kv.example.com
+  inheritedMetadata:
+    annotations:
+      example.com/owner: ann
+    labels:
+      cost-center: "42"
+      team: platform
   pools:
   - name: main
     replicas: 3
@@ -2197,7 +2273,11 @@ metadata:
   name: default
   namespace: trilith-system
   annotations:
+    example.com/owner: ann
     helm.sh/resource-policy: keep
+  labels:
+    cost-center: "42"
+    team: platform
 spec:
   cluster: orders
   partitions: 16
@@ -2208,9 +2288,13 @@ kind: KVUser
 metadata:
   name: orders-shop
   namespace: trilith-system
+  # Only the operator can delete it, which is uninstalled at the same time.
   annotations:
-    # Only the operator can delete it, which is uninstalled at the same time.
+    example.com/owner: ann
     helm.sh/resource-policy: keep
+  labels:
+    cost-center: "42"
+    team: platform
 spec:
   cluster: orders
   grants:
@@ -2224,14 +2308,18 @@ kind: PrometheusRule
 metadata:
   name: trilith
   namespace: trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     helm.sh/chart: trilith-0.1.0
     release: prometheus
+    team: platform
 spec:
   # Alert rules. Each one describes the impact on clients and what to do.
   groups:
@@ -2339,14 +2427,18 @@ kind: ServiceMonitor
 metadata:
   name: trilith-operator
   namespace: trilith-system
+  annotations:
+    example.com/owner: ann
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
     helm.sh/chart: trilith-0.1.0
     release: prometheus
+    team: platform
 spec:
   selector:
     matchLabels:
@@ -2363,17 +2455,20 @@ kind: ServiceAccount
 metadata:
   name: trilith-crds
   namespace: trilith-system
-  labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
-    app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trilith-0.1.0
   annotations:
+    example.com/owner: ann
     helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "-10"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+    helm.sh/hook-weight: "-10"
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
+    helm.sh/chart: trilith-0.1.0
+    team: platform
 automountServiceAccountToken: false
 ---
 # Source: trilith/templates/crds-upgrade.yaml
@@ -2381,17 +2476,20 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: trilith-crds-trilith-system
-  labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
-    app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trilith-0.1.0
   annotations:
+    example.com/owner: ann
     helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "-10"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+    helm.sh/hook-weight: "-10"
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
+    helm.sh/chart: trilith-0.1.0
+    team: platform
 rules:
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
@@ -2407,17 +2505,20 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: trilith-crds-trilith-system
-  labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
-    app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trilith-0.1.0
   annotations:
+    example.com/owner: ann
     helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "-9"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+    helm.sh/hook-weight: "-9"
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
+    helm.sh/chart: trilith-0.1.0
+    team: platform
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: trilith-crds-trilith-system}
 subjects:
   - {kind: ServiceAccount, name: trilith-crds, namespace: trilith-system}
@@ -2428,13 +2529,16 @@ kind: Pod
 metadata:
   name: trilith-ping
   namespace: trilith-system
-  labels:
-    app.kubernetes.io/name: trilith-ping
-    app.kubernetes.io/instance: trilith
+  # The pod is kept until the next test, for `helm test --logs`.
   annotations:
+    example.com/owner: ann
     helm.sh/hook: test
-    # The pod is kept until the next test, for `helm test --logs`.
     helm.sh/hook-delete-policy: before-hook-creation
+  labels:
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/name: trilith-ping
+    cost-center: "42"
+    team: platform
 spec:
   automountServiceAccountToken: false
   restartPolicy: Never
@@ -2466,26 +2570,33 @@ kind: Job
 metadata:
   name: trilith-crds
   namespace: trilith-system
-  labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
-    app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
-    app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: trilith-0.1.0
+  # A failed Job is kept, so that its log can be read.
   annotations:
+    example.com/owner: ann
     helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "0"
-    # A failed Job is kept, so that its log can be read.
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-weight: "0"
+  labels:
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: trilith
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
+    cost-center: "42"
+    helm.sh/chart: trilith-0.1.0
+    team: platform
 spec:
   backoffLimit: 3
   activeDeadlineSeconds: 280
   template:
     metadata:
+      annotations:
+        example.com/owner: ann
       labels:
-        app.kubernetes.io/name: trilith-crds
         app.kubernetes.io/instance: trilith
+        app.kubernetes.io/name: trilith-crds
+        cost-center: "42"
+        team: platform
     spec:
       serviceAccountName: trilith-crds
       automountServiceAccountToken: true
@@ -2520,10 +2631,14 @@ kind: KVUser
 metadata:
   name: orders-ping
   namespace: trilith-system
+  # It is created before the pod.
   annotations:
+    example.com/owner: ann
     helm.sh/hook: test
-    # Before the pod.
-    helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-weight: "-1"
+  labels:
+    cost-center: "42"
+    team: platform
 spec:
   cluster: orders

@@ -1,5 +1,7 @@
 # Every feature enabled.
 image: {pullPolicy: Always}
+commonLabels: {cost-center: "42", team: platform}
+commonAnnotations: {example.com/owner: ann}
 operator:
   replicas: 2
   extraEnv: [{name: RUST_BACKTRACE, value: "1"}]

@@ -6,11 +6,11 @@ metadata:
   name: trilith-operator
   namespace: trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 # Only pods that need the token mount it.
 automountServiceAccountToken: false
@@ -21,11 +21,11 @@ kind: ClusterRole
 metadata:
   name: trilith-trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 rules:
   - apiGroups: [""]
@@ -41,11 +41,11 @@ kind: ClusterRoleBinding
 metadata:
   name: trilith-trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: trilith-trilith-system}
 subjects:
@@ -61,11 +61,11 @@ metadata:
   name: trilith
   namespace: orders
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 rules:
   - apiGroups: [kv.trilith.dev]
@@ -123,11 +123,11 @@ metadata:
   name: trilith
   namespace: carts
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 rules:
   - apiGroups: [kv.trilith.dev]
@@ -186,11 +186,11 @@ metadata:
   name: trilith-leader
   namespace: trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 rules:
   - apiGroups: [coordination.k8s.io]
@@ -209,11 +209,11 @@ metadata:
   name: trilith
   namespace: orders
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: trilith}
 subjects:
@@ -229,11 +229,11 @@ metadata:
   name: trilith
   namespace: carts
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: trilith}
 subjects:
@@ -249,11 +249,11 @@ metadata:
   name: trilith-leader
   namespace: trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: trilith-leader}
 subjects:
@@ -269,11 +269,11 @@ metadata:
   name: trilith
   namespace: trilith-system
   labels:
-    app.kubernetes.io/name: trilith-operator
-    app.kubernetes.io/instance: trilith
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/instance: trilith
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: trilith-operator
+    app.kubernetes.io/version: 0.1.0
     helm.sh/chart: trilith-0.1.0
 spec:
   replicas: 1
@@ -284,11 +284,11 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: trilith-operator
-        app.kubernetes.io/instance: trilith
         app.kubernetes.io/component: operator
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/instance: trilith
         app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: trilith-operator
+        app.kubernetes.io/version: 0.1.0
         helm.sh/chart: trilith-0.1.0
     spec:
       serviceAccountName: trilith-operator
@@ -306,7 +306,7 @@ spec:
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: TRILITH_OPERATOR_HTTP, value: "0.0.0.0:8080"}
+            - {name: TRILITH_OPERATOR_HTTP, value: "[::]:8080"}
             - {name: TRILITH_OPERATOR_LEASE, value: trilith-operator}
             - {name: TRILITH_OPERATOR_NAMESPACES, value: "orders,carts"}
             - {name: TRILITH_OPERATOR_NODE_IMAGE, value: "registry.example.com/trilith/trilith-node:1.2.3"}

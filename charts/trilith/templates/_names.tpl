@@ -28,6 +28,25 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
+{{/* The labels and annotations of an object or a pod template. Its own have precedence over the common ones:
+     include "trilith.metadata" (dict "root" $ "labels" $labels "annotations" $annotations) */}}
+{{- define "trilith.metadata" -}}
+{{- $metadata := dict -}}
+{{- with merge (dict) (.labels | default dict) (.root.Values.commonLabels | default dict) -}}
+{{- $_ := set $metadata "labels" . -}}
+{{- end -}}
+{{- with merge (dict) (.annotations | default dict) (.root.Values.commonAnnotations | default dict) -}}
+{{- $_ := set $metadata "annotations" . -}}
+{{- end -}}
+{{- toYaml $metadata -}}
+{{- end }}
+
+{{/* The same, with the labels of the operator. */}}
+{{- define "trilith.operatorMetadata" -}}
+{{- $labels := merge (include "trilith.labels" .root | fromYaml) (.labels | default dict) -}}
+{{- include "trilith.metadata" (dict "root" .root "labels" $labels "annotations" .annotations) -}}
+{{- end }}
+
 {{/* The full reference of an image: include "trilith.image" (list $ .Values.node.image) */}}
 {{- define "trilith.image" -}}
 {{- $root := index . 0 -}}

@@ -4,11 +4,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "trilith.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
-    {{- with .Values.metrics.alerts.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- include "trilith.operatorMetadata" (dict "root" $ "labels" .Values.metrics.alerts.labels) | nindent 2 }}
 spec:
   {{- .Files.Get "dashboards/alerts.yaml" | nindent 2 }}
 {{- end }}

@@ -8,24 +8,24 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "-10"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+  {{- $annotations := dict
+    "helm.sh/hook" "pre-upgrade"
+    "helm.sh/hook-weight" "-10"
+    "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded,hook-failed"
+  }}
+  {{- include "trilith.operatorMetadata" (dict "root" $ "annotations" $annotations) | nindent 2 }}
 automountServiceAccountToken: false
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ $wide }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "-10"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+  {{- $annotations := dict
+    "helm.sh/hook" "pre-upgrade"
+    "helm.sh/hook-weight" "-10"
+    "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded,hook-failed"
+  }}
+  {{- include "trilith.operatorMetadata" (dict "root" $ "annotations" $annotations) | nindent 2 }}
 rules:
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
@@ -40,12 +40,12 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ $wide }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "-9"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded,hook-failed
+  {{- $annotations := dict
+    "helm.sh/hook" "pre-upgrade"
+    "helm.sh/hook-weight" "-9"
+    "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded,hook-failed"
+  }}
+  {{- include "trilith.operatorMetadata" (dict "root" $ "annotations" $annotations) | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $wide }}}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
@@ -55,21 +55,23 @@ kind: Job
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "0"
-    # A failed Job is kept, so that its log can be read.
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  # A failed Job is kept, so that its log can be read.
+  {{- $annotations := dict
+    "helm.sh/hook" "pre-upgrade"
+    "helm.sh/hook-weight" "0"
+    "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded"
+  }}
+  {{- include "trilith.operatorMetadata" (dict "root" $ "annotations" $annotations) | nindent 2 }}
 spec:
   backoffLimit: 3
   activeDeadlineSeconds: 280
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: trilith-crds
-        app.kubernetes.io/instance: {{ .Release.Name }}
+      {{- $labels := dict
+        "app.kubernetes.io/name" "trilith-crds"
+        "app.kubernetes.io/instance" .Release.Name
+      }}
+      {{- include "trilith.metadata" (dict "root" $ "labels" $labels) | nindent 6 }}
     spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: true

@@ -4,11 +4,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "trilith.name" . }}-dashboard
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
-    {{- with .Values.metrics.dashboard.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- include "trilith.operatorMetadata" (dict "root" $ "labels" .Values.metrics.dashboard.labels) | nindent 2 }}
 data:
   trilith.json: |-
     {{- .Files.Get "dashboards/trilith.json" | nindent 4 }}

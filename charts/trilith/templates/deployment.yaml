@@ -3,8 +3,7 @@ kind: Deployment
 metadata:
   name: {{ include "trilith.name" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
+  {{- include "trilith.operatorMetadata" (dict "root" $) | nindent 2 }}
 spec:
   replicas: {{ .Values.operator.replicas }}
   selector:
@@ -12,15 +11,7 @@ spec:
       {{- include "trilith.selector" . | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- with .Values.operator.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-        {{- include "trilith.labels" . | nindent 8 }}
-      {{- with .Values.operator.podAnnotations }}
-      annotations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "trilith.operatorMetadata" (dict "root" $ "labels" .Values.operator.podLabels "annotations" .Values.operator.podAnnotations) | nindent 6 }}
     spec:
       serviceAccountName: {{ include "trilith.serviceAccount" . }}
       automountServiceAccountToken: true
@@ -98,8 +89,7 @@ kind: PodDisruptionBudget
 metadata:
   name: {{ include "trilith.operator" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
+  {{- include "trilith.operatorMetadata" (dict "root" $) | nindent 2 }}
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow

@@ -7,10 +7,12 @@ kind: KVCluster
 metadata:
   name: {{ .Values.cluster.name }}
   namespace: {{ .Release.Namespace }}
-  annotations:
-    # It has data, so Helm never deletes it. To delete it: kubectl delete kvcluster {{ .Values.cluster.name }}
-    helm.sh/resource-policy: keep
+  # It has data, so Helm never deletes it. To delete it: kubectl delete kvcluster {{ .Values.cluster.name }}
+  {{- include "trilith.metadata" (dict "root" $ "annotations" (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
 {{- $spec := deepCopy .Values.cluster.spec }}
+{{- with include "trilith.metadata" (merge (dict "root" $) ($spec.inheritedMetadata | default dict)) | fromYaml }}
+{{- $_ := set $spec "inheritedMetadata" . }}
+{{- end }}
 {{- if and .Values.image.pullSecrets (not (hasKey $spec "imagePullSecrets")) }}
 {{- $_ := set $spec "imagePullSecrets" .Values.image.pullSecrets }}
 {{- end }}
@@ -33,8 +35,7 @@ kind: KVTable
 metadata:
   name: {{ .Values.table.name }}
   namespace: {{ .Release.Namespace }}
-  annotations:
-    helm.sh/resource-policy: keep
+  {{- include "trilith.metadata" (dict "root" $ "annotations" (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
 spec:
   {{- toYaml (merge (dict "cluster" .Values.cluster.name) .Values.table.spec) | nindent 2 }}
 {{- end }}

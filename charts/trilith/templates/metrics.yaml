@@ -4,12 +4,7 @@ kind: Service
 metadata:
   name: {{ include "trilith.name" . }}-metrics
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
-  {{- with .Values.metrics.service.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "trilith.operatorMetadata" (dict "root" $ "annotations" .Values.metrics.service.annotations) | nindent 2 }}
 spec:
   ipFamilyPolicy: PreferDualStack
   selector:
@@ -24,11 +19,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "trilith.operator" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
-    {{- with .Values.metrics.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- include "trilith.operatorMetadata" (dict "root" $ "labels" .Values.metrics.serviceMonitor.labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:

@@ -4,8 +4,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ include "trilith.name" . }}-{{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
+  {{- include "trilith.operatorMetadata" (dict "root" $) | nindent 2 }}
 rules:
   {{- include "trilith.rules.cluster" . | nindent 2 }}
   {{- if not .Values.watchNamespaces }}
@@ -16,8 +15,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ include "trilith.name" . }}-{{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
+  {{- include "trilith.operatorMetadata" (dict "root" $) | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ include "trilith.name" . }}-{{ .Release.Namespace }}}
 subjects:
   - {{- toYaml $subject | nindent 4 }}
@@ -28,8 +26,7 @@ kind: Role
 metadata:
   name: {{ include "trilith.name" $ }}
   namespace: {{ . }}
-  labels:
-    {{- include "trilith.labels" $ | nindent 4 }}
+  {{- include "trilith.operatorMetadata" (dict "root" $) | nindent 2 }}
 rules:
   {{- include "trilith.rules.watched" $ | nindent 2 }}
 ---
@@ -38,8 +35,7 @@ kind: RoleBinding
 metadata:
   name: {{ include "trilith.name" $ }}
   namespace: {{ . }}
-  labels:
-    {{- include "trilith.labels" $ | nindent 4 }}
+  {{- include "trilith.operatorMetadata" (dict "root" $) | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "trilith.name" $ }}}
 subjects:
   - {{- toYaml $subject | nindent 4 }}
@@ -51,8 +47,7 @@ kind: Role
 metadata:
   name: {{ include "trilith.name" . }}-leader
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
+  {{- include "trilith.operatorMetadata" (dict "root" $) | nindent 2 }}
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -68,8 +63,7 @@ kind: RoleBinding
 metadata:
   name: {{ include "trilith.name" . }}-leader
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
+  {{- include "trilith.operatorMetadata" (dict "root" $) | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "trilith.name" . }}-leader}
 subjects:
   - {{- toYaml $subject | nindent 4 }}

@@ -4,12 +4,7 @@ kind: ServiceAccount
 metadata:
   name: {{ include "trilith.serviceAccount" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
-  {{- with .Values.serviceAccount.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "trilith.operatorMetadata" (dict "root" $ "annotations" .Values.serviceAccount.annotations) | nindent 2 }}
 # Only pods that need the token mount it.
 automountServiceAccountToken: false
 {{- end }}

@@ -10,9 +10,8 @@ kind: KVUser
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
-  annotations:
-    # Only the operator can delete it, which is uninstalled at the same time.
-    helm.sh/resource-policy: keep
+  # Only the operator can delete it, which is uninstalled at the same time.
+  {{- include "trilith.metadata" (dict "root" $ "annotations" (dict "helm.sh/resource-policy" "keep")) | nindent 2 }}
 spec:
   cluster: {{ $cluster }}
   grants:
@@ -25,8 +24,7 @@ kind: Deployment
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- toYaml $selector | nindent 4 }}
+  {{- include "trilith.metadata" (dict "root" $ "labels" $selector) | nindent 2 }}
 spec:
   replicas: {{ .Values.shop.replicas }}
   selector:
@@ -34,8 +32,7 @@ spec:
       {{- toYaml $selector | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- toYaml $selector | nindent 8 }}
+      {{- include "trilith.metadata" (dict "root" $ "labels" $selector) | nindent 6 }}
     spec:
       automountServiceAccountToken: false
       {{- with .Values.image.pullSecrets }}
@@ -79,8 +76,7 @@ kind: Service
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- toYaml $selector | nindent 4 }}
+  {{- include "trilith.metadata" (dict "root" $ "labels" $selector) | nindent 2 }}
 spec:
   ipFamilyPolicy: PreferDualStack
   selector:
@@ -94,12 +90,7 @@ kind: Ingress
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- toYaml $selector | nindent 4 }}
-  {{- with .Values.shop.ingress.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "trilith.metadata" (dict "root" $ "labels" $selector "annotations" .Values.shop.ingress.annotations) | nindent 2 }}
 spec:
   {{- with .Values.shop.ingress.className }}
   ingressClassName: {{ . }}

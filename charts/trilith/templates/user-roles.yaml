@@ -4,11 +4,12 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ include "trilith.name" . }}-{{ .Release.Namespace }}-view
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
-    rbac.authorization.k8s.io/aggregate-to-view: "true"
-    rbac.authorization.k8s.io/aggregate-to-edit: "true"
-    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+  {{- $labels := dict
+    "rbac.authorization.k8s.io/aggregate-to-view" "true"
+    "rbac.authorization.k8s.io/aggregate-to-edit" "true"
+    "rbac.authorization.k8s.io/aggregate-to-admin" "true"
+  }}
+  {{- include "trilith.operatorMetadata" (dict "root" $ "labels" $labels) | nindent 2 }}
 rules:
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters, kvtables, kvusers, kvbackups, kvclusters/status, kvtables/status, kvusers/status, kvbackups/status]
@@ -21,10 +22,11 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ include "trilith.name" . }}-{{ .Release.Namespace }}-edit
-  labels:
-    {{- include "trilith.labels" . | nindent 4 }}
-    rbac.authorization.k8s.io/aggregate-to-edit: "true"
-    rbac.authorization.k8s.io/aggregate-to-admin: "true"
+  {{- $labels := dict
+    "rbac.authorization.k8s.io/aggregate-to-edit" "true"
+    "rbac.authorization.k8s.io/aggregate-to-admin" "true"
+  }}
+  {{- include "trilith.operatorMetadata" (dict "root" $ "labels" $labels) | nindent 2 }}
 rules:
   - apiGroups: [kv.trilith.dev]
     resources: [kvclusters, kvtables, kvusers, kvbackups]

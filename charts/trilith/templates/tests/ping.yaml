@@ -8,11 +8,13 @@ kind: KVUser
 metadata:
   name: {{ $user }}
   namespace: {{ .Release.Namespace }}
-  annotations:
-    helm.sh/hook: test
-    # Before the pod.
-    helm.sh/hook-weight: "-1"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  # It is created before the pod.
+  {{- $annotations := dict
+    "helm.sh/hook" "test"
+    "helm.sh/hook-weight" "-1"
+    "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded"
+  }}
+  {{- include "trilith.metadata" (dict "root" $ "annotations" $annotations) | nindent 2 }}
 spec:
   cluster: {{ .Values.cluster.name }}
 ---
@@ -23,13 +25,16 @@ kind: Pod
 metadata:
   name: {{ include "trilith.name" . }}-ping
   namespace: {{ .Release.Namespace }}
-  labels:
-    app.kubernetes.io/name: trilith-ping
-    app.kubernetes.io/instance: {{ .Release.Name }}
-  annotations:
-    helm.sh/hook: test
-    # The pod is kept until the next test, for `helm test --logs`.
-    helm.sh/hook-delete-policy: before-hook-creation
+  # The pod is kept until the next test, for `helm test --logs`.
+  {{- $labels := dict
+    "app.kubernetes.io/name" "trilith-ping"
+    "app.kubernetes.io/instance" .Release.Name
+  }}
+  {{- $annotations := dict
+    "helm.sh/hook" "test"
+    "helm.sh/hook-delete-policy" "before-hook-creation"
+  }}
+  {{- include "trilith.metadata" (dict "root" $ "labels" $labels "annotations" $annotations) | nindent 2 }}
 spec:
   automountServiceAccountToken: false
   restartPolicy: Never
