@@ -30,3 +30,35 @@ tests:
         eval_time: 5m
         exp_samples:
           - {labels: '{alertname="TrilithCriticalProblem", kind="no_metadata_leader"}', value: 1}
+  - name: An invalid spec has its own alert, and hides no other.
+    interval: 1m
+    input_series:
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="serving", type="Ready", reason="Invalid"}', values: 0x40}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="serving", type="Available", reason="AsDeclared"}', values: 1x40}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="degraded", type="Ready", reason="Invalid"}', values: 0x40}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="degraded", type="Degraded", reason="PodFailing"}', values: 1x40}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="unknown", type="Ready", reason="Invalid"}', values: 0x40}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="unknown", type="Available", reason="Invalid"}', values: -1x40}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="valid", type="Ready", reason="PodFailing"}', values: 0x40}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="TrilithInvalidSpec", cluster="serving"}', value: 1}
+          - {labels: '{alertname="TrilithInvalidSpec", cluster="degraded"}', value: 1}
+          - {labels: '{alertname="TrilithDegraded", cluster="degraded"}', value: 1}
+          - {labels: '{alertname="TrilithInvalidSpec", cluster="unknown"}', value: 1}
+          - {labels: '{alertname="TrilithUnavailable", cluster="unknown"}', value: 1}
+  - name: Only a lasting lack of fault tolerance is reported, also if its reason changes.
+    interval: 1m
+    input_series:
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="crowded", type="FaultTolerant", reason="UnderReplicated"}', values: 0x19 stale}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="crowded", type="FaultTolerant", reason="SharedMachine"}', values: _x20 0x20}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="repairing", type="FaultTolerant", reason="UnderReplicated"}', values: _x20 0x20}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="spread", type="FaultTolerant", reason="AsDeclared"}', values: 1x40}
+      - {series: 'trilith_operator_cluster_condition{cluster_namespace="shop", cluster="stopped", type="FaultTolerant", reason="Hibernated"}', values: 0x40}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="TrilithNotFaultTolerant", cluster="crowded"}', value: 1}

@@ -3,7 +3,7 @@ groups:
   - name: trilith
     rules:
       - alert: TrilithUnavailable
-        expr: min by (cluster_namespace, cluster) (trilith_operator_cluster_condition{type="Available", reason!~"Bootstrapping|Hibernated|Invalid"}) < 1
+        expr: min by (cluster_namespace, cluster) (trilith_operator_cluster_condition{type="Available", reason!~"Bootstrapping|Hibernated"}) < 1
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -16,6 +16,21 @@ groups:
         annotations:
           summary: "{{ $labels.cluster_namespace }}/{{ $labels.cluster }} is degraded"
           description: "The cluster tolerates fewer failures than usual, or a change was rolled back. `kubectl describe kvcluster` shows the reason."
+      # A repair begins after ten minutes by default, and needs time to copy the replicas.
+      - alert: TrilithNotFaultTolerant
+        expr: max by (cluster_namespace, cluster) (trilith_operator_cluster_condition{type="FaultTolerant", reason!~"Bootstrapping|Hibernated"}) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster_namespace }}/{{ $labels.cluster }} would not survive the loss of a machine"
+          description: "Replicas are missing or share a machine, or a table has too few. `kubectl describe kvcluster` shows the reason in the condition FaultTolerant."
+      - alert: TrilithInvalidSpec
+        expr: max by (cluster_namespace, cluster) (trilith_operator_cluster_condition{type="Ready", reason="Invalid"}) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The spec of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} is invalid"
+          description: "The operator continues with the last valid spec, and applies no change. `kubectl describe kvcluster` shows the fields to correct."
       - alert: TrilithOperatorNoLeader
         expr: max by (namespace, service) (max_over_time(trilith_operator_is_leader[1d])) unless max by (namespace, service) (trilith_operator_is_leader) == 1
         for: 5m
