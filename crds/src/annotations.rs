@@ -20,6 +20,13 @@ pub const KUBECTL_RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 ///
 /// On a pod and its template: the names of such nodes in the pool.
 pub const FENCED: &str = "kv.trilith.dev/fenced";
+/// On a `KVUser`: a new value replaces its generated password. The operator copies it to the Secret.
+pub const ROTATE_PASSWORD: &str = "kv.trilith.dev/rotate-password";
+/// On a `KVCluster`: a new value replaces the generated CA for clients. The operator copies it to the
+/// Secret of the CA.
+pub const ROTATE_CLIENTS_CA: &str = "kv.trilith.dev/rotate-clients-ca";
+/// The same for the generated CA between nodes.
+pub const ROTATE_PEERS_CA: &str = "kv.trilith.dev/rotate-peers-ca";
 /// On a Secret in another namespace: `NAMESPACE/NAME` of the `KVUser` whose Secret may be copied into it.
 pub const COPY_OF: &str = "kv.trilith.dev/copy-of";
 /// On a pod and its template: the hash of all declared inputs that need a restart when they change.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, ResourceExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -93,7 +93,7 @@ impl UserSecret {
 #[serde(rename_all = "camelCase")]
 pub struct Authentication {
     /// A Secret in the same namespace whose key password has the password. A change applies within five
-    /// minutes, and the previous password stays valid until the next one.
+    /// minutes, and the previous password expires after the rotationGracePeriod of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$"), length(min = 1, max = 253))]
     pub password_secret: Option<String>,
@@ -170,9 +170,13 @@ pub struct KVUserStatus {
     )]
     pub conditions: Vec<Condition>,
     /// The Secret with the keys username, password, endpoint, uri, redis-uri and ca.crt. If it is
-    /// deleted, a generated password changes, and the previous one stays valid until the next time.
+    /// deleted, a generated password is rotated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
+    /// When the previous password stops working, also on open connections. Absent: only the current one
+    /// is valid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous_password_expires_at: Option<Time>,
 }
 
 impl KVUser {

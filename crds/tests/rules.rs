@@ -422,6 +422,7 @@ fn security_is_only_removed_by_opening_the_cluster() {
             plaintext_clients: Switch::Disabled,
             certificates: Certificates::default(),
             encryption_key: None,
+            rotation_grace_period: None,
         })
     };
     let required = cluster(mode(SecurityMode::Required));
@@ -438,6 +439,7 @@ fn encryption_is_chosen_when_a_cluster_is_created() {
             plaintext_clients: Switch::Disabled,
             certificates: Certificates::default(),
             encryption_key: key.map(|name| EncryptionKey { name: name.to_owned(), key: "key".to_owned() }),
+            rotation_grace_period: None,
         });
         cluster
     };

@@ -18,7 +18,6 @@ pub const AUTHORITY_SECONDS: i64 = 3_652 * 24 * 60 * 60;
 const CLOCK_TOLERANCE_SECONDS: i64 = 60 * 60;
 
 /// A certificate and its private key, in the PEM format.
-#[derive(Default)]
 pub struct Identity {
     pub certificate: String,
     pub key: String,

@@ -25,6 +25,8 @@ pub struct Context {
     pub caches: Caches,
     /// The tables to reconcile.
     pub table_queue: WorkQueue<TableSelector>,
+    /// The clusters whose users are reconciled.
+    pub user_queue: WorkQueue<NamespacedName>,
     /// The connections to Trilith clusters.
     pub connections: Connections,
     /// Publishes Events.
@@ -70,6 +72,9 @@ pub struct CertificateSecrets {
     /// The UID of the `KVCluster`, and the Secrets that it declared.
     pub read_for: (Option<String>, Certificates),
     pub read_again_at: i64,
+    /// The declared certificate for clients, or that of the operator's CA.
+    pub clients_source: ReadSecret,
+    /// The Secret from which the nodes load it.
     pub clients: ReadSecret,
     /// The declared certificate between nodes, or that of the operator's CA.
     pub peers_source: ReadSecret,

@@ -27,6 +27,7 @@ use crate::runtime::http::{self, Readiness};
 use crate::runtime::lease::{LeaderElection, LeaseLost};
 use crate::runtime::metrics::Metrics;
 use crate::settings::RunSettings;
+use crate::user::sweep;
 
 /// How long running reconciles may take during shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -156,6 +157,7 @@ async fn run_controllers(
                 client,
                 caches,
                 table_queue: watches.tables.clone(),
+                user_queue: watches.users.clone(),
                 connections,
                 events,
                 metrics,
@@ -238,6 +240,7 @@ async fn run_scope(
         }));
     let users = Controller::new(watched.api::<KVUser>(&context.client), watcher::Config::default());
     let all_users = users.store();
+    let swept_users = users.store();
     let users = users.reconcile_on(user_queue.into_stream().flat_map(move |cluster| {
         let affected = all_users.state_filter(|user| in_namespace_of(user, &user.spec.cluster) == cluster);
         futures::stream::iter(affected).map(|user| ObjectRef::from_obj(user.as_ref()))
@@ -253,6 +256,7 @@ async fn run_scope(
         _ = controllers => {
             if stop.is_cancelled() { Ok(()) } else { Err(Error::WatchEnded) }
         }
+        () = sweep::run(&context, &swept_users) => Err(Error::WatchEnded),
         Some(_) = watches.join_next() => Err(Error::WatchEnded),
     }
 }

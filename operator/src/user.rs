@@ -3,5 +3,7 @@
 pub mod controller;
 mod copy;
 mod password;
+mod rotation;
 pub mod secret;
+pub mod sweep;
 mod token_issuer;

@@ -3974,6 +3974,11 @@ spec:
                     - Enabled
                     - Disabled
                     type: string
+                  rotationGracePeriod:
+                    description: 'How long clients have to load a changed Secret of their KVUser. A previous password stays valid for this time, and a new CA is in the Secrets for this time before the nodes use it. Default: 1h.'
+                    maxLength: 24
+                    pattern: ^([0-9]{1,9}(ms|s|m|h|d))+$
+                    type: string
                 required:
                 - mode
                 type: object
@@ -4121,6 +4126,9 @@ spec:
           status:
             description: The observed state of a cluster.
             properties:
+              caRotation:
+                description: 'What the replacement of a CA waits for. Absent: none is in progress.'
+                type: string
               clusterId:
                 description: The id of the cluster. All its volume claims carry it.
                 type: string

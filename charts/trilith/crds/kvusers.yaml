@@ -51,7 +51,7 @@ spec:
                     type: array
                     x-kubernetes-list-type: set
                   passwordSecret:
-                    description: A Secret in the same namespace whose key password has the password. A change applies within five minutes, and the previous password stays valid until the next one.
+                    description: A Secret in the same namespace whose key password has the password. A change applies within five minutes, and the previous password expires after the rotationGracePeriod of the cluster.
                     maxLength: 253
                     minLength: 1
                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -191,8 +191,12 @@ spec:
                 maximum: 9007199254740992.0
                 minimum: -9007199254740992.0
                 type: integer
+              previousPasswordExpiresAt:
+                description: 'When the previous password stops working, also on open connections. Absent: only the current one is valid.'
+                format: date-time
+                type: string
               secret:
-                description: The Secret with the keys username, password, endpoint, uri, redis-uri and ca.crt. If it is deleted, a generated password changes, and the previous one stays valid until the next time.
+                description: The Secret with the keys username, password, endpoint, uri, redis-uri and ca.crt. If it is deleted, a generated password is rotated.
                 type: string
             type: object
         required:

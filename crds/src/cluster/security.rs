@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pod_template::is_default;
 use crate::switch::Switch;
+use crate::time_span::TimeSpan;
 
 /// Encryption and authentication.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -27,6 +28,10 @@ pub struct Security {
     /// cluster is created. Without this key, all data is lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption_key: Option<EncryptionKey>,
+    /// How long clients have to load a changed Secret of their KVUser. A previous password stays valid
+    /// for this time, and a new CA is in the Secrets for this time before the nodes use it. Default: 1h.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotation_grace_period: Option<TimeSpan>,
 }
 
 /// A key in a Secret. Its value is the output of `openssl rand -base64 32`.

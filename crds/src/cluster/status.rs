@@ -29,6 +29,9 @@ pub struct KVClusterStatus {
     /// The current operation or problem, in a few words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summary: Option<String>,
+    /// What the replacement of a CA waits for. Absent: none is in progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_rotation: Option<String>,
     /// The id of the cluster. All its volume claims carry it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,

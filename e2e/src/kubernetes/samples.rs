@@ -14,6 +14,7 @@ pub fn cluster(name: &str, replicas: i32) -> KVCluster {
         plaintext_clients: Switch::Disabled,
         certificates: Certificates::default(),
         encryption_key: None,
+        rotation_grace_period: None,
     });
     KVCluster::new(name, spec)
 }

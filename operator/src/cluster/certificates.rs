@@ -2,11 +2,12 @@
 //! unless the spec names Secrets.
 //!
 //! ```text
-//!     Authority, or a declared Secret ──▶ clients: the nodes load it as it is
-//!                                     └─▶ peers: rollover.rs ──▶ NAME-peers-tls ──▶ nodes and operator
+//!     NAME-clients-ca, or a declared Secret ──▶ clients.rs  ──▶ NAME-clients-tls ──▶ nodes and users
+//!     NAME-peers-ca, or a declared Secret   ──▶ rollover.rs ──▶ NAME-peers-tls   ──▶ nodes and operator
 //! ```
 //!
-//! The operator replaces a CA that it created in three renewals of the certificate that it signs:
+//! On request, the operator replaces a CA on the left at once. Before a CA expires, it does so in three
+//! renewals of the certificate that it signs:
 //!
 //! ```text
 //!     trusted    old  ──▶  old, new  ──▶  new, old  ──▶  new
@@ -15,16 +16,17 @@
 //!
 //! So clients have two months to get a CA before it signs.
 //!
-//! Kubernetes updates the files of a Secret in a pod within about two minutes. While the certificate
-//! between nodes is replaced, and when that for clients gets other names, an annotation of the pod makes it
-//! do so at once.
+//! Kubernetes updates the files of a Secret in a pod within about two minutes. An annotation of the pod makes
+//! it do so at once.
 //!
 //! This file reads and writes the Secrets. The decisions are in [`plan`].
 
 use std::fmt;
+use std::sync::Arc;
 
 use crds::KVCluster;
-use crds::cluster::{Certificates as DeclaredCertificates, Retention, Security};
+use crds::annotations::{ROTATE_CLIENTS_CA, ROTATE_PEERS_CA};
+use crds::cluster::{Retention, Security};
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -41,12 +43,17 @@ use crate::runtime::caches;
 use crate::runtime::objects::{self, ObjectError};
 
 mod authority;
+mod clients;
+mod distribution;
 mod hosts;
 mod plan;
 mod rollover;
+#[cfg(test)]
+mod tests;
 
 use authority::Authority;
-use plan::{Inputs, Plan, Step};
+use clients::{DISTRIBUTED_AT, Gate};
+use plan::{Inputs, Plan, ROLLOVER_INTERVAL_SECONDS, Step};
 
 /// The key of the trusted CAs in a Secret.
 pub const AUTHORITIES: &str = "ca.crt";
@@ -57,11 +64,13 @@ pub const KEY: &str = "tls.key";
 /// On a pod: the checksum of the certificates between nodes that it should have. A change makes Kubernetes
 /// update the files of the pod.
 pub const PEERS_CHECKSUM: &str = "kv.trilith.dev/peers-checksum";
-/// On a pod: the same for the certificate for clients, when its names last changed.
+/// On a pod: the same for the certificate for clients.
 pub const CLIENTS_CHECKSUM: &str = "kv.trilith.dev/clients-checksum";
 /// How often the Secrets of a cluster are read, in seconds. They are not watched, because the operator
 /// may not list Secrets.
 const READ_INTERVAL_SECONDS: i64 = 600;
+/// The number of plans in one reconcile: a new CA, the four steps for clients, and one that finds the end.
+const MAX_ROUNDS: usize = 6;
 
 /// What a certificate is for. It is also the name of its folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,24 +100,32 @@ pub async fn observe(pass: &Pass<'_>, cluster: &KVCluster) -> Option<Certificate
             purpose.declared(&security).is_some(),
         )
     };
-    let (clients, peers_source) = (source(Purpose::Clients).await, source(Purpose::Peers).await);
+    let clients_source = source(Purpose::Clients).await;
+    let peers_source = source(Purpose::Peers).await;
+    let clients =
+        read(context, cluster, names::certificate(&pass.cluster.name, Purpose::Clients), false).await;
     let peers = read(context, cluster, names::certificate(&pass.cluster.name, Purpose::Peers), false).await;
     let in_use = data_of(&peers).cloned().or_else(|| known.as_ref()?.in_use.clone());
     let earlier = same_spec.filter(|known| known.in_use.is_some());
     let tls = in_use.as_ref().or(data_of(&peers_source)).and_then(|data| peer_tls(data).ok());
     let authorities = data_of(&clients).map(|data| data.get(AUTHORITIES).cloned().unwrap_or_default());
+    let known_authorities = known.as_ref().and_then(|known| known.client_authorities.clone());
     let secrets = CertificateSecrets {
         changed_at: earlier.map_or(0, |known| if known.in_use == in_use { known.changed_at } else { now }),
         tls: tls.or_else(|| known.as_ref()?.tls.clone()),
-        client_authorities: authorities.or_else(|| known?.client_authorities),
+        client_authorities: authorities.or_else(|| known_authorities.clone()),
         read_again_at: now + READ_INTERVAL_SECONDS,
         read_for,
+        clients_source,
         clients,
         peers_source,
         peers,
         in_use,
     };
     context.certificates.lock().insert(pass.cluster.clone(), secrets.clone());
+    if secrets.client_authorities != known_authorities {
+        context.user_queue.add(pass.cluster.clone());
+    }
     Some(secrets)
 }
 
@@ -118,8 +135,7 @@ pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&C
     let (mut last, mut has_written) = (Plan::default(), false);
     let pods = caches::of_cluster(&pass.context.caches.pods, &pass.cluster);
     let services = caches::of_cluster(&pass.context.caches.services, &pass.cluster);
-    // A certificate is issued, stored for the nodes, and announced to their pods.
-    for round in 0..3 {
+    for round in 0..MAX_ROUNDS {
         let Some(secrets) = observe(pass, cluster).await else { break };
         let (is_paused, now) = (pass.is_paused, pass.now.as_second());
         last = plan::plan(&Inputs {
@@ -132,11 +148,19 @@ pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&C
             now,
         });
         let (mut has_changed, mut has_failed) = (false, false);
+        let mut closed_gate = None;
         for step in &last.steps {
+            if let Err(why) = check_gate(pass, &pods, step).await {
+                closed_gate = Some(why);
+                continue;
+            }
             match apply(pass, cluster, &secrets, step).await {
                 Ok(()) => has_changed |= !matches!(step, Step::UpdateFiles { .. }),
                 Err(why) => (last.problem, has_failed) = (Some(why), true),
             }
+        }
+        if let Some(why) = closed_gate {
+            last.wait(Purpose::Clients, &why, ROLLOVER_INTERVAL_SECONDS);
         }
         if (has_changed || last.problem.is_some())
             && let Some(known) = pass.context.certificates.lock().get_mut(&pass.cluster)
@@ -172,45 +196,72 @@ async fn read(context: &Context, cluster: &KVCluster, name: String, is_declared:
     secret.map_err(|error| error.to_string())
 }
 
+async fn check_gate(pass: &Pass<'_>, pods: &[Arc<Pod>], step: &Step) -> Result<(), String> {
+    match step {
+        Step::Serve(Gate::UsersTrust, next) => distribution::check_users(pass, &next.data).await,
+        Step::Serve(Gate::NodesServe, next) => distribution::check_nodes(pods, &next.data).await,
+        _ => Ok(()),
+    }
+}
+
 async fn apply(
     pass: &Pass<'_>,
     cluster: &KVCluster,
     secrets: &CertificateSecrets,
     step: &Step,
 ) -> Result<(), String> {
-    let (name, now) = (&pass.cluster.name, pass.now.as_second());
-    let not_issued = |error| format!("a certificate cannot be created: {error}");
-    let (secret, present, data) = match step {
-        Step::Issue { purpose, hosts } => {
-            let (present, hosts) = (purpose.source_in(secrets), hosts.clone());
-            let issued = match data_of(present).and_then(Authority::read) {
-                Some(authority) => authority.renew(hosts, now),
-                None => Authority::create(hosts, now),
-            };
-            (purpose.authority(name), present, Some(issued.map_err(not_issued)?.into_data()))
+    let name = &pass.cluster.name;
+    let now = pass.now.as_second();
+    let purpose = match step {
+        Step::Issue { purpose, .. } | Step::Rotate { purpose, .. } | Step::SetMetadata(purpose) => *purpose,
+        Step::Rename { .. } => Purpose::Clients,
+        Step::RollOut(data) => {
+            let secret = empty_secret(cluster, names::certificate(name, Purpose::Peers));
+            return store(pass, &secrets.peers, secret, data.clone()).await;
         }
-        Step::Rename { hosts, .. } => {
-            let Some(authority) = data_of(&secrets.clients).and_then(Authority::read) else { return Ok(()) };
-            let issued = authority.rename(hosts.clone(), now).map_err(not_issued)?;
-            (Purpose::Clients.authority(name), &secrets.clients, Some(issued.into_data()))
+        Step::Serve(_, next) => {
+            let mut secret = empty_secret(cluster, names::certificate(name, Purpose::Clients));
+            secret
+                .annotations_mut()
+                .extend(next.distributed_at.map(|at| (DISTRIBUTED_AT.to_owned(), at.to_string())));
+            store(pass, &secrets.clients, secret, next.data.clone()).await?;
+            if data_of(&secrets.clients).and_then(|data| data.get(CERTIFICATE)) == next.data.get(CERTIFICATE)
+            {
+                return Ok(());
+            }
+            let pods = caches::of_cluster(&pass.context.caches.pods, &pass.cluster);
+            let pods: Vec<String> = pods.iter().map(|pod| pod.name_any()).collect();
+            update_files(pass, &pods, CLIENTS_CHECKSUM, &plan::checksum(&next.data).to_string()).await;
+            return Ok(());
         }
-        Step::SetOwner(purpose) => {
-            let present = purpose.source_in(secrets);
-            (purpose.authority(name), present, data_of(present).cloned())
-        }
-        Step::RollOut(data) => (names::certificate(name, Purpose::Peers), &secrets.peers, Some(data.clone())),
         Step::UpdateFiles { pods, checksum } => {
             update_files(pass, pods, PEERS_CHECKSUM, checksum).await;
             return Ok(());
         }
     };
-    let secret = Secret { data, ..empty_secret(cluster, secret) };
+    let present = purpose.source_in(secrets);
+    let annotation = purpose.rotation_annotation();
+    let mut request = present.as_ref()?.as_ref().and_then(|secret| secret.annotations().get(annotation));
+    let authority = match (step, data_of(present).and_then(Authority::read)) {
+        (Step::Rotate { hosts, .. }, _) | (Step::Issue { hosts, .. }, None) => {
+            request = cluster.annotations().get(annotation);
+            Authority::create(hosts.clone(), now)
+        }
+        (Step::Issue { hosts, .. }, Some(authority)) => authority.renew(hosts.clone(), now),
+        (Step::Rename { hosts }, Some(authority)) => authority.rename(hosts.clone(), now),
+        (_, Some(authority)) => Ok(authority),
+        (_, None) => return Ok(()),
+    };
+    let authority = authority.map_err(|error| format!("a certificate cannot be created: {error}"))?;
+    let mut secret = empty_secret(cluster, names::authority(name, purpose));
+    secret.annotations_mut().extend(request.map(|request| (annotation.to_owned(), request.clone())));
+    store(pass, present, secret, authority.into_data()).await
+}
+
+async fn store(pass: &Pass<'_>, present: &ReadSecret, empty: Secret, data: Data) -> Result<(), String> {
+    let secret = Secret { data: Some(data), ..empty };
     let applied = objects::apply_secret(&pass.context.client, present.as_ref()?.as_ref(), &secret).await;
-    applied.map_err(|error| error.to_string())?;
-    if let (Step::Rename { pods, .. }, Some(data)) = (step, &secret.data) {
-        update_files(pass, pods, CLIENTS_CHECKSUM, &plan::checksum(data).to_string()).await;
-    }
-    Ok(())
+    applied.map_err(|error| error.to_string())
 }
 
 /// Makes Kubernetes update the files of these pods now. After an error, they are updated later.
@@ -267,27 +318,21 @@ impl Purpose {
     /// Both purposes.
     pub const ALL: [Self; 2] = [Self::Clients, Self::Peers];
 
-    /// The name of the Secret that the nodes load.
-    pub fn secret(self, cluster: &str, certificates: &DeclaredCertificates) -> String {
-        let declared = certificates.clients.clone().filter(|_| self == Self::Clients);
-        declared.unwrap_or_else(|| names::certificate(cluster, self))
-    }
-
     /// The name of the Secret with the declared certificate, or with the CA of the operator.
     fn source(self, cluster: &str, security: &Security) -> String {
-        self.declared(security).cloned().unwrap_or_else(|| self.authority(cluster))
+        self.declared(security).cloned().unwrap_or_else(|| names::authority(cluster, self))
     }
 
-    fn authority(self, cluster: &str) -> String {
+    fn rotation_annotation(self) -> &'static str {
         match self {
-            Self::Clients => names::certificate(cluster, self),
-            Self::Peers => names::peers_authority(cluster),
+            Self::Clients => ROTATE_CLIENTS_CA,
+            Self::Peers => ROTATE_PEERS_CA,
         }
     }
 
     fn source_in(self, secrets: &CertificateSecrets) -> &ReadSecret {
         match self {
-            Self::Clients => &secrets.clients,
+            Self::Clients => &secrets.clients_source,
             Self::Peers => &secrets.peers_source,
         }
     }

@@ -107,7 +107,7 @@ async fn reconcile_spec(
         api_error: refused.as_ref().map(|(reason, why)| (*reason, why.as_str())),
     };
     let before = resource.status.clone().unwrap_or_default();
-    let after = status(&before, facts, now);
+    let after = KVClusterStatus { ca_rotation: certified.rotation, ..status(&before, facts, now) };
     publish_new_problems(resource, context, &plan, (&before, &after)).await;
     if let Some(view) = found.observed.data.known() {
         publish_past_problems(resource, context, key, &view.events).await;

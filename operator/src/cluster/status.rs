@@ -75,6 +75,7 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
         observed_generation: Some(cluster.generation),
         conditions: merge_conditions(&known, &report.findings, cluster.generation, now),
         summary: Some(report.summary),
+        ca_rotation: None,
         cluster_id: Some(found.cluster_id.to_string()),
         restore_hash: intent.restore.as_ref().filter(|_| is_restored).map(|sources| sources.hash.clone()),
         image: Some(cluster.image.clone()),

@@ -353,9 +353,19 @@ pub fn security(cluster: &KVCluster) -> Option<Security> {
             plaintext_clients: Switch::Disabled,
             certificates: Certificates::default(),
             encryption_key: None,
+            rotation_grace_period: None,
         })
     };
     cluster.spec.security.clone().or_else(created)
+}
+
+/// How long clients have to load a changed Secret, in whole seconds.
+pub fn rotation_grace_period(cluster: &KVCluster) -> Duration {
+    let declared =
+        cluster.spec.security.as_ref().and_then(|security| security.rotation_grace_period.as_ref());
+    // The API server has checked the format.
+    let declared = declared.and_then(|period| period.duration().ok());
+    declared.map_or(Duration::from_hours(1), |period| Duration::from_secs(period.as_secs()))
 }
 
 /// Whether a cluster may still have data to restore. It gets no tables and users until then,

@@ -122,6 +122,11 @@ impl Member {
         self.admin.alter_table(request).await.map(drop)
     }
 
+    /// All users, without their credentials.
+    pub async fn users(&self) -> Result<Vec<v1::User>, Error> {
+        Ok(self.admin.list_users(v1::ListUsersRequest {}).await?.users)
+    }
+
     /// Creates or changes a user. Idempotent.
     pub async fn put_user(&self, request: v1::PutUserRequest) -> Result<(), Error> {
         self.admin.put_user(request).await.map(drop)

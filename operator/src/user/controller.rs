@@ -7,15 +7,17 @@ use std::time::Duration;
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason, merge_conditions};
 use crds::user::{Authentication, Grant, Right};
 use crds::{KVCluster, KVUser, KVUserStatus};
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use proto::v1;
 use proto::v1::credential::Kind;
 
 use super::password::Password;
-use super::secret::secret;
-use super::{copy, token_issuer};
-use crate::cluster::validate::{is_being_restored, security};
+use super::secret::{self, secret};
+use super::{copy, rotation, token_issuer};
+use crate::cluster::validate::{is_being_restored, rotation_grace_period, security};
 use crate::context::{Context, Data};
 use crate::dataplane::{Member, NamespacedName, stable_message};
 use crate::reconciler::{Next, Pass, RESYNC_INTERVAL, Reconciled};
@@ -30,6 +32,14 @@ struct Obstacle {
     message: String,
 }
 
+/// What the Secret of a user contains.
+struct StoredSecret {
+    data: Data,
+    /// The hash of the password, if the user has one.
+    credential: Option<v1::Credential>,
+    previous_expires_at: Option<Timestamp>,
+}
+
 impl Reconciled for KVUser {
     fn cluster_name(&self) -> Option<&str> {
         Some(&self.spec.cluster)
@@ -41,6 +51,8 @@ impl Reconciled for KVUser {
 
     async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<Next> {
         let (context, key) = (pass.context, &pass.cluster);
+        let before = self.status.clone().unwrap_or_default();
+        let mut after = before.clone();
         let result = match context.caches.cluster(key) {
             _ if pass.is_deleted && !context.cluster_remains(key).await? => Ok(()),
             _ if pass.is_deleted => drop_user(self, context, key).await,
@@ -53,63 +65,70 @@ impl Reconciled for KVUser {
             Some(cluster) if is_being_restored(&cluster) => {
                 Err(obstacle(Reason::ClusterNotReady, "the cluster is being restored from a backup"))
             }
-            Some(cluster) => put_user(self, &cluster, context, key).await,
+            Some(cluster) => put_user(self, &cluster, pass, &mut after).await,
             None => Err(obstacle(Reason::ClusterNotFound, format!("there is no KVCluster {:?}", key.name))),
         };
         let next = match &result {
             Ok(()) if pass.is_deleted => return Ok(Next::Done),
+            Ok(()) => {
+                let expiry = after.previous_password_expires_at.as_ref();
+                Next::After(expiry.map_or(RESYNC_INTERVAL, |at| at.0.duration_since(pass.now).unsigned_abs()))
+            }
             // The end of a hibernation triggers a reconcile.
-            Ok(()) | Err(Obstacle { reason: Reason::Hibernated, .. }) => Next::After(RESYNC_INTERVAL),
+            Err(Obstacle { reason: Reason::Hibernated, .. }) => Next::After(RESYNC_INTERVAL),
             Err(Obstacle { reason: Reason::ClusterNotReady, .. }) => Next::Retry(WAIT_DELAY),
             Err(_) => Next::FAILED,
         };
-        let before = self.status.clone().unwrap_or_default();
-        objects::patch_status(&context.client, self, &before, status(&before, self, result, pass.now))
-            .await?;
+        objects::patch_status(&context.client, self, &before, status(after, self, result, pass.now)).await?;
         Ok(next)
     }
 }
 
-/// Stores the Secret first: a password that only the cluster has would be lost. The grants are applied even
-/// if that fails, because they may have been reduced.
+/// The grants are applied even if the Secret cannot be stored, because they may have been reduced.
 async fn put_user(
     user: &KVUser,
     cluster: &KVCluster,
-    context: &Context,
-    key: &NamespacedName,
+    pass: &Pass<'_>,
+    status: &mut KVUserStatus,
 ) -> Result<(), Obstacle> {
+    let Pass { context, cluster: key, .. } = pass;
     let member = member(context, key).await?;
-    let stored = put_secret(user, cluster, context, key).await;
+    let stored = put_secret(user, cluster, pass, &member).await;
     let authentication = &user.spec.authentication;
+    let has_no_password = !authentication.is_default() && authentication.password_secret.is_none();
     let request = v1::PutUserRequest {
         name: user.name_any(),
         grants: Some(v1::Grants { grants: user.spec.grants.iter().map(grant).collect() }),
-        credential: stored.as_ref().ok().and_then(|(_, credential)| credential.clone()),
+        credential: stored.as_ref().ok().and_then(|stored| stored.credential.clone()),
         max_rate: Some(user.spec.max_rate.map_or(0, i32::unsigned_abs)),
-        revoke: !authentication.is_default() && authentication.password_secret.is_none(),
+        revoke: has_no_password || stored.as_ref().is_ok_and(|stored| stored.previous_expires_at.is_none()),
         identities: Some(v1::Identities { identities: identities(authentication, &key.namespace) }),
         owner: user.uid().unwrap_or_default(),
     };
     member.put_user(request).await.map_err(data_plane)?;
+    if let Ok(stored) = &stored {
+        status.secret = Some(user.secret_name());
+        status.previous_password_expires_at = stored.previous_expires_at.map(Time);
+    }
     if !authentication.service_accounts.is_empty() {
         let issuer = token_issuer::read(&context.client, key).await;
         let issuer = issuer.map_err(|error| obstacle(Reason::ObjectRejected, error.to_string()))?;
         member.put_token_issuer(issuer).await.map_err(data_plane)?;
     }
-    let (data, _) = stored?;
+    let data = stored?.data;
     copy::update(&context.client, user, &data).await.map_err(|error| match error {
         copy::Error::NotAccepted { .. } => obstacle(Reason::CopyNotAccepted, error.to_string()),
         copy::Error::Rejected(_) => obstacle(Reason::ObjectRejected, error.to_string()),
     })
 }
 
-/// Stores the Secret of a user. Returns its data, and the hash of its password, if it has one.
 async fn put_secret(
     user: &KVUser,
     cluster: &KVCluster,
-    context: &Context,
-    key: &NamespacedName,
-) -> Result<(Data, Option<v1::Credential>), Obstacle> {
+    pass: &Pass<'_>,
+    member: &Member,
+) -> Result<StoredSecret, Obstacle> {
+    let Pass { context, cluster: key, .. } = pass;
     let authorities =
         context.certificates.lock().get(key).and_then(|secrets| secrets.client_authorities.clone());
     if security(cluster).is_some() && authorities.is_none() {
@@ -123,10 +142,45 @@ async fn put_secret(
     let present = objects::get_ours(&context.client, &named).await.map_err(rejected)?;
     let password = Password::of(&context.client, user, present.as_ref()).await;
     let password = password.map_err(|error| obstacle(Reason::Invalid, error.to_string()))?;
-    let declared =
+    let mut declared =
         secret(user, cluster, password.as_ref().map(|password| password.text.as_str()), authorities);
+    let previous_expires_at =
+        rotation::record(user, present.as_ref(), &mut declared, rotation_grace_period(cluster), pass.now);
+    if let Some((present, next)) = present.as_ref().zip(password.as_ref()) {
+        add_next_password(user, member, present, next).await?;
+    }
     objects::apply_secret(&context.client, present.as_ref(), &declared).await.map_err(rejected)?;
-    Ok((declared.data.unwrap_or_default(), password.map(|password| password.credential)))
+    let credential = password.map(|password| password.credential);
+    Ok(StoredSecret { data: declared.data.unwrap_or_default(), credential, previous_expires_at })
+}
+
+/// Lets the cluster accept a new password before clients can read it in the Secret.
+async fn add_next_password(
+    user: &KVUser,
+    member: &Member,
+    present: &Secret,
+    next: &Password,
+) -> Result<(), Obstacle> {
+    if secret::password(present).is_none_or(|text| text == next.text) {
+        return Ok(());
+    }
+    let mut credentials = vec![next.credential.clone()];
+    if user.spec.authentication.is_default() {
+        // The cluster keeps the last two passwords, and each attempt generates another one. So the one in use
+        // is added again first. If its hash is unknown, the Secret must be stored first.
+        let Some(current) = Password::generated_in(present) else { return Ok(()) };
+        credentials.insert(0, current.credential);
+    }
+    for credential in credentials {
+        let request = v1::PutUserRequest {
+            name: user.name_any(),
+            credential: Some(credential),
+            owner: user.uid().unwrap_or_default(),
+            ..v1::PutUserRequest::default()
+        };
+        member.put_user(request).await.map_err(data_plane)?;
+    }
+    Ok(())
 }
 
 async fn drop_user(user: &KVUser, context: &Context, key: &NamespacedName) -> Result<(), Obstacle> {
@@ -175,24 +229,18 @@ fn grant(declared: &Grant) -> v1::Grant {
     }
 }
 
-fn status(
-    before: &KVUserStatus,
-    user: &KVUser,
-    result: Result<(), Obstacle>,
-    now: Timestamp,
-) -> KVUserStatus {
+fn status(before: KVUserStatus, user: &KVUser, result: Result<(), Obstacle>, now: Timestamp) -> KVUserStatus {
     let generation = user.metadata.generation.unwrap_or_default();
-    let is_ready = result.is_ok();
+    let status = ConditionStatus::from(result.is_ok());
     let (reason, message) = match result {
         Ok(()) => (Reason::AsDeclared, "the cluster accepts the user".to_owned()),
         Err(obstacle) => (obstacle.reason, obstacle.message),
     };
-    let status = ConditionStatus::from(is_ready);
     let ready = Finding { type_: ConditionType::Ready, status, reason, message };
     KVUserStatus {
         observed_generation: Some(generation),
         conditions: merge_conditions(&before.conditions, &[ready], generation, now),
-        secret: if is_ready { Some(user.secret_name()) } else { before.secret.clone() },
+        ..before
     }
 }
 

@@ -11,6 +11,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 use trilith_client::secret::{generate, is_generated, token_credential};
 
+use super::rotation;
 use super::secret::password;
 use crate::runtime::objects::api_error_message;
 
@@ -36,7 +37,11 @@ impl Password {
     pub async fn of(client: &Client, user: &KVUser, present: Option<&Secret>) -> Result<Option<Self>, Error> {
         let authentication = &user.spec.authentication;
         let Some(secret) = &authentication.password_secret else {
-            return Ok(authentication.is_default().then(|| Self::generated(present)));
+            let kept =
+                present.filter(|present| !rotation::is_requested(user, present)).and_then(Self::generated_in);
+            return Ok(authentication
+                .is_default()
+                .then(|| kept.unwrap_or_else(|| Self::generated(generate()))));
         };
         Self::declared(client, user, secret)
             .await
@@ -44,10 +49,13 @@ impl Password {
             .map_err(|why| Error { secret: secret.clone(), why })
     }
 
-    /// Any other password in the Secret is replaced: the cluster stores a fast hash, and does not limit how
-    /// often a client may guess a password with such a hash.
-    fn generated(present: Option<&Secret>) -> Self {
-        let text = present.and_then(password).filter(|text| is_generated(text)).unwrap_or_else(generate);
+    /// The generated password in a Secret. Any other one is replaced: the cluster stores a fast hash, and does
+    /// not limit how often a client may guess a password with such a hash.
+    pub fn generated_in(secret: &Secret) -> Option<Self> {
+        password(secret).filter(|text| is_generated(text)).map(Self::generated)
+    }
+
+    fn generated(text: String) -> Self {
         Self { credential: token_credential(&text), text }
     }
 

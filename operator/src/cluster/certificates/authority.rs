@@ -25,23 +25,20 @@ const AUTHORITY_RENEWAL_SECONDS: i64 = 365 * DAY;
 
 /// A CA, and the certificate that it signs. All texts are in the PEM format.
 pub struct Authority {
-    /// The certificate of the CA that signs.
-    signing: String,
-    signing_key: String,
+    signing: Identity,
     /// Another trusted CA: the next one, or the previous one.
     other: Option<String>,
     /// The key of the next CA.
     next_key: Option<String>,
-    certificate: String,
-    key: String,
+    issued: Identity,
 }
 
 impl Authority {
     /// Creates a CA and its first certificate, for these names.
     pub fn create(hosts: Vec<String>, now: i64) -> Result<Self, Error> {
-        let (signing, signing_key) = create_authority(now)?;
-        let (certificate, key) = issue(&signing, &signing_key, hosts, now, CERTIFICATE_SECONDS)?;
-        Ok(Self { signing, signing_key, other: None, next_key: None, certificate, key })
+        let signing = Identity::authority(now)?;
+        let issued = signing.issue(subject(&hosts), now, CERTIFICATE_SECONDS)?;
+        Ok(Self { signing, other: None, next_key: None, issued })
     }
 
     /// Reads the data of a Secret. None if the authority is missing.
@@ -52,23 +49,21 @@ impl Authority {
         // If one is missing, the next renewal issues both with the same authority.
         let (certificate, key) = text(CERTIFICATE).zip(text(KEY)).unwrap_or_default();
         Some(Self {
-            signing: trusted.next()?,
-            signing_key: text(AUTHORITY_KEY)?,
+            signing: Identity { certificate: trusted.next()?, key: text(AUTHORITY_KEY)? },
             other: trusted.next(),
             next_key: text(NEXT_KEY),
-            certificate,
-            key,
+            issued: Identity { certificate, key },
         })
     }
 
     /// The data of the Secret.
     pub fn into_data(self) -> Data {
-        let trusted = self.signing + &self.other.unwrap_or_default();
+        let trusted = self.signing.certificate + &self.other.unwrap_or_default();
         let own = [
             (AUTHORITIES, trusted),
-            (AUTHORITY_KEY, self.signing_key),
-            (CERTIFICATE, self.certificate),
-            (KEY, self.key),
+            (AUTHORITY_KEY, self.signing.key),
+            (CERTIFICATE, self.issued.certificate),
+            (KEY, self.issued.key),
         ];
         let next = self.next_key.map(|key| (NEXT_KEY, key));
         own.into_iter()
@@ -79,38 +74,38 @@ impl Authority {
 
     /// Whether the certificate expires soon.
     pub fn is_due(&self, now: i64) -> bool {
-        seconds_left(&self.certificate, now) <= CERTIFICATE_RENEWAL_SECONDS
+        seconds_left(&self.issued.certificate, now) <= CERTIFICATE_RENEWAL_SECONDS
     }
 
     /// Issues the next certificate. This can also be the next step towards another CA.
     pub fn renew(mut self, hosts: Vec<String>, now: i64) -> Result<Self, Error> {
         match (self.next_key.take(), self.other.take()) {
-            (Some(key), Some(next)) => {
-                self.other = Some(std::mem::replace(&mut self.signing, next));
-                self.signing_key = key;
+            (Some(key), Some(certificate)) => {
+                self.other =
+                    Some(std::mem::replace(&mut self.signing, Identity { certificate, key }).certificate);
             }
-            (None, None) if seconds_left(&self.signing, now) < AUTHORITY_RENEWAL_SECONDS => {
-                let (next, key) = create_authority(now)?;
-                (self.other, self.next_key) = (Some(next), Some(key));
+            (None, None) if seconds_left(&self.signing.certificate, now) < AUTHORITY_RENEWAL_SECONDS => {
+                let next = Identity::authority(now)?;
+                self.other = Some(next.certificate);
+                self.next_key = Some(next.key);
             }
             // The previous CA is not needed any more.
             _ => {}
         }
-        (self.certificate, self.key) =
-            issue(&self.signing, &self.signing_key, hosts, now, CERTIFICATE_SECONDS)?;
+        self.issued = self.signing.issue(subject(&hosts), now, CERTIFICATE_SECONDS)?;
         Ok(self)
     }
 
     /// Whether the certificate has exactly these names.
     pub fn is_for(&self, hosts: &[String]) -> bool {
-        names(&self.certificate) == Some(hosts.iter().cloned().collect())
+        names(&self.issued.certificate) == Some(hosts.iter().cloned().collect())
     }
 
     /// Issues a certificate with other names and the same expiry. So changes of the names neither hasten nor
     /// delay the steps towards another CA.
     pub fn rename(mut self, hosts: Vec<String>, now: i64) -> Result<Self, Error> {
-        let seconds = seconds_left(&self.certificate, now);
-        (self.certificate, self.key) = issue(&self.signing, &self.signing_key, hosts, now, seconds)?;
+        let seconds = seconds_left(&self.issued.certificate, now);
+        self.issued = self.signing.issue(subject(&hosts), now, seconds)?;
         Ok(self)
     }
 }
@@ -147,22 +142,8 @@ pub fn validity(pem: &[u8]) -> Option<(i64, i64)> {
     Some((validity.not_before.timestamp(), validity.not_after.timestamp()))
 }
 
-fn create_authority(now: i64) -> Result<(String, String), Error> {
-    let authority = Identity::authority(now)?;
-    Ok((authority.certificate, authority.key))
-}
-
-fn issue(
-    authority: &str,
-    key: &str,
-    hosts: Vec<String>,
-    now: i64,
-    seconds: i64,
-) -> Result<(String, String), Error> {
-    let authority = Identity { certificate: authority.to_owned(), key: key.to_owned() };
-    let subject = if hosts == [PEER_NAME] { Subject::Peer(PEER_NAME) } else { Subject::Server(&hosts) };
-    let issued = authority.issue(subject, now, seconds)?;
-    Ok((issued.certificate, issued.key))
+fn subject(hosts: &[String]) -> Subject<'_> {
+    if hosts == [PEER_NAME] { Subject::Peer(PEER_NAME) } else { Subject::Server(hosts) }
 }
 
 #[cfg(test)]
@@ -206,7 +187,7 @@ mod tests {
     #[test]
     fn a_new_ca_is_trusted_before_it_signs_and_the_old_one_until_afterwards() {
         let mut authority = Authority::create(hosts(), NOW).unwrap();
-        let old = authority.signing.clone();
+        let old = authority.signing.certificate.clone();
         let mut now = NOW + AUTHORITY_SECONDS - 300 * DAY;
         let mut next = |authority: Authority| {
             now += 60 * DAY;
@@ -217,10 +198,10 @@ mod tests {
         };
         authority = next(authority);
         let new = authority.other.clone().unwrap();
-        assert_eq!(authority.signing, old);
+        assert_eq!(authority.signing.certificate, old);
         authority = next(authority);
-        assert_eq!((&authority.signing, authority.other.as_ref()), (&new, Some(&old)));
+        assert_eq!((&authority.signing.certificate, authority.other.as_ref()), (&new, Some(&old)));
         authority = next(authority);
-        assert_eq!((&authority.signing, authority.other.as_ref()), (&new, None));
+        assert_eq!((&authority.signing.certificate, authority.other.as_ref()), (&new, None));
     }
 }

@@ -1,24 +1,28 @@
 //! Plans the next steps for the certificates of a cluster. Pure. It needs no valid spec.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use crds::KVCluster;
+use crds::cluster::Security;
 use k8s_openapi::api::core::v1::{Pod, Secret, Service};
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 
-use super::authority::Authority;
+use super::authority::{Authority, validity};
+use super::clients::{Gate, Served};
 use super::hosts::hosts;
 use super::{
     AUTHORITIES, CERTIFICATE, PEERS_CHECKSUM, Purpose, READ_INTERVAL_SECONDS, bytes, data_of, for_nodes,
     owner, peer_tls, rollover,
 };
 use crate::cluster::objects::inheritance;
-use crate::cluster::validate::security;
+use crate::cluster::validate::{rotation_grace_period, security};
 use crate::context::{CertificateSecrets, Data};
 use crate::dataplane::{ClusterView, verify_peer};
 
 /// How often the operator checks whether all nodes have loaded the certificates of a step, in seconds.
-const ROLLOVER_INTERVAL_SECONDS: u64 = 5;
+pub const ROLLOVER_INTERVAL_SECONDS: u64 = 5;
 
 pub struct Inputs<'a> {
     pub cluster: &'a KVCluster,
@@ -36,6 +40,8 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// Why a Secret cannot be used.
     pub problem: Option<String>,
+    /// What the replacement of a CA waits for.
+    pub rotation: Option<String>,
     /// The seconds until the next step may be possible.
     pub requeue: Option<u64>,
 }
@@ -45,12 +51,16 @@ pub struct Plan {
 pub enum Step {
     /// Issues a certificate with the operator's CA, which is created if it does not exist.
     Issue { purpose: Purpose, hosts: Vec<String> },
-    /// Gives the certificate for clients these names, and makes Kubernetes update the files of these pods.
-    Rename { hosts: Vec<String>, pods: Vec<String> },
+    /// Gives the certificate for clients these names.
+    Rename { hosts: Vec<String> },
+    /// Replaces the operator's CA on request.
+    Rotate { purpose: Purpose, hosts: Vec<String> },
     /// Gives the Secret of that CA the owner that the retention policy requires.
-    SetOwner(Purpose),
+    SetMetadata(Purpose),
     /// Gives the nodes these certificates for each other.
     RollOut(Data),
+    /// Gives the nodes this certificate for clients, and the users its CAs, if the gate is open.
+    Serve(Gate, Served),
     /// Makes Kubernetes update the files of these pods now.
     UpdateFiles { pods: Vec<String>, checksum: String },
 }
@@ -58,57 +68,124 @@ pub enum Step {
 impl Plan {
     /// Whether the Secret of a CA still has the wrong owner.
     pub fn changes_owner(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, Step::SetOwner(_)))
+        self.steps.iter().any(|step| matches!(step, Step::SetMetadata(_)))
+    }
+
+    /// Records what the replacement of a CA waits for, and when to look again.
+    pub fn wait(&mut self, purpose: Purpose, why: &str, seconds: u64) {
+        let others = self.rotation.take().map(|others| others + "; ").unwrap_or_default();
+        self.rotation = Some(format!("{others}new CA for {purpose}: {why}"));
+        self.requeue = self.requeue.into_iter().chain([seconds]).min();
     }
 }
 
 pub fn plan(inputs: &Inputs<'_>) -> Plan {
-    let (&Inputs { cluster, secrets, now, .. }, mut plan) = (inputs, Plan::default());
-    let Some(security) = security(cluster) else { return plan };
-    let has_owner = |secret: &Secret| {
-        let has_inherited = inheritance::patch(&cluster.spec.inherited_metadata, &secret.metadata).is_none();
-        // Other tools can add owners, which the operator cannot remove.
-        (has_inherited || inputs.is_paused)
-            && secret.owner_references().iter().filter(|owner| owner.kind == "KVCluster").eq(&owner(cluster))
+    let mut plan = Plan::default();
+    let Some(security) = security(inputs.cluster) else { return plan };
+    let generated = Purpose::ALL.into_iter().filter(|purpose| purpose.declared(&security).is_none());
+    plan.steps.extend(generated.filter_map(|purpose| authority_step(inputs, purpose)));
+    let [clients, peers] = Purpose::ALL.map(|purpose| usable_source(inputs, purpose, &security));
+    let secrets = inputs.secrets;
+    let read = [&secrets.peers, &secrets.peers_source, &secrets.clients, &secrets.clients_source];
+    let unreadable = read.into_iter().find_map(|secret| secret.as_ref().err());
+    plan.problem = unreadable.or(peers.as_ref().err()).or(clients.as_ref().err()).cloned();
+    plan_peers(inputs, peers.ok(), &mut plan);
+    plan_clients(inputs, clients.ok(), &mut plan);
+    plan
+}
+
+fn authority_step(inputs: &Inputs<'_>, purpose: Purpose) -> Option<Step> {
+    let &Inputs { cluster, is_paused, now, .. } = inputs;
+    let source = purpose.source_in(inputs.secrets);
+    let secret = source.as_ref().ok()?.as_ref();
+    let hosts = hosts(purpose, cluster, inputs.services);
+    let Some((secret, authority)) = secret.zip(data_of(source).and_then(Authority::read)) else {
+        return (!is_paused).then_some(Step::Issue { purpose, hosts });
     };
-    for purpose in Purpose::ALL.into_iter().filter(|purpose| purpose.declared(&security).is_none()) {
-        let source @ Ok(secret) = purpose.source_in(secrets) else { continue };
-        let hosts = hosts(purpose, cluster, inputs.services);
-        plan.steps.extend(match data_of(source).and_then(Authority::read) {
-            None if inputs.is_paused => None,
-            Some(authority) if !authority.is_due(now) => {
-                if secret.iter().all(has_owner) {
-                    let has_changed = purpose == Purpose::Clients && !authority.is_for(&hosts);
-                    let pods = inputs.pods.iter().map(|pod| pod.name_any());
-                    (has_changed && !inputs.is_paused).then(|| Step::Rename { hosts, pods: pods.collect() })
-                } else {
-                    Some(Step::SetOwner(purpose))
-                }
-            }
-            _ => Some(Step::Issue { purpose, hosts }),
-        });
+    let request = cluster.annotations().get(purpose.rotation_annotation());
+    if authority.is_due(now) {
+        Some(Step::Issue { purpose, hosts })
+    } else if !has_metadata(secret, inputs) {
+        Some(Step::SetMetadata(purpose))
+    } else if is_paused {
+        None
+    } else if request.is_some() && request != secret.annotations().get(purpose.rotation_annotation()) {
+        Some(Step::Rotate { purpose, hosts })
+    } else {
+        (purpose == Purpose::Clients && !authority.is_for(&hosts)).then_some(Step::Rename { hosts })
     }
-    let source = data_of(&secrets.peers_source).map(for_nodes).unwrap_or_default();
-    let checked = peer_tls(&source)
-        .and_then(|_| verify_peer(bytes(&source, AUTHORITIES), bytes(&source, CERTIFICATE), now));
-    let name = Purpose::Peers.source(&cluster.name_any(), &security);
-    let invalid = checked.err().map(|why| format!("the certificate in Secret {name} cannot be used: {why}"));
-    let declared = invalid.is_none().then_some(source);
-    let unreadable = [&secrets.peers, &secrets.peers_source, &secrets.clients];
-    plan.problem = unreadable.into_iter().find_map(|secret| secret.as_ref().err().cloned()).or(invalid);
-    let (Ok(stored), Some(next)) = (&secrets.peers, next_for_nodes(inputs, declared.as_ref())) else {
-        return plan;
-    };
-    if !stored.as_ref().is_some_and(|stored| stored.data.as_ref() == Some(&next) && has_owner(stored)) {
+}
+
+/// The declared or generated certificate, or why the nodes would not load it.
+fn usable_source(inputs: &Inputs<'_>, purpose: Purpose, security: &Security) -> Result<Data, String> {
+    let source = data_of(purpose.source_in(inputs.secrets)).map(for_nodes).unwrap_or_default();
+    let name = purpose.source(&inputs.cluster.name_any(), security);
+    let unusable = |why: &dyn Display| format!("the certificate in Secret {name} cannot be used: {why}");
+    peer_tls(&source).map_err(|why| unusable(&why))?;
+    let certificate = bytes(&source, CERTIFICATE);
+    if purpose == Purpose::Peers {
+        verify_peer(bytes(&source, AUTHORITIES), certificate, inputs.now).map_err(|why| unusable(&why))?;
+    } else if !validity(certificate).is_some_and(|(from, until)| (from..until).contains(&inputs.now)) {
+        return Err(unusable(&"it has expired, or is not valid yet"));
+    }
+    Ok(source)
+}
+
+fn plan_peers(inputs: &Inputs<'_>, declared: Option<Data>, plan: &mut Plan) {
+    let Ok(stored) = &inputs.secrets.peers else { return };
+    let Some(next) = next_for_nodes(inputs, declared.as_ref()) else { return };
+    let in_use = inputs.secrets.in_use.as_ref();
+    if declared
+        .as_ref()
+        .zip(in_use)
+        .is_some_and(|(declared, in_use)| declared.get(AUTHORITIES) != in_use.get(AUTHORITIES))
+    {
+        plan.wait(Purpose::Peers, "all nodes must respond and load it", ROLLOVER_INTERVAL_SECONDS);
+    }
+    let checksum = checksum(&next);
+    // After the last step, a node trusts the previous CA until it has the files.
+    let mut nodes = inputs.view.iter().flat_map(|view| view.nodes.values());
+    let is_behind = nodes.any(|node| node.alive && ![0, checksum].contains(&node.peers_checksum));
+    let is_current = |stored: &Secret| stored.data.as_ref() == Some(&next) && has_metadata(stored, inputs);
+    if !stored.as_ref().is_some_and(is_current) {
         plan.steps.push(Step::RollOut(next));
-    } else if declared.is_some_and(|declared| declared != next) {
-        let checksum = checksum(&next).to_string();
+    } else if is_behind || declared.is_some_and(|declared| declared != next) {
+        let checksum = checksum.to_string();
         let outdated =
             inputs.pods.iter().filter(|pod| pod.annotations().get(PEERS_CHECKSUM) != Some(&checksum));
         plan.steps.push(Step::UpdateFiles { pods: outdated.map(|pod| pod.name_any()).collect(), checksum });
         plan.requeue = Some(ROLLOVER_INTERVAL_SECONDS);
     }
-    plan
+}
+
+fn plan_clients(inputs: &Inputs<'_>, declared: Option<Data>, plan: &mut Plan) {
+    let &Inputs { cluster, secrets, now, .. } = inputs;
+    let Ok(stored) = &secrets.clients else { return };
+    let Some(stored) = stored else {
+        plan.steps.extend(declared.map(|declared| Step::Serve(Gate::Open, Served::settled(declared))));
+        return;
+    };
+    let current = Served::read(stored);
+    if !has_metadata(stored, inputs) {
+        plan.steps.push(Step::Serve(Gate::Open, current));
+        return;
+    }
+    // The nodes keep their certificate while the declared one is missing or invalid.
+    let Some(declared) = declared.filter(|declared| *declared != current.data) else { return };
+    match current.next(&declared, rotation_grace_period(cluster).as_secs() as i64, now) {
+        (Gate::Time(due), _) => {
+            let time = Timestamp::from_second(due).unwrap_or(Timestamp::MAX);
+            plan.wait(Purpose::Clients, &format!("the nodes use it from {time}"), due.abs_diff(now));
+        }
+        (gate, next) => plan.steps.push(Step::Serve(gate, next)),
+    }
+}
+
+fn has_metadata(secret: &Secret, &Inputs { cluster, is_paused, .. }: &Inputs<'_>) -> bool {
+    let has_inherited = inheritance::patch(&cluster.spec.inherited_metadata, &secret.metadata).is_none();
+    // Other tools can add owners, which the operator cannot remove.
+    (has_inherited || is_paused)
+        && secret.owner_references().iter().filter(|owner| owner.kind == "KVCluster").eq(&owner(cluster))
 }
 
 /// The nodes keep their certificates while the declared ones are missing or invalid.
@@ -140,15 +217,13 @@ mod tests {
     const DAY: i64 = 86_400;
 
     fn issued(at: i64) -> Data {
-        Authority::create(hosts(Purpose::Clients, &cluster(), &[]), at).unwrap().into_data()
+        Authority::create(hosts(Purpose::Peers, &cluster(), &[]), at).unwrap().into_data()
     }
 
     fn cluster() -> KVCluster {
         let mut cluster = KVCluster::new("kv", serde_json::from_str(r#"{"pools": []}"#).unwrap());
         cluster.metadata.namespace = Some("shop".to_owned());
         cluster.annotations_mut().insert(SECURITY.to_owned(), "Required".to_owned());
-        // The same certificate serves both purposes in these tests.
-        cluster.spec.listeners.alternative_names = vec![proto::PEER_NAME.to_owned()];
         cluster
     }
 
@@ -163,10 +238,16 @@ mod tests {
         let secret = |data: Option<&Data>| {
             Ok(data.map(|data| Secret { data: Some(data.clone()), ..Secret::default() }))
         };
+        // The CA for clients is as old as that between nodes.
+        let clients = source.map(|source| {
+            let (_, until) = validity(bytes(source, CERTIFICATE)).unwrap();
+            Authority::create(hosts(Purpose::Clients, &cluster(), &[]), until - 90 * DAY).unwrap().into_data()
+        });
         let secrets = CertificateSecrets {
             read_for: (None, Certificates::default()),
             read_again_at: 0,
-            clients: secret(source),
+            clients_source: secret(clients.as_ref()),
+            clients: secret(clients.as_ref().map(for_nodes).as_ref()),
             peers_source: secret(source),
             peers: secret(in_use),
             in_use: in_use.cloned(),

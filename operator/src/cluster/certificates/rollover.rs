@@ -33,15 +33,20 @@ pub fn next(current: &Data, declared: &Data, are_loaded: bool, now: i64) -> Data
     let may_replace = now >= until || (is_trusted && (are_loaded || is_urgent));
     let mut next = if is_in_use || may_replace { declared.clone() } else { current.clone() };
     let both = match is_trusted {
-        true => bytes(current, AUTHORITIES).to_vec(),
-        false => [bytes(declared, AUTHORITIES), bytes(current, AUTHORITIES)].join(&b'\n'),
+        true => ByteString(bytes(current, AUTHORITIES).to_vec()),
+        false => trusting_both(declared, current),
     };
-    next.insert(AUTHORITIES.to_owned(), ByteString(both));
+    next.insert(AUTHORITIES.to_owned(), both);
     next
 }
 
+/// The CAs of both certificates.
+pub fn trusting_both(declared: &Data, current: &Data) -> ByteString {
+    ByteString([bytes(declared, AUTHORITIES), bytes(current, AUTHORITIES)].join(&b'\n'))
+}
+
 /// The trusted CAs. None if the text is damaged.
-fn authorities(data: &Data) -> Option<Vec<CertificateDer<'static>>> {
+pub fn authorities(data: &Data) -> Option<Vec<CertificateDer<'static>>> {
     CertificateDer::pem_slice_iter(bytes(data, AUTHORITIES)).collect::<Result<_, _>>().ok()
 }
 

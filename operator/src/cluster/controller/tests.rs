@@ -278,6 +278,7 @@ async fn a_declared_certificate_between_nodes_is_trusted_before_it_is_used() {
         plaintext_clients: Switch::Disabled,
         certificates,
         encryption_key: None,
+        rotation_grace_period: None,
     });
     let pod = json!({ "metadata": {
         "name": "kv-a-0", "namespace": "shop", "labels": { "app.kubernetes.io/instance": "kv" },
@@ -1031,7 +1032,7 @@ async fn the_authorities_are_deleted_only_together_with_the_claims() {
         reconcile_at(&cluster, &context, Timestamp::now()).await.unwrap();
         let secrets: Vec<Secret> = server.of_kind("secrets");
         let has_owner: Vec<_> = secrets.iter().map(|secret| !secret.owner_references().is_empty()).collect();
-        assert_eq!(has_owner, [retention == crds::cluster::Retention::Delete; 3]);
+        assert_eq!(has_owner, [retention == crds::cluster::Retention::Delete; 4]);
     }
 }
 
@@ -1053,7 +1054,7 @@ async fn a_cluster_that_retains_its_data_stays_until_it_no_longer_owns_the_autho
         reconcile_at(&cluster, &context, Timestamp::now()).await.unwrap();
         let secrets: Vec<Secret> = server.of_kind("secrets");
         let owned = secrets.iter().filter(|secret| !secret.owner_references().is_empty()).count();
-        assert_eq!(owned, if is_rejected { 3 } else { 0 });
+        assert_eq!(owned, if is_rejected { 4 } else { 0 });
         let finalizers = server.object(PATH).unwrap()["metadata"]["finalizers"].to_string();
         assert_eq!(finalizers.contains(FINALIZER), is_rejected, "{finalizers}");
     }

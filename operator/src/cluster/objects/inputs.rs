@@ -23,7 +23,7 @@ struct Inputs<'a> {
     config: &'a BTreeMap<String, Setting>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     listeners: Vec<&'static str>,
-    /// The mode and the certificate between nodes are no inputs, because nodes change them at runtime.
+    /// The mode and the certificates of the nodes are no inputs, because nodes change them at runtime.
     #[serde(skip_serializing_if = "Option::is_none")]
     certificates: Option<Certificates>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,7 +48,8 @@ struct Inputs<'a> {
 /// The hash of the declared inputs of a pool's nodes.
 pub fn hash(cluster: &ValidCluster, pool: &ValidPool) -> String {
     let spec = &pool.spec;
-    let certificates = |security: &Security| Certificates { peers: None, ..security.certificates.clone() };
+    let certificates =
+        |security: &Security| Certificates { clients: None, peers: None, ..security.certificates.clone() };
     hash_of(&Inputs {
         image: &cluster.image,
         config: &cluster.config,

@@ -43,9 +43,9 @@ pub fn certificate(cluster: &str, purpose: Purpose) -> String {
     format!("{cluster}-{purpose}-tls")
 }
 
-/// The Secret with the CA of the nodes for each other, which only the operator reads.
-pub fn peers_authority(cluster: &str) -> String {
-    format!("{cluster}-peers-ca")
+/// The Secret with a generated CA, which only the operator reads.
+pub fn authority(cluster: &str, purpose: Purpose) -> String {
+    format!("{cluster}-{purpose}-ca")
 }
 
 /// The `ServiceAccount` that the operator creates if the spec names none.

@@ -126,7 +126,7 @@ fn certificates(cluster: &ValidCluster) -> Option<Volume> {
     };
     let own = Purpose::ALL.map(|purpose| {
         let files = [AUTHORITIES, CERTIFICATE, KEY].map(|key| file(key, format!("{purpose}/{key}")));
-        source(purpose.secret(&cluster.name, &security.certificates), files.into(), true)
+        source(names::certificate(&cluster.name, purpose), files.into(), true)
     });
     let users =
         security.certificates.users.clone().map(|name| {

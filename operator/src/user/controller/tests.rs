@@ -21,6 +21,8 @@ use crate::reconciler::reconcile_at;
 use crate::runtime::caches::Caches;
 use crate::user::secret::password;
 
+mod credentials;
+
 const PATH: &str = "/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvusers/ann";
 const SECRET: &str = "/api/v1/namespaces/shop/secrets/ann-trilith";
 const COPY: &str = "/api/v1/namespaces/team/secrets/ann-trilith";
@@ -223,7 +225,7 @@ async fn a_user_takes_its_password_from_a_declared_secret() {
     }
     let users = admin.script.lock().users.clone();
     assert_eq!(users[1], users[2], "another hash would remove the previous password");
-    assert!(users.iter().all(|user| !user.revoke));
+    assert!(!users[0].revoke, "a missing Secret ends no password");
     let Some(Kind::PasswordArgon2id(hash)) = users[1].credential.clone().unwrap().kind else {
         panic!("the password has a fast hash")
     };

@@ -1,0 +1,81 @@
+//! Replaces the certificate for clients, without a moment in which a client with the Secret of a `KVUser`
+//! rejects a node. Pure.
+//!
+//! ```text
+//!     trusted     old  ──▶  new, old  ──────────────▶  new, old  ───────────▶  new
+//!     in use      old       old     all users have     new     all nodes       new
+//!                                   both CAs for the           serve it
+//!                                   grace period
+//! ```
+
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt as _;
+
+use super::authority::validity;
+use super::rollover::{authorities, trusting_both};
+use super::{AUTHORITIES, CERTIFICATE, Data, READ_INTERVAL_SECONDS, bytes};
+
+/// On the Secret that the nodes load: since when all users have its CAs.
+pub const DISTRIBUTED_AT: &str = "kv.trilith.dev/distributed-at";
+
+/// What the nodes serve, and what users get.
+#[derive(Clone, PartialEq)]
+pub struct Served {
+    pub data: Data,
+    pub distributed_at: Option<Timestamp>,
+}
+
+/// What must hold before the next state is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Gate {
+    Open,
+    /// The Secrets of all users, and their copies, have the CAs.
+    UsersTrust,
+    /// All nodes serve the certificate.
+    NodesServe,
+    /// The grace period has ended at this time, in seconds since 1970.
+    Time(i64),
+}
+
+impl Served {
+    pub fn read(secret: &Secret) -> Self {
+        let distributed_at = secret.annotations().get(DISTRIBUTED_AT).and_then(|at| at.parse().ok());
+        Self { data: secret.data.clone().unwrap_or_default(), distributed_at }
+    }
+
+    /// The state without a rotation.
+    pub fn settled(data: Data) -> Self {
+        Self { data, distributed_at: None }
+    }
+
+    /// The next state on the way to the declared certificate.
+    pub fn next(&self, declared: &Data, grace_seconds: i64, now: i64) -> (Gate, Self) {
+        let current = &self.data;
+        let trusted = authorities(current).unwrap_or_default();
+        let is_same = |key: &str| current.get(key) == declared.get(key);
+        if trusted.is_empty() || is_same(AUTHORITIES) {
+            return (Gate::Open, Self::settled(declared.clone()));
+        }
+        if authorities(declared).unwrap_or_default().iter().any(|needed| !trusted.contains(needed)) {
+            let mut data = current.clone();
+            data.insert(AUTHORITIES.to_owned(), trusting_both(declared, current));
+            return (Gate::Open, Self::settled(data));
+        }
+        if is_same(CERTIFICATE) {
+            return (Gate::NodesServe, Self::settled(declared.clone()));
+        }
+        // All clients would reject an expired certificate.
+        let deadline =
+            validity(bytes(current, CERTIFICATE)).map_or(0, |(_, until)| until - READ_INTERVAL_SECONDS);
+        if self.distributed_at.is_none() && now < deadline {
+            let distributed_at = Timestamp::from_second(now).ok();
+            return (Gate::UsersTrust, Self { data: current.clone(), distributed_at });
+        }
+        let due = self.distributed_at.map_or(deadline, |at| deadline.min(at.as_second() + grace_seconds));
+        let mut data = declared.clone();
+        data.extend(current.get(AUTHORITIES).map(|both| (AUTHORITIES.to_owned(), both.clone())));
+        let gate = if now < due { Gate::Time(due) } else { Gate::Open };
+        (gate, Self { data, distributed_at: self.distributed_at })
+    }
+}
