@@ -23,10 +23,12 @@ mod lost_volumes;
 mod network_cut;
 mod operator_upgrade;
 mod out_of_memory;
+mod outside;
 mod rejected_pods;
 mod replaced_machine;
 mod restart;
 mod roll;
+mod rotation;
 mod runbook;
 mod scale;
 mod scale_subresource;
@@ -78,7 +80,7 @@ const fn scenario(number: u32, name: &'static str, needs: Access, run: Run) -> S
     Scenario { number, name, needs, run }
 }
 
-static SCENARIOS: [Scenario; 30] = [
+static SCENARIOS: [Scenario; 31] = [
     scenario(1, "create", Api, |stage| Box::pin(create::run(stage))),
     scenario(2, "scale", Api, |stage| Box::pin(scale::run(stage))),
     scenario(3, "roll", Api, |stage| Box::pin(roll::run(stage))),
@@ -108,6 +110,7 @@ static SCENARIOS: [Scenario; 30] = [
     scenario(27, "kubectl-scale", Api, |stage| Box::pin(scale_subresource::run(stage))),
     scenario(28, "rejected-pods", Api, |stage| Box::pin(rejected_pods::run(stage))),
     scenario(29, "tenants", Machines, |stage| Box::pin(tenants::run(stage))),
+    scenario(32, "rotation", Machines, |stage| Box::pin(rotation::run(stage))),
     scenario(33, "celery", Api, |stage| Box::pin(celery::run(stage))),
 ];
 

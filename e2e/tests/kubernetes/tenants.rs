@@ -2,8 +2,6 @@
 //! and has only the rights that the owner of the cluster declares. A client outside of Kubernetes connects
 //! through a `NodePort` with TLS, once the certificate has the name that it uses.
 
-use std::net::SocketAddr;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -14,10 +12,12 @@ use e2e::commands;
 use e2e::curl::curl;
 use e2e::kubernetes::{Stage, chart, pods, samples};
 use e2e::until::until_every;
-use k8s_openapi::api::core::v1::{Node, Pod, Secret, Service};
+use k8s_openapi::api::core::v1::{Pod, Secret, Service};
+use kube::ResourceExt as _;
 use kube::api::{Patch, PatchParams};
-use kube::{Api, ResourceExt as _};
 use serde_json::{Value, json};
+
+use super::outside::Outside;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LOAD_BALANCER: &str = "balancer.example.test";
@@ -39,11 +39,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 async fn serve(stage: &mut Stage, team: &Stage) -> anyhow::Result<()> {
     let copy = share_password(stage, team).await?;
     share_with_service_account(stage, team).await?;
-    let folder = tempfile::tempdir()?;
-    for (name, content) in copy.data.iter().flatten() {
-        std::fs::write(folder.path().join(name), &content.0)?;
-    }
-    let outside = Outside::find(stage, folder.path()).await?;
+    let outside = Outside::find(stage, &copy).await?;
     connect_from_outside(stage, &outside).await?;
 
     let withdrawn = json!({ "spec": { "secret": { "copyTo": null } } });
@@ -113,7 +109,7 @@ async fn share_with_service_account(stage: &Stage, team: &Stage) -> anyhow::Resu
     Ok(())
 }
 
-async fn connect_from_outside(stage: &mut Stage, outside: &Outside<'_>) -> anyhow::Result<()> {
+async fn connect_from_outside(stage: &mut Stage, outside: &Outside) -> anyhow::Result<()> {
     let before = stage.pod_uids("orders").await?;
     let rejected = outside.get().await?;
     rejected.failed_with(1, "not valid for name")?;
@@ -150,40 +146,15 @@ async fn connect_from_outside(stage: &mut Stage, outside: &Outside<'_>) -> anyho
     Ok(())
 }
 
-/// A client on this machine, with the files of the team's user.
-struct Outside<'a> {
-    folder: &'a Path,
-    /// The address of a machine.
-    address: String,
-    grpc_port: i32,
-    http_port: i32,
-}
-
-impl<'a> Outside<'a> {
-    async fn find(stage: &Stage, folder: &'a Path) -> anyhow::Result<Self> {
-        let machine = Api::<Node>::all(stage.kube.client.clone()).get(stage.kube.stable_machine()?).await?;
-        let addresses = machine.status.and_then(|status| status.addresses).unwrap_or_default();
-        let address = addresses.into_iter().find(|address| address.type_ == "InternalIP");
-        let service = stage.api::<Service>().get("orders").await?;
-        let ports = service.spec.and_then(|spec| spec.ports).unwrap_or_default();
-        let port = |name: &str| {
-            let port = ports.iter().find(|port| port.name.as_deref() == Some(name));
-            port.and_then(|port| port.node_port).with_context(|| format!("{name} has no NodePort"))
-        };
-        let address = address.context("the machine has no address")?.address;
-        Ok(Self { folder, address, grpc_port: port("grpc")?, http_port: port("http")? })
-    }
-
+impl Outside {
     async fn get(&self) -> anyhow::Result<commands::CommandResult> {
-        let endpoint = SocketAddr::new(self.address.parse()?, self.grpc_port.try_into()?).to_string();
-        let user = [("TRILITH_USER_FOLDER", &*self.folder.to_string_lossy())];
-        commands::run("trilith", &["--endpoint", &endpoint, "get", "invoice/1"], &user).await
+        self.run(&["get", "invoice/1"]).await
     }
 
     /// Reads by REST under a host name. Fails if the certificate does not have it.
     async fn rest_status(&self, host: &str) -> anyhow::Result<u16> {
-        let authority = self.folder.join("ca.crt").display().to_string();
-        let login = format!("invoices:{}", std::fs::read_to_string(self.folder.join("password"))?);
+        let authority = self.folder.path().join("ca.crt").display().to_string();
+        let login = format!("invoices:{}", std::fs::read_to_string(self.folder.path().join("password"))?);
         let resolved = format!("{host}:{}:{}", self.http_port, self.address);
         let url = format!("https://{host}:{}/api/v1/kv/invoice%2F1", self.http_port);
         Ok(curl(&["--cacert", &authority, "--user", &login, "--resolve", &resolved, &url]).await?.status)

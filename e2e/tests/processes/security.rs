@@ -15,6 +15,7 @@
 //!   local_cluster  `trilith dev --security required`
 //!   mode           the security mode after a join, a restart and a reset
 //!   plaintext      passwords without TLS, from another machine
+//!   rotation       streams that outlast their secret
 //! ```
 
 mod access;
@@ -30,6 +31,7 @@ mod matrix;
 mod mode;
 mod plaintext;
 mod programs;
+mod rotation;
 mod sessions;
 
 use e2e::cluster::security::Certificates;
