@@ -104,6 +104,7 @@ clear_up() {
         # Starting a running machine fails. Reconnecting a connected one has no effect.
         "$cluster" start "$machine" 2>/dev/null || true
         "$cluster" join "$machine"
+        kubectl uncordon "$machine" >/dev/null
     done
     kubectl delete namespace --selector trilith-e2e --wait=false >/dev/null
     if helm list --namespace trilith-system --pending --short | grep -q .; then
@@ -133,8 +134,18 @@ finish() {
     exit "$status"
 }
 
+# Prints the number of machines for these scenarios. A cluster that is kept must suit all of them.
+count_machines() {
+    if [ $# -eq 0 ] || [ "$keep" = yes ] || [[ " $* " =~ \ (30|31)\  ]]; then
+        echo 5
+    else
+        echo 4
+    fi
+}
+
 main() {
-    local machines=4 scenarios s3_server started=$SECONDS
+    local machines scenarios s3_server started=$SECONDS
+    machines=$(count_machines "$@")
     if is_existing; then
         machines=1
         [ -n "${TRILITH_E2E_REGISTRY:-}" ] ||

@@ -12,7 +12,7 @@ pub const SCALED: &str = "kv.trilith.dev/scaled";
 /// On a `KVCluster`: a new value restarts all nodes, one after the other. The operator copies it to
 /// the pods.
 pub const RESTARTED_AT: &str = "kv.trilith.dev/restarted-at";
-/// On the template of a `StatefulSet` and its pods: the same for one pool. `kubectl rollout restart`
+/// On the template of a `StatefulSet` and its pod: the same for one node. `kubectl rollout restart`
 /// sets it.
 pub const KUBECTL_RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 /// On a `KVCluster`: the names of the nodes whose processes must not run, separated by commas. `all`
@@ -43,8 +43,8 @@ pub const NODE_ID: &str = "kv.trilith.dev/node-id";
 pub const REMOVED_NODE: &str = "kv.trilith.dev/removed-node";
 /// On the claim of the node that bootstraps the cluster: `true`.
 pub const FIRST_CLAIM: &str = "kv.trilith.dev/first";
-/// On the claim of a node that takes the place of a lost one for a time: `true`.
-pub const TEMPORARY_CLAIM: &str = "kv.trilith.dev/temporary";
+/// On the `StatefulSet` and the pod of a node: its number in the pool.
+pub const ORDINAL: &str = "kv.trilith.dev/ordinal";
 /// On every object of a pool: the name of the pool.
 pub const POOL: &str = "kv.trilith.dev/pool";
 /// Keeps a deleted resource until its data has been deleted.

@@ -73,6 +73,12 @@ pub const NODES_SUFFIX: &str = "-nodes";
         description = "Ready nodes and declared nodes."
     ),
     printcolumn(
+        name = "Survives",
+        type_ = "string",
+        json_path = ".status.survives",
+        description = "The largest failure after which all partitions stay available: Zone, Machine or Nothing."
+    ),
+    printcolumn(
         name = "Version",
         type_ = "string",
         json_path = ".status.version",

@@ -42,6 +42,8 @@ names! {
         Progressing,
         /// Something is broken or missing that existed before.
         Degraded,
+        /// All partitions keep a majority if any one machine fails.
+        FaultTolerant,
         /// No move would improve the balance of replicas and leaders.
         Balanced,
         /// Clients must authenticate. They must also use TLS, unless the reason is `PlaintextClients`.
@@ -76,8 +78,10 @@ names! {
         OutsideMaintenanceWindow,
         /// The processes of some nodes do not run, because the annotation `fenced` names them.
         Fenced,
-        /// Lost replicas are being rebuilt.
+        /// Nodes are being replaced.
         Repairing,
+        /// The objects of removed nodes are being deleted.
+        CleaningUp,
         /// Partitions are being moved, split or merged.
         Rebalancing,
         /// Nodes have no replicas, and the cluster has a reason for that.
@@ -133,10 +137,10 @@ names! {
         VolumesMissing,
         /// Nodes are missing or not ready.
         NodesNotReady,
-        /// There are several unexplained failures, so no replicas are rebuilt.
-        SeveralFailures,
-        /// Nodes share a machine or a zone, although another suitable one is free.
+        /// One machine has so many replicas of a partition that the others are no majority.
         SharedMachine,
+        /// A table or the meta group has fewer than three replicas.
+        TooFewReplicas,
         /// Partitions have no leader.
         NoLeader,
         /// Partitions have fewer replicas than declared.

@@ -375,7 +375,7 @@ fn defaults_of_schema_and_types_are_equal() {
 fn defaults_keep_data_and_availability() {
     let spec = KVClusterSpec::of_pools(vec![Pool::new("main", 3)]);
     assert_eq!(spec.claim_retention.when_deleted, Retention::Retain);
-    assert_eq!(spec.claim_retention.when_scaled, Retention::Retain);
+    assert_eq!(spec.claim_retention.when_scaled, Retention::Delete);
     assert_eq!(spec.updates.allow_unavailable, Unavailability::None);
     assert_eq!(spec.rebalance.mode, RebalanceMode::Auto);
     assert_eq!((spec.repair.mode, spec.hibernate), (Switch::Enabled, Switch::Disabled));

@@ -77,8 +77,8 @@ impl Kubernetes {
         self.machines.first().map(String::as_str).context("the cluster has no machine")
     }
 
-    /// The storage class whose volumes can be used on every machine. Only the native cluster has it. The
-    /// default class binds volumes to their machines, there and on kind.
+    /// The storage class whose volumes can be used on every machine. An existing cluster may not have it.
+    /// The default class binds volumes to their machines.
     pub async fn network_storage_class(&self) -> anyhow::Result<Option<String>> {
         let classes: Api<StorageClass> = Api::all(self.client.clone());
         Ok(classes.get_opt("network").await?.map(|class| class.name_any()))

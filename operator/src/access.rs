@@ -47,6 +47,7 @@ pub const RUN: &[Rule] = &[
     rule("apps", "statefulsets", MANAGE_AND_DELETE, Scope::Watched),
     // Pods are created only in dry runs.
     rule("", "pods", MANAGE_AND_DELETE, Scope::Watched),
+    rule("", "pods/status", &["patch"], Scope::Watched),
     rule("", "persistentvolumeclaims", MANAGE_AND_DELETE, Scope::Watched),
     rule("", "services", MANAGE, Scope::Watched),
     rule("", "configmaps", MANAGE_AND_DELETE, Scope::Watched),

@@ -16,6 +16,7 @@ pub mod apply;
 pub mod certificates;
 pub mod controller;
 pub mod intent;
+pub mod last_valid;
 pub mod machines;
 pub mod objects;
 pub mod observe;

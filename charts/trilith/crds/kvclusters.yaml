@@ -21,6 +21,10 @@ spec:
       jsonPath: .status.readyNodes
       name: Ready
       type: string
+    - description: 'The largest failure after which all partitions stay available: Zone, Machine or Nothing.'
+      jsonPath: .status.survives
+      name: Survives
+      type: string
     - description: The version that all nodes run. During an update, the previous version.
       jsonPath: .status.version
       name: Version
@@ -90,7 +94,7 @@ spec:
               claimRetention:
                 default:
                   whenDeleted: Retain
-                  whenScaled: Retain
+                  whenScaled: Delete
                 description: What happens to the volume claims of removed nodes.
                 properties:
                   whenDeleted:
@@ -101,8 +105,8 @@ spec:
                     - Delete
                     type: string
                   whenScaled:
-                    default: Retain
-                    description: 'For nodes that were drained and removed: Retain or Delete.'
+                    default: Delete
+                    description: 'For nodes that were removed after all their replicas had moved, in a scale-down or a replacement: Delete or Retain. A kept claim is never used again.'
                     enum:
                     - Retain
                     - Delete
@@ -3848,7 +3852,7 @@ spec:
                     type: integer
                   mode:
                     default: Auto
-                    description: Auto executes planned moves, and restarts a node that shares its machine although another one is free. Manual shows the plan in the status and waits for the annotation kv.trilith.dev/approved-plan with the id of the plan. Disabled makes no moves and no splits for the balance.
+                    description: Auto executes planned moves, and replaces a node that shares its machine although another one is free. Manual shows the plan in the status and waits for the annotation kv.trilith.dev/approved-plan with the id of the plan. Disabled makes no moves and no splits for the balance.
                     enum:
                     - Auto
                     - Manual
@@ -3869,7 +3873,7 @@ spec:
                     type: string
                   mode:
                     default: Enabled
-                    description: Enabled rebuilds lost replicas, unless there are several unexplained failures at once. If the remaining nodes are too few for that, a temporary node is added on a free machine. Disabled does neither.
+                    description: 'Enabled replaces a node if it is lost, if its disk is failing, or if its volume is local to a cordoned machine: a node is added, the replicas move, and the old node is removed. Disabled does not.'
                     enum:
                     - Enabled
                     - Disabled
@@ -4052,7 +4056,7 @@ spec:
                     pattern: ^([0-9]{1,9}(ms|s|m|h|d))+$
                     type: string
                   windows:
-                    description: 'When nodes may be restarted for changes of the spec, on request, or to spread them over machines. Default: at any time. Nodes that do not work are restarted and replaced at any time.'
+                    description: 'When nodes may be restarted for changes of the spec, or on request. Default: at any time. Nodes that do not work are restarted and replaced at any time.'
                     items:
                       description: A weekly time in which nodes may be restarted.
                       properties:
@@ -4139,7 +4143,7 @@ spec:
                 minimum: -9007199254740992.0
                 type: integer
               conditions:
-                description: The conditions Ready, Available, Progressing, Degraded, Balanced, Secure and BackedUp, and Restored if spec.backup or spec.restore was set.
+                description: The conditions Ready, Available, Progressing, Degraded, FaultTolerant, Balanced, Secure and BackedUp, and Restored if spec.backup or spec.restore was set.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -4234,6 +4238,9 @@ spec:
               image:
                 description: The image for all nodes. If the spec sets none, it was chosen once, so that an operator upgrade restarts no nodes.
                 type: string
+              lastValidSpec:
+                description: The last valid spec, as JSON. The operator continues with it while the spec is invalid.
+                type: string
               metaLeader:
                 description: The leader of the meta group.
                 type: string
@@ -4327,6 +4334,7 @@ spec:
                     - Fence
                     - Create
                     - Repair
+                    - CleanUp
                     - ScaleDown
                     - ScaleUp
                     - Roll
@@ -4417,13 +4425,13 @@ spec:
                       minimum: -2147483647.0
                       type: integer
                     missingPod:
-                      description: The first pod that the StatefulSet has not created.
+                      description: The first pod that its StatefulSet has not created.
                       properties:
                         inputsHash:
                           description: The hash of the inputs in the template of the StatefulSet.
                           type: string
                         ordinal:
-                          description: The number at the end of its name.
+                          description: The number of its node in the pool.
                           format: int32
                           maximum: 2147483647.0
                           minimum: -2147483647.0
@@ -4542,6 +4550,13 @@ spec:
                 type: string
               summary:
                 description: The current operation or problem, in a few words.
+                type: string
+              survives:
+                description: The largest failure after which all partitions keep a majority.
+                enum:
+                - Nothing
+                - Machine
+                - Zone
                 type: string
               version:
                 description: The version that all nodes run. During an update, the previous version.

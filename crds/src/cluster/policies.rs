@@ -30,8 +30,8 @@ pub struct UpdatePolicy {
     /// Auto restarts nodes that need it. Paused restarts no nodes, even in the middle of an update.
     #[serde(default)]
     pub rollout: Rollout,
-    /// When nodes may be restarted for changes of the spec, on request, or to spread them over
-    /// machines. Default: at any time. Nodes that do not work are restarted and replaced at any time.
+    /// When nodes may be restarted for changes of the spec, or on request. Default: at any time. Nodes
+    /// that do not work are restarted and replaced at any time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), extend("x-kubernetes-list-type" = "atomic"))]
     pub windows: Vec<MaintenanceWindow>,
@@ -169,7 +169,7 @@ pub enum Spread {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Rebalance {
-    /// Auto executes planned moves, and restarts a node that shares its machine although another
+    /// Auto executes planned moves, and replaces a node that shares its machine although another
     /// one is free. Manual shows the plan in the status and waits for the annotation
     /// kv.trilith.dev/approved-plan with the id of the plan. Disabled makes no moves and no
     /// splits for the balance.
@@ -207,13 +207,12 @@ pub enum RebalanceMode {
     Disabled,
 }
 
-/// How the replicas of a lost node are rebuilt on other nodes.
+/// When nodes are replaced.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Repair {
-    /// Enabled rebuilds lost replicas, unless there are several unexplained failures at once. If
-    /// the remaining nodes are too few for that, a temporary node is added on a free machine.
-    /// Disabled does neither.
+    /// Enabled replaces a node if it is lost, if its disk is failing, or if its volume is local to a
+    /// cordoned machine: a node is added, the replicas move, and the old node is removed. Disabled does not.
     #[serde(default = "Switch::on")]
     pub mode: Switch,
     /// How long a node must be gone before its replicas are rebuilt.
@@ -228,16 +227,23 @@ impl Default for Repair {
 }
 
 /// What happens to the volume claims of removed nodes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClaimRetention {
-    /// For nodes that were drained and removed: Retain or Delete.
-    #[serde(default)]
+    /// For nodes that were removed after all their replicas had moved, in a scale-down or a replacement:
+    /// Delete or Retain. A kept claim is never used again.
+    #[serde(default = "when_scaled")]
     pub when_scaled: Retention,
     /// For all nodes when the KVCluster is deleted: Retain or Delete. With Retain, a new KVCluster
     /// of the same name uses the existing data.
     #[serde(default)]
     pub when_deleted: Retention,
+}
+
+impl Default for ClaimRetention {
+    fn default() -> Self {
+        Self { when_scaled: when_scaled(), when_deleted: Retention::Retain }
+    }
 }
 
 /// What happens to data that is no longer referenced.
@@ -322,6 +328,10 @@ fn concurrent_moves() -> i32 {
 
 fn bytes_per_second() -> ByteQuantity {
     ByteQuantity::new("100Mi")
+}
+
+fn when_scaled() -> Retention {
+    Retention::Delete
 }
 
 fn repair_delay() -> TimeSpan {

@@ -1,4 +1,4 @@
-//! The status of a cluster. It is derived state: the operator can rebuild all of it.
+//! The status of a cluster. It is derived state: with a valid spec, the operator can rebuild all of it.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
@@ -18,8 +18,8 @@ pub struct KVClusterStatus {
     /// The generation of the spec that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The conditions Ready, Available, Progressing, Degraded, Balanced, Secure and BackedUp, and
-    /// Restored if spec.backup or spec.restore was set.
+    /// The conditions Ready, Available, Progressing, Degraded, FaultTolerant, Balanced, Secure and
+    /// BackedUp, and Restored if spec.backup or spec.restore was set.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 16),
@@ -58,6 +58,9 @@ pub struct KVClusterStatus {
     /// Ready nodes and declared nodes, such as 3/3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready_nodes: Option<String>,
+    /// The largest failure after which all partitions keep a majority: Zone, Machine or Nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub survives: Option<Survives>,
     /// The number of existing nodes of the scaled pool.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<i32>,
@@ -97,6 +100,20 @@ pub struct KVClusterStatus {
     /// at most once a minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub metrics_updated_at: Option<Time>,
+    /// The last valid spec, as JSON. The operator continues with it while the spec is invalid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_valid_spec: Option<String>,
+}
+
+/// The largest failure after which all partitions keep a majority.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub enum Survives {
+    /// The loss of one machine can make partitions unavailable.
+    Nothing,
+    /// The loss of any one machine.
+    Machine,
+    /// The loss of any one zone.
+    Zone,
 }
 
 /// The status of a pool.
@@ -116,7 +133,7 @@ pub struct PoolStatus {
     /// The number of existing volumes. Without any, the zone and the storage class can change.
     #[serde(default)]
     pub volumes: i32,
-    /// The first pod that the StatefulSet has not created.
+    /// The first pod that its StatefulSet has not created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_pod: Option<MissingPod>,
 }
@@ -125,7 +142,7 @@ pub struct PoolStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MissingPod {
-    /// The number at the end of its name.
+    /// The number of its node in the pool.
     pub ordinal: i32,
     /// The hash of the inputs in the template of the StatefulSet.
     pub inputs_hash: String,
@@ -245,6 +262,8 @@ pub enum OperationKind {
     Create,
     /// Replicas of a lost node are being rebuilt.
     Repair,
+    /// The objects of removed nodes are deleted.
+    CleanUp,
     /// Nodes are being drained and removed.
     ScaleDown,
     /// Nodes are being added.

@@ -2,8 +2,8 @@
 //!
 //! A pod that will not be recreated may be deleted once its node has been removed. A pod that will
 //! be recreated may be deleted while all other pods are ready. A claim may be deleted once the node
-//! that owns its data has been removed. The check runs just after a deletion. This is sufficient,
-//! because a removed node never returns.
+//! that owns its data has been removed, or if its pod never joined. The check runs just after a deletion.
+//! This is sufficient, because a removed node never returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -138,19 +138,21 @@ impl Audit {
 
     /// Whether the pod's `StatefulSet` will recreate it.
     async fn will_be_recreated(&self, name: &str) -> anyhow::Result<bool> {
-        let (set, ordinal) = name.rsplit_once('-').context("its name has no ordinal")?;
-        let ordinal: i32 = ordinal.parse().context("its name has no ordinal")?;
-        let set = self.stateful_sets.get_opt(set).await.context("cannot read its StatefulSet")?;
-        Ok(set.and_then(|set| set.spec?.replicas).is_some_and(|replicas| ordinal < replicas))
+        let set = self.stateful_sets.get_opt(pods::stateful_set(name)?).await;
+        let set = set.context("cannot read its StatefulSet")?;
+        let set = set.filter(|set| set.metadata.deletion_timestamp.is_none());
+        Ok(set.and_then(|set| set.spec?.replicas) == Some(1))
     }
 
     /// Checks whether a claim may be deleted now.
     async fn check_claim(&self, claim: &PersistentVolumeClaim) -> anyhow::Result<()> {
-        let node = claim.labels().get(NODE_ID).context("it has no label with its node")?;
         let cluster = self.checker.cluster().await.context("cannot tell whether its node was removed")?;
-        let holder = cluster.nodes.iter().find(|other| other.id == *node);
+        let holder = match claim.labels().get(NODE_ID) {
+            Some(id) => cluster.nodes.iter().find(|node| node.id == *id),
+            None => cluster.node(claim.name_any().strip_prefix("data-").context("it has no pod")?),
+        };
         let state = holder.map_or("REMOVED", |node| node.state.as_str());
-        anyhow::ensure!(state == "REMOVED", "its node {node} is {state}");
+        anyhow::ensure!(state == "REMOVED", "its node is {state}");
         Ok(())
     }
 }

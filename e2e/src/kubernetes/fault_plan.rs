@@ -16,7 +16,7 @@ use super::chart::TAG;
 
 /// The number of nodes that always exist.
 const MIN_NODES: i32 = 3;
-/// The number of machines. The first one is never disturbed.
+/// The number of machines that faults can affect. The first one is never disturbed.
 const MACHINES: usize = 4;
 /// All faults of a round begin within this time.
 const MAX_DELAY: Duration = Duration::from_secs(20);
@@ -25,8 +25,8 @@ const MIN_OUTAGE: Duration = Duration::from_secs(5);
 /// The longest outage is this many times longer, which is enough to replace a node.
 const MAX_OUTAGE_FACTOR: f64 = 30.0;
 
-/// A fault, or a change of a resource. Pods are numbered from 0, as in their names, and machines
-/// from 1.
+/// A fault, or a change of a resource. Pods are numbered from 0, in the order of their names, and
+/// machines from 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
     /// The pod of a node is killed.

@@ -77,16 +77,36 @@ impl Kubernetes {
         Ok(())
     }
 
+    /// Makes only these machines schedulable: all others are cordoned.
+    pub async fn schedule_only_on(&self, schedulable: &[String]) -> anyhow::Result<()> {
+        let api: Api<Node> = Api::all(self.client.clone());
+        for machine in &self.machines {
+            if schedulable.contains(machine) {
+                api.uncordon(machine).await?;
+            } else {
+                api.cordon(machine).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Uncordons all machines, in their order.
+    pub async fn uncordon_all(&self) -> anyhow::Result<()> {
+        self.schedule_only_on(&self.machines).await
+    }
+
+    /// Whether Kubernetes reports a machine as ready.
+    pub async fn is_machine_ready(&self, machine: &str) -> anyhow::Result<bool> {
+        let node = Api::<Node>::all(self.client.clone()).get(machine).await?;
+        let conditions = node.status.and_then(|status| status.conditions).unwrap_or_default();
+        Ok(conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True"))
+    }
+
     /// Waits until Kubernetes reports a machine as ready or not ready.
     pub async fn await_machine(&self, machine: &str, ready: bool) -> anyhow::Result<()> {
-        let api: Api<Node> = Api::all(self.client.clone());
         let state = if ready { "ready" } else { "not ready" };
         until_every(&format!("{machine} is {state}"), POLL_INTERVAL, async || {
-            let node = api.get(machine).await?;
-            let conditions = node.status.and_then(|status| status.conditions).unwrap_or_default();
-            let status = conditions.iter().find(|condition| condition.type_ == "Ready");
-            let status = status.map_or("unknown", |condition| condition.status.as_str()).to_owned();
-            anyhow::ensure!((status == "True") == ready, "its condition Ready is {status}");
+            anyhow::ensure!(self.is_machine_ready(machine).await? == ready, "its condition has not changed");
             Ok(())
         })
         .await

@@ -37,6 +37,16 @@ fn storage_selector(cluster: &str) -> ListParams {
     ListParams::default().labels(&labels)
 }
 
+/// The name of the only pod of a `StatefulSet`.
+pub fn of_stateful_set(set: &str) -> String {
+    format!("{set}-0")
+}
+
+/// The name of the `StatefulSet` of a storage pod.
+pub fn stateful_set(pod: &str) -> anyhow::Result<&str> {
+    pod.strip_suffix("-0").with_context(|| format!("{pod} is not the first pod of a StatefulSet"))
+}
+
 /// The UIDs of objects. A recreated pod has the same name and another UID.
 pub fn uids<K: Resource>(objects: &[K]) -> Uids {
     objects.iter().map(|object| (object.name_any(), object.uid().unwrap_or_default())).collect()

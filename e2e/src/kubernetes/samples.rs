@@ -66,9 +66,14 @@ pub fn with_rebalance_mode(mut cluster: KVCluster, mode: RebalanceMode) -> KVClu
     cluster
 }
 
-/// Deletes claims when nodes are removed, and when the cluster is deleted.
+/// Keeps the claims of removed nodes.
+pub fn keeping_claims(mut cluster: KVCluster) -> KVCluster {
+    cluster.spec.claim_retention.when_scaled = Retention::Retain;
+    cluster
+}
+
+/// Deletes the claims when the cluster is deleted.
 pub fn deleting_claims(mut cluster: KVCluster) -> KVCluster {
-    cluster.spec.claim_retention.when_scaled = Retention::Delete;
     cluster.spec.claim_retention.when_deleted = Retention::Delete;
     cluster
 }

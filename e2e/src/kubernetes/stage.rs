@@ -1,13 +1,16 @@
 //! A running scenario: its own namespace, and the operations on it.
 
+use std::collections::BTreeSet;
 use std::fmt::{Debug, Display};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use crds::cluster::status::Survives;
 use crds::{KVCluster, KVTable};
 use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -202,13 +205,24 @@ impl Stage {
         self.await_check("it matches its spec, and no operation is in progress", name, is_settled).await
     }
 
-    /// Waits until the disruption budget of a cluster allows this many evictions.
-    pub async fn await_budget(&self, name: &str, allowed: i32) -> anyhow::Result<()> {
-        let what = format!("{allowed} evictions are allowed");
+    /// Waits until the disruption budget of a cluster requires this many ready pods.
+    pub async fn await_min_available(&self, name: &str, pods: i32) -> anyhow::Result<()> {
+        let what = format!("{pods} pods must stay available");
         self.await_check(&what, name, |budget: &PodDisruptionBudget| {
-            let allows = budget.spec.as_ref().and_then(|spec| spec.max_unavailable.clone());
-            ensure!(allows == Some(IntOrString::Int(allowed)), "the budget has {allows:?}");
+            let required = budget.spec.as_ref().and_then(|spec| spec.min_available.clone());
+            ensure!(required == Some(IntOrString::Int(pods)), "the budget has {required:?}");
             Ok(())
+        })
+        .await
+    }
+
+    /// Waits until the status says that a cluster survives this loss, and its condition agrees.
+    pub async fn await_survives(&self, name: &str, expected: Survives) -> anyhow::Result<()> {
+        let is_tolerant = if expected == Survives::Nothing { "False" } else { "True" };
+        self.await_check(&format!("it survives {expected:?}"), name, |cluster: &KVCluster| {
+            let survives = cluster.status.as_ref().and_then(|status| status.survives);
+            ensure!(survives == Some(expected), "it survives {survives:?}");
+            cluster.check_condition("FaultTolerant", is_tolerant)
         })
         .await
     }
@@ -263,6 +277,27 @@ impl Stage {
         let mut pods = pods::of_cluster(&self.kube.client, &self.namespace, cluster).await?;
         pods.sort_by_key(|pod| pod.name_any());
         Ok(pods)
+    }
+
+    /// The machines with storage pods of a cluster, ordered by name. Fails if a pod has none.
+    pub async fn machines_of(&self, cluster: &str) -> anyhow::Result<Vec<String>> {
+        let pods = self.pods(cluster).await?;
+        let machines: BTreeSet<String> = pods.iter().map(pods::machine).collect::<Result<_, _>>()?;
+        Ok(machines.into_iter().collect())
+    }
+
+    /// The names of the `StatefulSets` of a cluster, in order. Each node has one.
+    pub async fn stateful_sets(&self, cluster: &str) -> anyhow::Result<Vec<String>> {
+        let labels = ListParams::default().labels(&format!("app.kubernetes.io/instance={cluster}"));
+        let sets = self.api::<StatefulSet>().list(&labels).await?;
+        Ok(pods::uids(&sets.items).into_keys().collect())
+    }
+
+    /// Waits until the `StatefulSet`, the pod and the claim of a removed node are deleted.
+    pub async fn await_node_deleted(&self, pod: &str) -> anyhow::Result<()> {
+        self.await_gone::<StatefulSet>(pods::stateful_set(pod)?).await?;
+        self.await_gone::<Pod>(pod).await?;
+        self.await_gone::<PersistentVolumeClaim>(&format!("data-{pod}")).await
     }
 
     /// A storage pod.

@@ -108,9 +108,9 @@ async fn impossible_pool(stage: &Stage) -> anyhow::Result<()> {
     huge.resources = samples::requests("900", "128Mi");
     orders.spec.pools.push(huge);
     stage.declare(&orders).await?;
-    let check = |cluster: &KVCluster| cluster.check_reason("Ready", "False", "PodFailing", "orders-huge-0");
+    let check = |cluster: &KVCluster| cluster.check_reason("Ready", "False", "PodFailing", "orders-huge-0-0");
     stage.await_check("the unschedulable pool is reported", "orders", check).await?;
-    stage.await_event("orders-huge-0", "Insufficient cpu").await?;
+    stage.await_event("orders-huge-0-0", "Insufficient cpu").await?;
     orders.spec.pools.pop();
     stage.declare(&orders).await?;
     stage.await_settled("orders").await?;
@@ -192,7 +192,7 @@ async fn pod_template(stage: &Stage) -> anyhow::Result<()> {
         }
     }
     stage.await_settled("orders").await?;
-    let pod = stage.pod("orders-custom-0").await?;
+    let pod = stage.pod("orders-custom-0-0").await?;
     let statuses = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref());
     let running = statuses.into_iter().flatten().filter(|container| container.ready).count();
     ensure!(running == 2, "{running} containers are ready");

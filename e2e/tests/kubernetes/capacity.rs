@@ -86,9 +86,12 @@ async fn lose_machine(stage: &mut Stage, checker: &WorkloadChecker, mut pods: Ui
     let started = Instant::now();
     stage.kube.await_machine(&machine, true).await?;
     let machine_ready = Instant::now();
-    // After a short outage, the pod and the cluster may still have their status from before it.
+    // After a short outage, the pod and the cluster may still have their status from before it. After a
+    // long one, the node has been replaced.
     limit::until_every("the node has restarted and caught up", MAX_TABLES_TIME, POLL_INTERVAL, async || {
-        let pod = stage.pod(&lost.name).await?;
+        let mut others = stage.pods("orders").await?;
+        others.retain(|pod| !pods.contains_key(&pod.name_any()));
+        let [pod] = <[_; 1]>::try_from(others).ok().context("the cluster does not have three pods")?;
         ensure!(pod.uid() != lost_uid || pods::restarts(&pod) > 0, "it has not restarted");
         ensure!(pods::is_ready(&pod), "it is not ready");
         Ok(())

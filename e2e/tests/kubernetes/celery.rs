@@ -32,7 +32,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     // The Service chooses the node of each connection. After all pods, each connection was broken.
     for pod in stage.pods(CLUSTER).await? {
         let name = pod.name_any();
-        stage.await_budget(CLUSTER, 1).await?;
+        stage.await_min_available(CLUSTER, 2).await?;
         stage.delete::<Pod>(&name).await?;
         pods::await_replacement(&stage.kube.client, &stage.namespace, &name, pod.uid().as_deref()).await?;
         run_job(stage).await?;

@@ -25,13 +25,14 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.declare(&table).await?;
     stage.await_ready("orders", "default").await?;
     // The last writes after a new table and a new cluster.
-    stage.await_budget("orders", 1).await?;
-    stage
-        .await_check("the template is recorded as good", "orders-main", |set: &StatefulSet| {
-            ensure!(set.annotations().contains_key("kv.trilith.dev/good-template"), "it is not recorded yet");
-            Ok(())
-        })
-        .await?;
+    stage.await_min_available("orders", 2).await?;
+    let is_recorded = |set: &StatefulSet| {
+        ensure!(set.annotations().contains_key("kv.trilith.dev/good-template"), "it is not recorded yet");
+        Ok(())
+    };
+    for set in stage.stateful_sets("orders").await? {
+        stage.await_check("the template is recorded as good", &set, is_recorded).await?;
+    }
     // A status from before the first elections does not show whether leaders still have to move.
     stage
         .await_check("the leaders of the table are balanced", "orders", |cluster: &KVCluster| {

@@ -2,7 +2,7 @@
 //!
 //! 1. A state file is repaired from the other replicas, without a restart.
 //! 2. A node with a damaged log continues with a new id, on the same volume.
-//! 3. A volume that damages a second file is replaced, with the help of a temporary node.
+//! 3. A node whose volume damages a second file is replaced, and that volume is deleted.
 
 use std::time::{Duration, Instant};
 
@@ -21,8 +21,9 @@ use crate::fence::fence;
 use crate::lost_claim::{await_claim_of, await_successor};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-const FAILING_POD: &str = "orders-main-1";
-const OTHER_POD: &str = "orders-main-2";
+const FAILING_POD: &str = "orders-main-1-0";
+const OTHER_POD: &str = "orders-main-2-0";
+const NEW_POD: &str = "orders-main-3-0";
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let orders = samples::with_repair_delay(samples::cluster("orders", 3), "10s");
@@ -74,14 +75,13 @@ async fn repair_log(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::Res
 }
 
 async fn replace_volume(stage: &mut Stage, checker: &WorkloadChecker) -> anyhow::Result<()> {
-    let (old, volume) = (id_of(checker, FAILING_POD).await?, stage.volume_of(FAILING_POD).await?);
+    let old = id_of(checker, FAILING_POD).await?;
     damage_state(stage).await?;
     let began = Instant::now();
-    stage.await_event("orders", "whose disk is failing").await?;
-    await_replaced(stage, checker, FAILING_POD, &old).await?;
+    stage.await_event("orders", &format!("to replace {FAILING_POD}")).await?;
+    await_replaced(stage, checker, NEW_POD, &old).await?;
     stage.record_since("volume replaced after", began);
-    ensure!(stage.volume_of(FAILING_POD).await? != volume, "the volume was not replaced");
-    Ok(())
+    stage.await_node_deleted(FAILING_POD).await
 }
 
 /// Inverts a byte of the largest state file, and has a scrub find it. Returns the name of the file.

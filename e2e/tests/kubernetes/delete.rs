@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use crds::cluster::Retention;
 use crds::{KVCluster, KVTable};
-use e2e::kubernetes::{Stage, objects, samples};
+use e2e::kubernetes::{Stage, events, objects, samples};
 use e2e::until::until_every;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::api::ListParams;
@@ -16,12 +16,16 @@ use serde_json::json;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
-    let checker =
-        stage.start_cluster(&samples::cluster("orders", 4), &samples::table("default", "orders")).await?;
-    stage.declare(&samples::cluster("orders", 3)).await?;
+    let checker = stage.start_cluster(&orders(4), &samples::table("default", "orders")).await?;
+    let four_sets = stage.stateful_sets("orders").await?;
+    stage.declare(&orders(3)).await?;
     stage.await_settled("orders").await?;
     checker.await_more_writes(300).await?;
-    let (before, claims) = (checker.cluster().await?, stage.claims("orders").await?.len());
+    let before = checker.cluster().await?;
+    let sets = stage.stateful_sets("orders").await?;
+    let removed = four_sets.iter().find(|set| !sets.contains(set)).context("no StatefulSet was deleted")?;
+    let created = created_pods(stage, removed).await?;
+    ensure!(created > 0, "{removed} has no Event about its pod");
 
     delete_both(stage).await?;
     until_every("the storage pods are deleted", POLL_INTERVAL, async || {
@@ -30,19 +34,17 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
         Ok(())
     })
     .await?;
-    ensure!(
-        stage.claims("orders").await?.len() == claims,
-        "claims were deleted although they should be retained"
-    );
+    ensure!(stage.claims("orders").await?.len() == 4, "claims were deleted although they should be retained");
     stage.log("the cluster is deleted, and its claims are retained");
 
     // The workload checker keeps running: earlier acknowledged writes must exist afterwards.
-    stage.declare(&samples::cluster("orders", 3)).await?;
+    stage.declare(&orders(3)).await?;
     stage.declare(&samples::table("default", "orders")).await?;
     stage.await_ready("orders", "default").await?;
-    // The kept claim of the fourth node gets no pod.
-    stage.await_event("orders", "Start pool main with 3 pods").await?;
     checker.await_more_writes(300).await?;
+    let now = stage.stateful_sets("orders").await?;
+    ensure!(now == sets, "the StatefulSets are {now:?}, and were {sets:?}");
+    ensure!(created_pods(stage, removed).await? == created, "the kept claim of {removed} got a pod");
     let after = checker.cluster().await?;
     ensure!(
         after.cluster == before.cluster,
@@ -63,6 +65,16 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     // the claims.
     delete_both(stage).await?;
     await_nothing_left(stage).await
+}
+
+fn orders(nodes: i32) -> KVCluster {
+    samples::keeping_claims(samples::cluster("orders", nodes))
+}
+
+/// The number of Events that say that a `StatefulSet` of this name has created its pod.
+async fn created_pods(stage: &Stage, set: &str) -> anyhow::Result<usize> {
+    let events = events::about(&stage.kube.client, &stage.namespace, set).await?;
+    Ok(events.iter().filter(|event| event.contains("SuccessfulCreate")).count())
 }
 
 async fn delete_both(stage: &Stage) -> anyhow::Result<()> {

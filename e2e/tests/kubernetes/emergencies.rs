@@ -79,7 +79,7 @@ async fn delete_only_the_resource(stage: &Stage, runbook: &Runbook) -> anyhow::R
     let before = runbook.run(authority).await?;
     stage.delete::<KVCluster>("shop").await?;
     for ordinal in 0..3 {
-        stage.await_gone::<Pod>(&format!("shop-main-{ordinal}")).await?;
+        stage.await_gone::<Pod>(&format!("shop-main-{ordinal}-0")).await?;
     }
     let result = runbook.restore(&runbook.manifest()?).await?;
     ensure!(result.contains("the data on its volumes"), "{result}");

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const SCALE_DOWN: [&str; 5] = [
     "before:drain",
     "before:remove",
-    "before:scale-stateful-set",
+    "before:delete-stateful-set",
     "before:delete-claim",
     "after:delete-claim",
 ];
@@ -26,12 +26,8 @@ const ROLL: [&str; 4] =
     ["before:switch-template", "before:transfer-leaders", "before:restart-pod", "after:restart-pod"];
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
-    let mut orders = samples::deleting_claims(samples::cluster("orders", 4));
+    let mut orders = samples::deleting_claims(samples::cluster("orders", 5));
     let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
-    // The fifth pod shares a machine, and is removed first. Of five that start together, any two may share one.
-    set_replicas(&mut orders, 5)?;
-    stage.declare(&orders).await?;
-    stage.await_settled("orders").await?;
     let auditor = stage.start_auditor("orders", &checker);
 
     // The operator crashes while the node is drained. Kubernetes restarts it without help from the

@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-const FENCED_POD: &str = "orders-main-1";
-const CLAIM: &str = "data-orders-main-1";
+const FENCED_POD: &str = "orders-main-1-0";
+const CLAIM: &str = "data-orders-main-1-0";
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     // Without the fence, the node would be replaced soon.
@@ -22,7 +22,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let claim = stage.api::<PersistentVolumeClaim>().get(CLAIM).await?.uid();
 
     fence(stage, &json!(FENCED_POD)).await?;
-    let why = ("Degraded", "True", "Fenced", "orders-main-1 is fenced");
+    let why = ("Degraded", "True", "Fenced", "orders-main-1-0 is fenced");
     stage.await_reason::<KVCluster>("orders", why).await?;
     let check = |pod: &Pod| {
         ensure!(pod.annotations().get(FENCED).is_some_and(|names| names == FENCED_POD), "it is the old pod");
@@ -35,7 +35,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.log("one node is fenced");
 
     fence(stage, &json!("all")).await?;
-    let why = ("Degraded", "True", "Fenced", "orders-main-0 cannot be fenced");
+    let why = ("Degraded", "True", "Fenced", "orders-main-0-0 cannot be fenced");
     stage.await_reason::<KVCluster>("orders", why).await?;
     checker.await_more_writes(1_000).await?;
     ensure!(stage.pod_uids("orders").await? == before, "pods were added, removed or replaced");
@@ -54,10 +54,10 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 }
 
 async fn lose_the_majority(stage: &mut Stage) -> anyhow::Result<()> {
-    const SURVIVOR: &str = "orders-main-2";
+    const SURVIVOR: &str = "orders-main-2-0";
     stage.kubectl_trilith(&["put", "survivor", "7"]).await?.success()?;
     let before = stage.pod(SURVIVOR).await?.uid();
-    fence(stage, &json!("orders-main-0,orders-main-1,force")).await?;
+    fence(stage, &json!("orders-main-0-0,orders-main-1-0,force")).await?;
     let check = |pod: &Pod| {
         ensure!(!pods::is_ready(pod), "it is ready");
         Ok(())

@@ -12,8 +12,8 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt as _;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-const POD: &str = "orders-main-1";
-const CLAIM: &str = "data-orders-main-1";
+const POD: &str = "orders-main-1-0";
+const CLAIM: &str = "data-orders-main-1-0";
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let checker =
@@ -38,7 +38,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until a new node has replaced the old one of a pod, in a cluster of three. Returns its id, and the
+/// Waits until the node of a pod has replaced an old node, in a cluster of three. Returns its id, and the
 /// number of its replicas.
 pub async fn await_successor(
     checker: &WorkloadChecker,

@@ -1,5 +1,5 @@
-//! Scenario 4. One of four machines fails. Writes must continue, the replicas must be rebuilt
-//! elsewhere after the delay, and the machine must be used again when it returns.
+//! Scenario 4. One of four machines fails, and no other one is free. Writes must continue, the replicas must
+//! be rebuilt on the other nodes after the delay, and the machine must be used again when it returns.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, pods, samples};
 use e2e::limit;
 use e2e::until::until_every;
-use e2e::workload_checker::report::NodeReport;
+use e2e::workload_checker::report::{ClusterReport, NodeReport};
 use kube::ResourceExt as _;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -21,6 +21,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
     checker.await_more_writes(300).await?;
 
+    stage.kube.schedule_only_on(&stage.machines_of("orders").await?).await?;
     let (lost, machine) = choose_node(stage, &checker).await?;
     checker.reset_gaps().await?;
     ensure!(
@@ -39,13 +40,19 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
 
     ensure!(machines::start(&machine).await? == MachineResult::Done, "{machine} cannot be started");
     stage.kube.await_machine(&machine, true).await?;
+    let (name, held) = until_every("a new node on the machine has replicas", POLL_INTERVAL, async || {
+        let cluster = checker.cluster().await?;
+        let new = cluster.nodes.iter().find(|node| node.host == machine && node.id != lost.id);
+        let new = new.with_context(|| format!("the nodes are {:?}", cluster.nodes))?;
+        let held = cluster.partitions.iter().filter(|partition| partition.nodes.contains(&new.id)).count();
+        ensure!(new.alive && new.state == "SERVING" && held > 0, "the node is not used: {new:?}");
+        Ok((new.name.clone(), held))
+    })
+    .await?;
+    stage.await_node_deleted(&lost.name).await?;
     stage.await_settled("orders").await?;
-    let cluster = checker.cluster().await?;
-    let back = cluster.node(&lost.name).context("the node did not return")?;
-    let held = cluster.partitions.iter().filter(|partition| partition.nodes.contains(&back.id)).count();
-    ensure!(back.alive && back.state == "SERVING" && held > 0, "the node is not used again: {back:?}");
-    ensure!(back.id != lost.id, "a removed identity came back");
-    stage.log(format_args!("{} is back with {held} replicas", lost.name));
+    check_removed(&checker.cluster().await?, &lost)?;
+    stage.log(format_args!("{machine} is back, and {name} has {held} replicas"));
     let verdict = checker.finish().await?;
     stage.record("failed requests", verdict.report.failed_requests);
     // The slowest write was to a partition whose leader was on the killed machine.
@@ -74,7 +81,8 @@ pub async fn choose_node(stage: &Stage, checker: &WorkloadChecker) -> anyhow::Re
     Ok((node, machine))
 }
 
-async fn await_rebuilt(checker: &WorkloadChecker, lost: &NodeReport) -> anyhow::Result<()> {
+/// Waits until other nodes have all replicas of a lost node, and it is removed.
+pub async fn await_rebuilt(checker: &WorkloadChecker, lost: &NodeReport) -> anyhow::Result<()> {
     until_every("no replica is left on the killed machine", POLL_INTERVAL, async || {
         let cluster = checker.cluster().await?;
         let left = cluster.partitions.iter().filter(|partition| partition.nodes.contains(&lost.id)).count();
@@ -83,9 +91,13 @@ async fn await_rebuilt(checker: &WorkloadChecker, lost: &NodeReport) -> anyhow::
             "{left} replicas are left; {} partitions are under-replicated",
             cluster.under_replicated
         );
-        let listed = cluster.nodes.iter().find(|node| node.id == lost.id && node.state != "REMOVED");
-        ensure!(listed.is_none(), "its node is still {listed:?}");
-        Ok(())
+        check_removed(&cluster, lost)
     })
     .await
+}
+
+fn check_removed(cluster: &ClusterReport, lost: &NodeReport) -> anyhow::Result<()> {
+    let listed = cluster.nodes.iter().find(|node| node.id == lost.id && node.state != "REMOVED");
+    ensure!(listed.is_none(), "the lost node is a member: {listed:?}");
+    Ok(())
 }

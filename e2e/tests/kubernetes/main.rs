@@ -12,6 +12,7 @@ mod cost;
 mod create;
 mod damaged_volume;
 mod delete;
+mod drained_machines;
 mod emergencies;
 mod faults;
 mod fence;
@@ -20,6 +21,7 @@ mod lost_claim;
 mod lost_machine;
 mod lost_namespace;
 mod lost_volumes;
+mod lost_zone;
 mod network_cut;
 mod operator_upgrade;
 mod out_of_memory;
@@ -80,7 +82,7 @@ const fn scenario(number: u32, name: &'static str, needs: Access, run: Run) -> S
     Scenario { number, name, needs, run }
 }
 
-static SCENARIOS: [Scenario; 31] = [
+static SCENARIOS: [Scenario; 33] = [
     scenario(1, "create", Api, |stage| Box::pin(create::run(stage))),
     scenario(2, "scale", Api, |stage| Box::pin(scale::run(stage))),
     scenario(3, "roll", Api, |stage| Box::pin(roll::run(stage))),
@@ -110,6 +112,8 @@ static SCENARIOS: [Scenario; 31] = [
     scenario(27, "kubectl-scale", Api, |stage| Box::pin(scale_subresource::run(stage))),
     scenario(28, "rejected-pods", Api, |stage| Box::pin(rejected_pods::run(stage))),
     scenario(29, "tenants", Machines, |stage| Box::pin(tenants::run(stage))),
+    scenario(30, "drained-machines", Machines, |stage| Box::pin(drained_machines::run(stage))),
+    scenario(31, "lost-zone", Machines, |stage| Box::pin(lost_zone::run(stage))),
     scenario(32, "rotation", Machines, |stage| Box::pin(rotation::run(stage))),
     scenario(33, "celery", Api, |stage| Box::pin(celery::run(stage))),
 ];
@@ -224,6 +228,7 @@ async fn clean_up(kube: &Kubernetes, scenario: &Scenario, stage: &Stage, failed:
         }
     }
     if scenario.needs == Machines {
+        kube.uncordon_all().await?;
         for machine in &kube.machines {
             kube.await_machine(machine, true).await?;
         }

@@ -44,7 +44,9 @@ async fn recreate_with_older_template(stage: &Stage) -> anyhow::Result<()> {
     let older = json!({
         "spec": { "template": { "spec": { "terminationGracePeriodSeconds": OLDER_GRACE_SECONDS } } }
     });
-    stage.patch::<StatefulSet>("orders-main", &older).await?;
+    for set in stage.stateful_sets("orders").await? {
+        stage.patch::<StatefulSet>(&set, &older).await?;
+    }
     for pod in stage.pods("orders").await? {
         let (client, name) = (&stage.kube.client, pod.name_any());
         pods::delete(client, &stage.namespace, &name).await?;
@@ -72,7 +74,9 @@ async fn upgrade(stage: &Stage) -> anyhow::Result<()> {
         ensure!(grace_period(template) != Some(OLDER_GRACE_SECONDS), "the template is still the older one");
         Ok(())
     };
-    stage.await_check("the template is that of the new operator", "orders-main", check).await?;
+    for set in stage.stateful_sets("orders").await? {
+        stage.await_check("the template is that of the new operator", &set, check).await?;
+    }
     // The new operator applies this change without a restart. After that it has also checked the
     // pods.
     let patch = json!({ "spec": { "listeners": { "service": { "annotations": { "by": "next" } } } } });

@@ -1,14 +1,15 @@
 //! Scenario 28. A quota, a limit range, Pod Security and a policy reject pods. The status has the message of
-//! the API server, no healthy pod is deleted in vain, and a corrected spec is applied.
+//! the API server, no healthy pod is deleted in vain, and a corrected spec is applied. A claim that a
+//! quota rejects stops neither the other new nodes nor an update.
 
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use crds::KVCluster;
 use e2e::kubernetes::conditions::HasConditions as _;
+use e2e::kubernetes::workload_checker::WorkloadChecker;
 use e2e::kubernetes::{Stage, pods, samples};
 use e2e::until::until_every;
-use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{LimitRange, ResourceQuota};
 use serde_json::json;
 
@@ -20,6 +21,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let checker = stage.start_checker("orders", "default").await?;
     checker.await_first_write().await?;
     Box::pin(rejected_updates(stage)).await?;
+    Box::pin(rejected_claim(stage, &checker)).await?;
     scale_up(stage).await?;
     evicted_pod(stage).await?;
     let verdict = checker.finish_without_failures().await?;
@@ -79,22 +81,37 @@ async fn rejected_updates(stage: &Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The quota has room for one of two further pods. The other one is added once the quota is raised.
+/// A quota has room for one of two further claims. Its node joins, and all four nodes are updated.
+async fn rejected_claim(stage: &Stage, checker: &WorkloadChecker) -> anyhow::Result<()> {
+    set_quota(stage, "3Gi").await?;
+    apply_quota(stage, "volumes", "requests.storage", "4Gi").await?;
+    stage.declare(&orders(5, "512Mi")).await?;
+    await_rejection(stage, "exceeded quota: volumes").await?;
+    until_every("the fourth node has joined", POLL_INTERVAL, async || {
+        let nodes = checker.cluster().await?.nodes;
+        let serving = nodes.iter().filter(|node| node.alive && node.state == "SERVING").count();
+        ensure!(serving == 4, "the nodes are {nodes:?}");
+        Ok(())
+    })
+    .await?;
+    let before = stage.pod_uids("orders").await?;
+    stage.declare(&orders(5, "500Mi")).await?;
+    stage.await_restarted("orders", &before).await?;
+    await_rejection(stage, "exceeded quota: volumes").await?;
+    stage.log("the fifth claim was rejected, the fourth node joined, and all nodes were updated");
+    Ok(())
+}
+
+/// Now the claim of the fifth node is admitted, but not its pod. It is added once the quota is raised.
 async fn scale_up(stage: &Stage) -> anyhow::Result<()> {
     set_quota(stage, "2560Mi").await?;
-    stage.declare(&orders(5, "512Mi")).await?;
-    stage
-        .await_reason::<KVCluster>("orders", ("Degraded", "True", "ObjectRejected", "exceeded quota"))
-        .await?;
-    let is_withdrawn = |set: &StatefulSet| {
-        let replicas = set.spec.as_ref().and_then(|spec| spec.replicas);
-        ensure!(replicas == Some(4), "it has {replicas:?} replicas");
-        Ok(())
-    };
-    stage.await_check("no pod waits for the room of a node", "orders-main", is_withdrawn).await?;
+    stage.delete::<ResourceQuota>("volumes").await?;
+    await_rejection(stage, "exceeded quota: team").await?;
+    let sets = stage.stateful_sets("orders").await?;
+    ensure!(sets.len() == 4, "a pod waits for the room of a node that restarts: {sets:?}");
     set_quota(stage, "3Gi").await?;
     stage.await_settled("orders").await?;
-    stage.declare(&orders(3, "512Mi")).await?;
+    stage.declare(&orders(3, "500Mi")).await?;
     stage.await_settled("orders").await?;
     stage.log("a scale-up reported the quota, and continued with a higher one");
     Ok(())
@@ -103,9 +120,10 @@ async fn scale_up(stage: &Stage) -> anyhow::Result<()> {
 /// The pod of a node cannot return under a lower quota. It returns when the quota is gone.
 async fn evicted_pod(stage: &mut Stage) -> anyhow::Result<()> {
     set_quota(stage, "1536Mi").await?;
-    pods::delete(&stage.kube.client, &stage.namespace, "orders-main-1").await?;
-    let why = ("Degraded", "True", "ObjectRejected", "orders-main-1 cannot be created");
-    stage.await_reason::<KVCluster>("orders", why).await?;
+    let sets = stage.stateful_sets("orders").await?;
+    let pod = pods::of_stateful_set(sets.first().context("there is no StatefulSet")?);
+    pods::delete(&stage.kube.client, &stage.namespace, &pod).await?;
+    await_rejection(stage, &format!("{pod} cannot be created")).await?;
     let began = Instant::now();
     stage.delete::<ResourceQuota>("team").await?;
     stage.delete::<LimitRange>("team").await?;
@@ -143,7 +161,7 @@ spec: {{policyName: {name}, validationActions: [Deny]}}
     stage.apply(&policy).await?;
     until_every("the policy is active", POLL_INTERVAL, async || {
         // Pod Security would reject this pod first, so the probe has the spec of a node.
-        let mut probe = stage.pod("carts-main-0").await?;
+        let mut probe = stage.pod("carts-main-0-0").await?;
         probe.metadata = serde_json::from_value(json!({ "name": "probe", "labels": { "tier": "gold" } }))?;
         let dry_run = kube::api::PostParams { dry_run: true, field_manager: None };
         let result = stage.api().create(&dry_run, &probe).await.map(drop);
@@ -178,17 +196,26 @@ fn orders(replicas: i32, memory: &str) -> KVCluster {
     samples::with_memory(samples::cluster("orders", replicas), memory)
 }
 
-/// Limits the memory of all pods, and waits until the API server enforces that.
+async fn await_rejection(stage: &Stage, phrase: &str) -> anyhow::Result<()> {
+    stage.await_reason::<KVCluster>("orders", ("Degraded", "True", "ObjectRejected", phrase)).await
+}
+
+/// Limits the memory of all pods.
 async fn set_quota(stage: &Stage, memory: &str) -> anyhow::Result<()> {
+    apply_quota(stage, "team", "limits.memory", memory).await
+}
+
+/// Limits a resource, and waits until the API server enforces that.
+async fn apply_quota(stage: &Stage, name: &str, resource: &str, limit: &str) -> anyhow::Result<()> {
     let quota = json!({
-        "apiVersion": "v1", "kind": "ResourceQuota", "metadata": { "name": "team" },
-        "spec": { "hard": { "limits.memory": memory } },
+        "apiVersion": "v1", "kind": "ResourceQuota", "metadata": { "name": name },
+        "spec": { "hard": { resource: limit } },
     });
     stage.apply(&quota.to_string()).await?;
     let is_active = |quota: &ResourceQuota| {
-        let hard = quota.status.as_ref().and_then(|status| status.hard.as_ref()?.get("limits.memory"));
-        ensure!(hard.is_some_and(|hard| hard.0 == memory), "its status has {hard:?}");
+        let hard = quota.status.as_ref().and_then(|status| status.hard.as_ref()?.get(resource));
+        ensure!(hard.is_some_and(|hard| hard.0 == limit), "its status has {hard:?}");
         Ok(())
     };
-    stage.await_check("the quota is active", "team", is_active).await
+    stage.await_check("the quota is active", name, is_active).await
 }

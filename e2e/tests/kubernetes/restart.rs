@@ -3,9 +3,8 @@
 
 use anyhow::ensure;
 use crds::KVCluster;
-use crds::annotations::{KUBECTL_RESTARTED_AT, RESTARTED_AT};
+use crds::annotations::{POOL, RESTARTED_AT};
 use e2e::kubernetes::{Stage, samples};
-use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::json;
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
@@ -15,10 +14,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let auditor = stage.start_auditor("orders", &checker);
 
     let before = stage.pod_uids("orders").await?;
-    // This is what `kubectl rollout restart` does.
-    let annotations = json!({ KUBECTL_RESTARTED_AT: "2026-01-01T00:00:00Z" });
-    let template = json!({ "metadata": { "annotations": annotations } });
-    stage.patch::<StatefulSet>("orders-main", &json!({ "spec": { "template": template } })).await?;
+    stage.kubectl(&format!("rollout restart statefulset --selector={POOL}=main")).await?;
     stage.await_restarted("orders", &before).await?;
     stage.await_settled("orders").await?;
     stage.log("all nodes restarted for `kubectl rollout restart`");

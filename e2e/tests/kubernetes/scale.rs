@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The replication factor of the table.
 const REPLICAS: usize = 3;
 /// The nodes that are added and removed.
-const ADDED_NODES: [&str; 2] = ["orders-main-3", "orders-main-4"];
+const ADDED_NODES: [&str; 2] = ["orders-main-3-0", "orders-main-4-0"];
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let mut orders = samples::deleting_claims(samples::cluster("orders", 3));

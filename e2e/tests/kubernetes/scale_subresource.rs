@@ -71,7 +71,7 @@ async fn named_pool(stage: &Stage) -> anyhow::Result<()> {
     await_size(stage, "orders", 1).await?;
     let selector = stage.kubectl("get kvc/orders --subresource=scale -o jsonpath={.status.selector}").await?;
     let selected = stage.kubectl(&format!("get pods --selector={selector} -o name")).await?;
-    ensure!(selected.trim() == "pod/orders-extra-0", "{selector} selects {selected}");
+    ensure!(selected.trim() == "pod/orders-extra-0-0", "{selector} selects {selected}");
     let pods = stage.pods("orders").await?.len();
     ensure!(pods == 5, "the cluster has {pods} pods");
     stage.log("a named pool was scaled");

@@ -42,10 +42,10 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     stage.record_since("replacement of the CA between nodes", began);
     ensure!(stage.pod_uids("orders").await? == before, "new certificates restarted nodes");
 
-    let restarted = stage.pod("orders-main-1").await?.metadata.uid;
-    stage.delete::<Pod>("orders-main-1").await?;
+    let restarted = stage.pod("orders-main-1-0").await?.metadata.uid;
+    stage.delete::<Pod>("orders-main-1-0").await?;
     // The scheduler ignores a terminating pod, and could place the new one on the machine with its volume.
-    pods::await_replacement(&stage.kube.client, &stage.namespace, "orders-main-1", restarted.as_deref())
+    pods::await_replacement(&stage.kube.client, &stage.namespace, "orders-main-1-0", restarted.as_deref())
         .await?;
     let pools = json!({ "pools": samples::cluster("orders", 4).spec.pools });
     stage.patch::<KVCluster>("orders", &json!({ "spec": pools })).await?;
@@ -88,7 +88,7 @@ async fn declare_user(
 
 /// Runs a pod with the ServiceAccount of the user `reader`. One container reads, the other one writes.
 async fn pods_use_their_tokens(stage: &Stage) -> anyhow::Result<()> {
-    let node = stage.pod("orders-main-0").await?;
+    let node = stage.pod("orders-main-0-0").await?;
     let image = pods::image(&node).context("the node has no image")?;
     let container = |name: &str, arguments: &[&str]| {
         json!({

@@ -1,6 +1,6 @@
 //! Scenario 12. A table with an index receives a million items. Then its partitions are split,
 //! another index is built, and partitions are merged. A second table is split and merged under
-//! load.
+//! load. `E2E_ITEMS` sets another number of items.
 
 use std::time::{Duration, Instant};
 
@@ -12,10 +12,10 @@ use e2e::kubernetes::{Stage, samples};
 use e2e::workload_checker::bulk::{IndexQuery, Load};
 use serde_json::json;
 
-const ITEMS: u64 = 1_000_000;
 const PEOPLE: &str = "people";
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
+    let items = e2e::scenario::size_or("E2E_ITEMS", 1_000_000)?;
     let orders = samples::deleting_claims(samples::cluster("orders", 3));
     let checker = stage.start_cluster(&orders, &samples::table("default", "orders")).await?;
 
@@ -36,15 +36,15 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     check_invalid_changes(stage).await?;
 
     let began = Instant::now();
-    checker.load(&Load { table: PEOPLE.to_owned(), items: ITEMS }).await?;
+    checker.load(&Load { table: PEOPLE.to_owned(), items }).await?;
     let seconds = began.elapsed().as_secs_f64();
-    stage.record("load", format!("{ITEMS} items in {seconds:.0} s, {:.0}/s", ITEMS as f64 / seconds));
-    check_index(&checker, "city", 7).await?;
+    stage.record("load", format!("{items} items in {seconds:.0} s, {:.0}/s", items as f64 / seconds));
+    check_index(&checker, items, "city", 7).await?;
 
     // Splits the partitions of both tables under load.
     let took = set_partitions(stage, [("default", 16), (PEOPLE, 8)]).await?;
     stage.record("4 to 8 and 8 to 16 partitions", format!("{:.1} s", took.as_secs_f64()));
-    check_index(&checker, "city", 7).await?;
+    check_index(&checker, items, "city", 7).await?;
 
     // Builds another index on the existing items.
     let began = Instant::now();
@@ -65,13 +65,13 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     };
     stage.await_check("the index is built", PEOPLE, built).await?;
     stage.record("index on existing items", format!("{:.1} s", began.elapsed().as_secs_f64()));
-    check_index(&checker, "age", 42).await?;
+    check_index(&checker, items, "age", 42).await?;
 
     // Merges partitions, to fewer than there were at first.
     let took = set_partitions(stage, [("default", 5), (PEOPLE, 3)]).await?;
     stage.record("8 to 3 and 16 to 5 partitions", format!("{:.1} s", took.as_secs_f64()));
-    check_index(&checker, "city", 7).await?;
-    check_index(&checker, "age", 42).await?;
+    check_index(&checker, items, "city", 7).await?;
+    check_index(&checker, items, "age", 42).await?;
     stage.await_condition::<KVTable>(PEOPLE, "Ready", "True").await?;
 
     check_quota(stage).await?;
@@ -126,8 +126,8 @@ async fn check_invalid_changes(stage: &Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn check_index(checker: &WorkloadChecker, index: &str, value: u64) -> anyhow::Result<()> {
-    let query = IndexQuery { table: PEOPLE.to_owned(), index: index.to_owned(), value, loaded: ITEMS };
+async fn check_index(checker: &WorkloadChecker, loaded: u64, index: &str, value: u64) -> anyhow::Result<()> {
+    let query = IndexQuery { table: PEOPLE.to_owned(), index: index.to_owned(), value, loaded };
     let found = checker.count_by_index(&query).await?;
     ensure!(
         found.counted == found.loaded,

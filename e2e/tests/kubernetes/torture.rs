@@ -3,7 +3,7 @@
 //! have grown, and a restore of the continuous backup must equal the cluster.
 //!
 //! It runs only on request: `make torture-kube`. The seed determines the faults and their order.
-//! With an even seed, the volumes of the native cluster are not bound to machines.
+//! With an even seed, the volumes are not bound to machines.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use crds::cluster::{Backup, Retention, SecurityMode, SettingValue};
 use crds::{KVCluster, KVTable, Switch};
-use e2e::kubernetes::conditions::{HasConditions as _, is_settled};
+use e2e::kubernetes::conditions::is_settled;
 use e2e::kubernetes::fault_plan::{Fault, FaultPlan, Round};
 use e2e::kubernetes::memory_check::{MEMORY_LIMIT_MIB, MemoryCheck, SAMPLE_INTERVAL};
 use e2e::kubernetes::workload_checker::WorkloadChecker;
@@ -145,8 +145,8 @@ impl FaultInjector<'_> {
     async fn inject(&mut self, fault: &Fault) -> anyhow::Result<()> {
         let kube = &self.stage.kube;
         match fault {
-            Fault::PodKilled(pod) => self.kill_pod(&format!("orders-main-{pod}")).await?,
-            Fault::ClaimLost(pod) => self.replace_volume(&format!("orders-main-{pod}")).await?,
+            Fault::PodKilled(pod) => self.kill_pod(&self.pod(*pod).await?).await?,
+            Fault::ClaimLost(pod) => self.replace_volume(&self.pod(*pod).await?).await?,
             Fault::MachineKilled(machine) => {
                 machines::kill(self.machine(*machine)?).await?;
             }
@@ -178,6 +178,13 @@ impl FaultInjector<'_> {
     fn machine(&self, number: usize) -> anyhow::Result<&str> {
         let machine = self.stage.kube.machines.get(number - 1);
         machine.map(String::as_str).with_context(|| format!("there is no machine {number}"))
+    }
+
+    /// The name of a pod. It is derived from its `StatefulSet`, because the pod may be missing during a restart.
+    async fn pod(&self, number: i32) -> anyhow::Result<String> {
+        let sets = self.stage.stateful_sets("orders").await?;
+        let set = sets.get(usize::try_from(number)?).with_context(|| format!("there are only {sets:?}"))?;
+        Ok(pods::of_stateful_set(set))
     }
 
     async fn kill_pod(&self, name: &str) -> anyhow::Result<()> {
@@ -230,17 +237,7 @@ impl FaultInjector<'_> {
     async fn await_recovery(&self, checker: &WorkloadChecker) -> anyhow::Result<()> {
         let clusters = self.stage.api::<KVCluster>();
         limit::until_every("the cluster recovers", MAX_RECOVERY_TIME, POLL_INTERVAL, async || {
-            let cluster = clusters.get("orders").await?;
-            if let Some(pod) = immovable_pod(&cluster) {
-                self.stage.log(format_args!("the volume of {pod} is replaced, as the status says"));
-                self.replace_volume(pod).await?;
-                let is_moved = |cluster: &KVCluster| {
-                    ensure!(immovable_pod(cluster) != Some(pod), "the status has not changed");
-                    Ok(())
-                };
-                self.stage.await_check("another pod gets its place", "orders", is_moved).await?;
-            }
-            is_settled(&cluster)?;
+            is_settled(&clusters.get("orders").await?)?;
             let pods = self.stage.pods("orders").await?;
             let declared = self.orders.nodes();
             ensure!(
@@ -281,13 +278,4 @@ impl FaultInjector<'_> {
         self.events = events;
         Ok(())
     }
-}
-
-/// A pod that shares a machine although another one is free, but whose volume is bound to it. The
-/// status then asks to replace the volume. This is safe once all replicas are complete.
-fn immovable_pod(cluster: &KVCluster) -> Option<&str> {
-    cluster.check_reason("Degraded", "True", "SharedMachine", "replace it").ok()?;
-    cluster.check_condition("Progressing", "False").ok()?;
-    cluster.check_condition("Balanced", "True").ok()?;
-    cluster.condition("Degraded").ok()?.message.split(' ').next()
 }

@@ -1,25 +1,27 @@
 //! Asks the API server whether it admits the pods that a plan depends on.
 //!
 //! A dry run passes through all admission plugins, webhooks and policies. The pod is built as its
-//! `StatefulSet` would build it. [`super::plan`] decides what follows from a rejection.
+//! `StatefulSet` would build it. For a new node, its claim and its `StatefulSet` are tried too.
+//! [`super::plan`] decides what follows from a rejection.
 
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Volume};
+use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaimVolumeSource, Pod, Volume};
 use kube::api::{ListParams, PostParams};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Resource, ResourceExt};
 
 use super::intent::Intent;
-use super::objects::{names, pod};
+use super::objects::placement::POD_NAME;
+use super::objects::{claim, names};
 use super::observe::ClusterState;
-use super::observed::{MissingPod, NewPod, POD_CREATION_SECONDS, Seat};
-use super::plan::{Plan, new_pods, plan};
-use super::stateful_sets;
+use super::observed::{MissingPod, NewPod, POD_CREATION_SECONDS, Seat, Set};
+use super::plan::{Plan, Template, claim_size, new_pods, plan};
+use super::stateful_sets::{self, PoolSource, TemplateNote};
 use super::validate::ValidCluster;
 use crate::context::Context;
-use crate::runtime::objects::{self, MANAGER};
+use crate::runtime::objects::{self, MANAGER, ManagedObject};
 
 mod quota;
 
@@ -54,9 +56,11 @@ pub async fn plan_with_dry_runs(
 
 /// Finds out why `StatefulSets` have not created their overdue pods.
 async fn read_create_errors(context: &Context, cluster: &ValidCluster, found: &mut ClusterState) {
-    for (pool, set) in &found.sets {
-        let Some(missing) = found.observed.overdue_pod(pool) else { continue };
-        let Some(observed) = found.observed.sets.get_mut(pool) else { continue };
+    for (seat, set) in &found.sets {
+        let missing = found.observed.overdue_pod(&seat.pool).filter(|missing| missing.seat == *seat);
+        let Some((missing, observed)) = missing.zip(found.observed.templates.get_mut(&seat.pool)) else {
+            continue;
+        };
         // While the controller of Kubernetes does not run, a missing pod says nothing about its template.
         let is_seen =
             set.status.as_ref().and_then(|status| status.observed_generation) == set.metadata.generation;
@@ -99,29 +103,72 @@ async fn rejection(
     found: &ClusterState,
     new: &NewPod,
 ) -> Option<String> {
-    let pool = &new.seat.pool;
-    let set = found.sets.get(pool)?;
-    let template = if intent.pool(pool).is_some_and(|pool| pool.inputs == new.inputs) {
-        pod::template(cluster, cluster.pool(pool)?)
-    } else if found.observed.sets.get(pool)?.inputs == new.inputs {
-        set.spec.as_ref()?.template.clone()
-    } else {
-        stateful_sets::good_template(set)?
+    let seat = &new.seat;
+    let present = found.sets.get(seat).map(AsRef::as_ref);
+    let Some((pool, declared)) = cluster.pool(&seat.pool).zip(intent.pool(&seat.pool)) else {
+        return pod_rejection(context, cluster, present?, seat).await;
     };
-    let pod = pod_of_set(cluster, set, template, &new.seat);
-    let api: Api<Pod> = Api::namespaced(context.client.clone(), &cluster.namespace);
-    let params = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
-    let error = api.create(&params, &pod).await.err()?;
-    let message = objects::api_error_message(&error);
-    // The API server notices that the name is taken only after admission.
-    let is_taken = matches!(error, kube::Error::Api(status) if status.code == 409);
-    let replaced = context.caches.pods.get(&ObjectRef::new(&pod.name_any()).within(&cluster.namespace));
-    let fits = replaced.is_some_and(|replaced| quota::fits_without(&message, &replaced));
-    (!is_taken && !fits).then_some(message)
+    let template = if declared.inputs == new.inputs {
+        Template::Declared
+    } else if found.observed.templates.get(&seat.pool)?.inputs == new.inputs {
+        Template::Current
+    } else {
+        Template::LastGood
+    };
+    let first = stateful_sets::first_of(&found.sets, &seat.pool);
+    let cluster_id = found.cluster_id;
+    let source = PoolSource { cluster, pool, cluster_id, template, first, note: &TemplateNote::Unchanged };
+    let mut set =
+        stateful_sets::build(source, seat.ordinal, &Set { replicas: 1, ..Set::default() }, present)?;
+    if found.observed.claim(seat).is_none() {
+        let size = claim_size(declared, &found.observed);
+        let claim = claim::claim(cluster, pool, seat.ordinal, cluster_id, size, false);
+        if let Err(why) = dry_run(context, cluster, &claim).await {
+            return Some(why);
+        }
+    }
+    set.metadata.uid = match present {
+        Some(present) => present.uid(),
+        None => match dry_run(context, cluster, &set).await {
+            Ok(uid) => uid,
+            Err(why) => return Some(why),
+        },
+    };
+    pod_rejection(context, cluster, &set, seat).await
 }
 
-/// The pod that a `StatefulSet` creates from a template. Policies may ask for its owner or its volumes.
-fn pod_of_set(cluster: &ValidCluster, set: &StatefulSet, template: PodTemplateSpec, seat: &Seat) -> Pod {
+async fn pod_rejection(
+    context: &Context,
+    cluster: &ValidCluster,
+    set: &StatefulSet,
+    seat: &Seat,
+) -> Option<String> {
+    let pod = pod_of_set(cluster, set, seat);
+    let message = dry_run(context, cluster, &pod).await.err()?;
+    let replaced = context.caches.pods.get(&ObjectRef::new(&pod.name_any()).within(&cluster.namespace));
+    let fits = replaced.is_some_and(|replaced| quota::fits_without(&message, &replaced));
+    (!fits).then_some(message)
+}
+
+/// Tries to create an object. Returns the UID that it would get, or the message of the API server.
+async fn dry_run<K: ManagedObject>(
+    context: &Context,
+    cluster: &ValidCluster,
+    object: &K,
+) -> Result<Option<String>, String> {
+    let api: Api<K> = Api::namespaced(context.client.clone(), &cluster.namespace);
+    let params = PostParams { dry_run: true, field_manager: Some(MANAGER.to_owned()) };
+    match api.create(&params, object).await {
+        Ok(created) => Ok(created.uid()),
+        // The API server notices that the name is taken only after admission.
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(None),
+        Err(error) => Err(objects::api_error_message(&error)),
+    }
+}
+
+/// The pod that a `StatefulSet` creates. Policies may ask for its owner or its volumes.
+fn pod_of_set(cluster: &ValidCluster, set: &StatefulSet, seat: &Seat) -> Pod {
+    let template = set.spec.as_ref().map(|spec| spec.template.clone()).unwrap_or_default();
     let name = names::pod(&cluster.name, &seat.pool, seat.ordinal);
     let mut metadata = template.metadata.unwrap_or_default();
     metadata.name = Some(name.clone());
@@ -130,8 +177,8 @@ fn pod_of_set(cluster: &ValidCluster, set: &StatefulSet, template: PodTemplateSp
     owner.iter_mut().for_each(|owner| owner.block_owner_deletion = None);
     metadata.owner_references = owner.map(|owner| vec![owner]);
     metadata.labels.get_or_insert_default().extend([
-        ("statefulset.kubernetes.io/pod-name".to_owned(), name.clone()),
-        ("apps.kubernetes.io/pod-index".to_owned(), seat.ordinal.to_string()),
+        (POD_NAME.to_owned(), name.clone()),
+        ("apps.kubernetes.io/pod-index".to_owned(), "0".to_owned()),
     ]);
     let mut spec = template.spec.unwrap_or_default();
     (spec.hostname, spec.subdomain) = (Some(name), Some(names::nodes_service(&cluster.name)));

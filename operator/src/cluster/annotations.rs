@@ -10,8 +10,9 @@ pub const GOOD_CLUSTER_VERSION: &str = "kv.trilith.dev/good-cluster-version";
 pub const FAILED_INPUTS: &str = "kv.trilith.dev/failed-inputs";
 /// The hash of the image pull settings at that time.
 pub const FAILED_PULL: &str = "kv.trilith.dev/failed-pull";
-/// The names of machines that were free when a pod was last moved or added for the sake of the
-/// spread, separated by commas.
-pub const TRIED_MACHINES: &str = "kv.trilith.dev/tried-machines";
+/// Where the pod may run until its node has joined, as JSON.
+pub const PLACEMENT: &str = "kv.trilith.dev/placement";
+/// The topology spread constraints of the template without that placement, as JSON.
+pub const POOL_CONSTRAINTS: &str = "kv.trilith.dev/pool-constraints";
 /// When the operator last made the `StatefulSet` retry the creation of pods, in seconds since 1970.
 pub const RETRIED_AT: &str = "kv.trilith.dev/retried-at";

@@ -3,27 +3,28 @@
 //! `gates.rs` checks each step that cannot be undone right before it: the data plane confirms that no data
 //! is lost, and the API server confirms that the cached objects are current.
 //!
-//! A blocked step ends the plan, unless no other step depends on it. Finished steps stay in effect,
+//! A blocked step stops only the steps that depend on it. Finished steps stay in effect,
 //! and the next plan continues from there.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crds::annotations::{CLUSTER_ID, FENCED, FIRST_CLAIM, NODE_ID, POOL, REMOVED_NODE, TEMPORARY_CLAIM};
+use crds::annotations::{CLUSTER_ID, FIRST_CLAIM, NODE_ID, POOL, REMOVED_NODE};
 use crds::cluster::Retention;
 use crds::{ByteQuantity, KVCluster};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolumeClaim, Pod};
-use kube::api::{ListParams, PostParams};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Resource, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
 
 use super::objects::{claim, labels};
 use super::observe::ClusterState;
-use super::observed::{Identity, Seat};
-use super::plan::{Gate, Plan, Step, Template};
-use super::stateful_sets::{self, TemplateNote};
+use super::observed::{Identity, Seat, Set};
+use super::plan::{Plan, Step};
+use super::stateful_sets::TemplateNote;
 use super::validate::ValidCluster;
 use crate::context::Context;
 use crate::dataplane::{Connection, stable_message};
@@ -32,6 +33,7 @@ use crate::runtime::caches::{INSTANCE, namespaced_name};
 use crate::runtime::objects::{self, MANAGER, ManagedObject, ObjectError};
 
 mod gates;
+mod sets;
 
 /// The result of executing a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -78,8 +80,8 @@ pub struct Executor<'a> {
     pub found: &'a ClusterState,
     /// The plan to execute.
     pub plan: &'a Plan,
-    /// The `StatefulSets` as written by this plan, by pool. The cache shows them later.
-    written: Mutex<BTreeMap<String, Arc<StatefulSet>>>,
+    /// The `StatefulSets` with the changes of this plan. The cache shows these later.
+    sets: Mutex<BTreeMap<Seat, Arc<StatefulSet>>>,
 }
 
 impl<'a> Executor<'a> {
@@ -91,17 +93,22 @@ impl<'a> Executor<'a> {
         found: &'a ClusterState,
         plan: &'a Plan,
     ) -> Self {
-        Self { context, resource, cluster, found, plan, written: Mutex::default() }
+        Self { context, resource, cluster, found, plan, sets: Mutex::new(found.sets.clone()) }
     }
 }
 
 impl Executor<'_> {
-    /// Executes the steps in order, up to the first blocked step that other steps may depend on.
+    /// Executes the steps in order, except those that depend on a blocked one.
     pub async fn execute(&self) -> Outcome {
         let mut outcome = Outcome::default();
         let reference = self.resource.object_ref(&());
         let fault = self.context.fault.as_ref();
+        let mut undone: Vec<&Step> = Vec::new();
         for step in &self.plan.steps {
+            if undone.iter().any(|earlier| step.depends_on(earlier)) {
+                undone.push(step);
+                continue;
+            }
             // Later moves are for the case that the pod could not restart. If it did restart, they
             // would delay the next restart.
             let restarted = |done: &Step| matches!(done, Step::RestartPod { .. });
@@ -128,39 +135,11 @@ impl Executor<'_> {
                 Err((by, why)) => {
                     self.publish_blocked_event(&reference, step, by, &why).await;
                     outcome.blocked.get_or_insert(BlockedStep { step: step.clone(), why, by });
-                    if !step.is_independent() {
-                        break;
-                    }
+                    undone.push(step);
                 }
             }
         }
         outcome
-    }
-
-    /// Applies the `StatefulSets` as planned, if no step has done so.
-    pub async fn apply_stateful_sets(&self) -> Result<(), ObjectError> {
-        let Some(cluster) = self.cluster else { return Ok(()) };
-        for pool in &cluster.pools {
-            let Some(plan) = self.plan.sets.get(&pool.spec.name) else { continue };
-            let Some(present) = self.found.sets.get(&pool.spec.name) else { continue };
-            let built = stateful_sets::build(
-                cluster,
-                pool,
-                self.found.cluster_id,
-                plan,
-                Some(present),
-                &TemplateNote::Unchanged,
-            );
-            if let Some(set) = built {
-                let applied =
-                    objects::apply_if_unmodified(&self.context.client, Some(present.as_ref()), &set).await;
-                match applied {
-                    Ok(_) | Err(ObjectError::Stale { .. }) => {}
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-        Ok(())
     }
 
     async fn publish_blocked_event(
@@ -202,51 +181,43 @@ impl Executor<'_> {
             Step::MarkRemoved { claim, node } => {
                 self.label_claim(claim, REMOVED_NODE, &node.to_string()).await
             }
-            Step::MarkTemporary { claim, temporary } => {
-                self.label_claim(claim, TEMPORARY_CLAIM, &temporary.to_string()).await
-            }
             Step::GrowClaim { claim, to, .. } => {
                 let requests = json!({ "storage": ByteQuantity::from(*to) });
                 self.patch_claim(claim, &json!({ "spec": { "resources": { "requests": requests } } })).await
             }
-            Step::DeleteClaim { claim, uid, node, unchecked } => {
+            Step::DeleteClaim { seat, claim, uid, node, unchecked } => {
                 if !unchecked {
-                    self.check_claim_unused(claim, *node).await?;
+                    self.check_claim_unused(seat, *node).await?;
                 }
-                self.delete::<PersistentVolumeClaim>(claim, uid, false).await
-            }
-            Step::DeleteFailingClaim { claim, uid, node } => {
-                self.check_drained(*node).await?;
                 self.delete::<PersistentVolumeClaim>(claim, uid, false).await
             }
             Step::DeletePendingClaim { claim, uid } => self.delete_pending_claim(claim, uid).await,
-            Step::ScaleStatefulSet { pool, from, to } => {
-                let gone = *to..from.unwrap_or(*to);
-                if !self.hibernates() {
-                    for ordinal in gone {
-                        self.check_seat_unused(&Seat { pool: pool.clone(), ordinal }).await?;
-                    }
-                }
-                self.apply_set(pool, *to, &TemplateNote::Unchanged).await
+            Step::CreateStatefulSet { seat, placement, .. } => {
+                let own = Set { replicas: 1, placement: placement.clone(), restarted_at: None };
+                self.change_set(seat, |set| *set = own).await
             }
-            Step::AddTemporaryPod { pool, to, tried } => {
-                self.apply_set(pool, *to, &TemplateNote::TriedMachines(tried.clone())).await
-            }
+            Step::ScaleStatefulSet { seat, to, .. } => self.change_set(seat, |set| set.replicas = *to).await,
+            Step::ClearPlacement { seat, .. } => self.change_set(seat, |set| set.placement = None).await,
             Step::SwitchTemplate { pool, to } => {
-                self.apply_present_size(pool, &TemplateNote::Tried(to.clone())).await
+                self.change_pool(pool, &TemplateNote::Tried(to.clone())).await
             }
             Step::RollBackTemplate { pool, failed, .. } => {
-                self.apply_present_size(pool, &TemplateNote::Failed(failed.clone())).await
+                self.change_pool(pool, &TemplateNote::Failed(failed.clone())).await
             }
             Step::RecordGoodTemplate { pool, inputs, cluster_version } => {
                 let note = TemplateNote::Good { inputs: inputs.clone(), cluster_version: *cluster_version };
-                self.apply_present_size(pool, &note).await
+                self.change_pool(pool, &note).await
             }
-            Step::ForgetGoodTemplate { pool } => self.apply_present_size(pool, &TemplateNote::NotGood).await,
+            Step::ForgetGoodTemplate { pool } => self.change_pool(pool, &TemplateNote::NotGood).await,
             Step::RetryPods { pool } => {
-                self.apply_present_size(pool, &TemplateNote::Retried(self.found.observed.now)).await
+                self.change_pool(pool, &TemplateNote::Retried(self.found.observed.now)).await
             }
-            Step::DeleteStatefulSet { pool } => self.delete_set(pool).await,
+            Step::DeleteStatefulSet { seat, unchecked, .. } => {
+                if !unchecked {
+                    self.check_seat_unused(seat).await?;
+                }
+                self.delete_set(seat).await
+            }
             Step::Init { pod } => {
                 let address = self.current_address(pod).await?;
                 self.connection()?.init(&address, self.found.cluster_id).await.map_err(data_plane)
@@ -270,18 +241,18 @@ impl Executor<'_> {
                 }
                 Ok(())
             }
-            Step::RestartPod { pod, uid, gate } => self.restart_pod(pod, uid, *gate, None).await,
-            Step::MovePod { pod, uid, gate, pool, tried } => {
-                let note = TemplateNote::TriedMachines(tried.clone());
-                self.restart_pod(pod, uid, *gate, Some((pool.as_str(), note))).await
+            Step::RestartPod { pod, uid, gate, pool } => {
+                // An interrupted change may not have reached the `StatefulSet` of this pod.
+                self.change_pool(pool, &TemplateNote::Unchanged).await?;
+                self.check_restart(pod, uid, *gate).await?;
+                self.delete::<Pod>(pod, uid, false).await
             }
             Step::FencePod { pod, uid, gate, pool, fenced } => {
-                let note = TemplateNote::Fenced(fenced.clone());
-                self.restart_pod(pod, uid, *gate, Some((pool.as_str(), note))).await
+                self.check_restart(pod, uid, *gate).await?;
+                self.change_pool(pool, &TemplateNote::Fenced(fenced.clone())).await?;
+                self.delete::<Pod>(pod, uid, false).await
             }
-            Step::ClearTriedMachines { pool } => {
-                self.apply_present_size(pool, &TemplateNote::TriedMachines(BTreeSet::new())).await
-            }
+            Step::MarkUnready { pod, uid } => self.mark_unready(pod, uid).await,
             Step::ForceDeletePod { pod, uid, node, unchecked } => {
                 if !unchecked {
                     self.check_pod_unused(pod, *node).await?;
@@ -306,20 +277,25 @@ impl Executor<'_> {
         }
     }
 
-    /// Deletes a pod if this is safe, so that its `StatefulSet` recreates it. The note is written to
-    /// the `StatefulSet` of the pool first.
-    async fn restart_pod(
-        &self,
-        pod: &str,
-        uid: &str,
-        gate: Gate,
-        note: Option<(&str, TemplateNote)>,
-    ) -> StepResult {
-        self.check_restart(pod, uid, gate).await?;
-        if let Some((pool, note)) = note {
-            self.apply_present_size(pool, &note).await?;
+    /// Does what Kubernetes does with the pods of a machine that it has found to be lost.
+    async fn mark_unready(&self, pod: &str, uid: &str) -> StepResult {
+        let condition = json!({
+            "type": "Ready",
+            "status": "False",
+            "reason": "NodeUnreachable",
+            "message": "Neither the other storage nodes nor the operator can reach this node.",
+            "lastTransitionTime": Timestamp::from_second(self.found.observed.now).unwrap_or_default().to_string(),
+        });
+        let patch =
+            Patch::Strategic(json!({ "metadata": { "uid": uid }, "status": { "conditions": [condition] } }));
+        let params = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+        match self.api::<Pod>().patch_status(pod, &params, &patch).await {
+            // The pod was deleted, or another one has its name.
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409 | 422) => {
+                Err(conflict(status.message))
+            }
+            done => done.map(drop).map_err(api_server),
         }
-        self.delete::<Pod>(pod, uid, false).await
     }
 
     async fn create_claim(&self, seat: &Seat, size: u64, first: bool) -> StepResult {
@@ -368,63 +344,6 @@ impl Executor<'_> {
         objects::merge_patch(&api, claim, patch).await.map(drop).map_err(api_server)
     }
 
-    async fn apply_present_size(&self, pool: &str, note: &TemplateNote) -> StepResult {
-        let present = self.present(pool).and_then(|set| set.spec.as_ref()?.replicas);
-        let replicas = present.map_or(0, |replicas| u32::try_from(replicas).unwrap_or(0));
-        self.apply_set(pool, replicas, note).await
-    }
-
-    async fn apply_set(&self, pool: &str, replicas: u32, note: &TemplateNote) -> StepResult {
-        let Some((cluster, declared)) = self.pool(pool) else {
-            return self.change_undeclared(pool, replicas, note).await;
-        };
-        let Some(mut plan) = self.plan.sets.get(pool).cloned() else { return Ok(()) };
-        plan.replicas = replicas;
-        if matches!(note, TemplateNote::Good { .. } | TemplateNote::NotGood) {
-            // The note is about the current template. A new template is for a later step.
-            plan.template = Template::Current;
-        }
-        let present = self.present(pool);
-        let built =
-            stateful_sets::build(cluster, declared, self.found.cluster_id, &plan, present.as_deref(), note);
-        let Some(set) = built else {
-            let why = format!("The last good template of pool {pool} no longer exists.");
-            return Err((BlockedBy::ApiServer, why));
-        };
-        let applied = objects::apply_if_unmodified(&self.context.client, present.as_deref(), &set).await;
-        if let Some(set) = applied.map_err(object)? {
-            self.written.lock().insert(pool.to_owned(), Arc::new(set));
-        }
-        Ok(())
-    }
-
-    /// The `StatefulSet` of a pool as written by this plan, or else as observed.
-    fn present(&self, pool: &str) -> Option<Arc<StatefulSet>> {
-        let written = self.written.lock().get(pool).cloned();
-        written.or_else(|| self.found.sets.get(pool).cloned())
-    }
-
-    /// Only the size of a pool that is no longer declared changes, and which of its nodes are fenced.
-    async fn change_undeclared(&self, pool: &str, replicas: u32, note: &TemplateNote) -> StepResult {
-        let Some(present) = self.found.sets.get(pool) else { return Ok(()) };
-        let api: Api<StatefulSet> = self.api();
-        let exactly = json!({ "uid": present.uid(), "resourceVersion": present.resource_version() });
-        let mut patch = json!({ "metadata": exactly, "spec": { "replicas": replicas } });
-        if let TemplateNote::Fenced(names) = note {
-            let annotations = json!({ FENCED: stateful_sets::join(names) });
-            patch["spec"]["template"] = json!({ "metadata": { "annotations": annotations } });
-        }
-        match objects::merge_patch(&api, &present.name_any(), &patch).await {
-            Err(kube::Error::Api(status)) if status.code == 409 => Err(conflict(status.message)),
-            done => done.map(drop).map_err(api_server),
-        }
-    }
-
-    async fn delete_set(&self, pool: &str) -> StepResult {
-        let Some(present) = self.found.sets.get(pool) else { return Ok(()) };
-        self.delete::<StatefulSet>(&present.name_any(), &present.uid().unwrap_or_default(), false).await
-    }
-
     /// If the policy deletes data, the API server is asked for remaining
     /// claims, because the caches may not contain a new claim yet.
     async fn confirm_deletion(&self) -> StepResult {
@@ -446,10 +365,6 @@ impl Executor<'_> {
     fn pool(&self, name: &str) -> Option<(&ValidCluster, &super::validate::ValidPool)> {
         let cluster = self.cluster?;
         Some((cluster, cluster.pool(name)?))
-    }
-
-    fn hibernates(&self) -> bool {
-        self.cluster.is_some_and(|cluster| cluster.hibernate)
     }
 
     fn connection(&self) -> Result<Connection, (BlockedBy, String)> {

@@ -17,6 +17,7 @@ use super::admission;
 use super::apply::{BlockedBy, Executor, Outcome};
 use super::certificates;
 use super::intent::Intent;
+use super::last_valid;
 use super::observe::{self, ClusterState};
 use super::owned_objects;
 use super::plan::{Plan, Problem, Restore, Step, plan_deletion, restore_state};
@@ -53,12 +54,13 @@ impl Reconciled for KVCluster {
     }
 
     async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<Next> {
-        let found = observe::objects(&pass.context.caches, self, pass.now.as_second());
+        let (effective, invalid) = last_valid::effective(self, &pass.context.node_image);
+        let found = observe::objects(&pass.context.caches, &effective, pass.now.as_second());
         if pass.is_deleted {
             return Box::pin(reconcile_deletion(self, pass, &found)).await;
         }
-        let resource = declare_security(pass, self.clone(), &found).await?;
-        Box::pin(reconcile_spec(&resource, pass, found)).await
+        let resource = declare_security(pass, effective, &found).await?;
+        Box::pin(reconcile_spec(&resource, invalid.as_ref(), pass, found)).await
     }
 
     fn forget(context: &Context, key: &NamespacedName) {
@@ -66,8 +68,10 @@ impl Reconciled for KVCluster {
     }
 }
 
+/// If the spec is `invalid`, the resource has the last valid one, unless there never was any.
 async fn reconcile_spec(
     resource: &KVCluster,
+    invalid: Option<&Invalid>,
     pass: &Pass<'_>,
     mut found: ClusterState,
 ) -> kube::Result<Next> {
@@ -80,8 +84,8 @@ async fn reconcile_spec(
     let recorded = recorded_image(resource, &found);
     let cluster = match validate(resource, &context.node_image, recorded.as_deref()) {
         Ok(cluster) => cluster,
-        Err(invalid) => {
-            report_invalid(resource, context, &invalid, now).await?;
+        Err(error) => {
+            report_invalid(resource, context, invalid.unwrap_or(&error), now).await?;
             return Ok(next_reconcile(certified.requeue, &Outcome::default(), false));
         }
     };
@@ -95,7 +99,7 @@ async fn reconcile_spec(
             Box::pin(observe::find_predecessor(&context.connections, key, &own)).await;
     }
     let plan = Box::pin(admission::plan_with_dry_runs(context, &cluster, &intent, &mut found)).await;
-    let (outcome, refused) = Box::pin(execute(resource, context, &cluster, &found, &plan)).await;
+    let (outcome, refused) = Box::pin(execute(resource, invalid, context, &cluster, &found, &plan)).await;
     let refused = refused.or_else(|| Some((Reason::CertificatesMissing, certified.problem?)));
 
     let facts = Facts {
@@ -104,10 +108,18 @@ async fn reconcile_spec(
         found: &found,
         plan: &plan,
         outcome: &outcome,
+        invalid,
         api_error: refused.as_ref().map(|(reason, why)| (*reason, why.as_str())),
     };
     let before = resource.status.clone().unwrap_or_default();
-    let after = KVClusterStatus { ca_rotation: certified.rotation, ..status(&before, facts, now) };
+    let after = KVClusterStatus {
+        ca_rotation: certified.rotation,
+        last_valid_spec: last_valid::record(resource),
+        ..status(&before, facts, now)
+    };
+    if let Some(invalid) = invalid.filter(|_| before.observed_generation != after.observed_generation) {
+        context.events.publish_warning(&resource.object_ref(&()), "Invalid", &invalid.to_string()).await;
+    }
     publish_new_problems(resource, context, &plan, (&before, &after)).await;
     if let Some(view) = found.observed.data.known() {
         publish_past_problems(resource, context, key, &view.events).await;
@@ -147,6 +159,7 @@ async fn declare_security(
 
 async fn execute(
     resource: &KVCluster,
+    invalid: Option<&Invalid>,
     context: &Context,
     cluster: &ValidCluster,
     found: &ClusterState,
@@ -166,13 +179,15 @@ async fn execute(
         (if taken { Reason::ObjectConflict } else { Reason::ObjectRejected }, error.to_string())
     };
     let api_server = |error: kube::Error| (Reason::ObjectRejected, objects::api_error_message(&error));
-    note(scale_subresource::synchronize(&context.client, resource).await.map_err(api_server));
-    note(owned_objects::apply(context, cluster, &found.observed).await.map_err(object));
+    if invalid.is_none() {
+        note(scale_subresource::synchronize(&context.client, resource).await.map_err(api_server));
+    }
+    note(owned_objects::apply(context, cluster, &found.observed, plan).await.map_err(object));
     let executor = Executor::new(context, resource, Some(cluster), found, plan);
     let outcome = executor.execute().await;
-    // A step may have changed a StatefulSet that the cache still shows unchanged.
+    // The plan may name a template whose step was blocked.
     if plan.steps.is_empty() {
-        note(executor.apply_stateful_sets().await.map_err(object));
+        note(executor.apply_stateful_sets().await.map_err(|why| (Reason::ObjectRejected, why)));
         note(
             owned_objects::prune(&context.client, &context.caches, cluster, found).await.map_err(api_server),
         );
@@ -226,7 +241,11 @@ async fn reconcile_deletion(
     if !delete && certificates::reconcile(pass, resource, None).await.changes_owner() {
         return Ok(Next::FAILED);
     }
-    let plan = if pass.is_paused { Plan::default() } else { plan_deletion(&found.observed, delete) };
+    let plan = if pass.is_paused {
+        Plan::default()
+    } else {
+        plan_deletion(&pass.cluster.name, &found.observed, delete)
+    };
     let outcome = Executor::new(pass.context, resource, None, found, &plan).execute().await;
     if outcome.done.contains(&Step::ConfirmDeletion) {
         return Ok(Next::Done);
@@ -348,7 +367,8 @@ fn recorded_image(resource: &KVCluster, found: &ClusterState) -> Option<String> 
     }
     // Pools without nodes prove nothing, and their template may be very old.
     let pools = resource.spec.pools.iter().filter(|pool| resource.replicas_of(pool) > 0);
-    let templates = pools.filter_map(|pool| stateful_sets::good_template(found.sets.get(&pool.name)?));
+    let templates = pools
+        .filter_map(|pool| stateful_sets::good_template(stateful_sets::first_of(&found.sets, &pool.name)?));
     let good: Vec<String> =
         templates.filter_map(|template| stateful_sets::image(&template).map(str::to_owned)).collect();
     // During an update, the new image is good in some pools only. Then the previous image of all

@@ -41,7 +41,7 @@ pub struct Intent {
     pub repair: RepairIntent,
     /// How replicas and leaders are balanced.
     pub rebalance: RebalanceIntent,
-    /// What happens to the claims of nodes that were removed by scaling down.
+    /// What happens to the claims of nodes that were removed.
     pub claims_when_scaled: Retention,
     /// How the nodes treat plain connections and anonymous clients.
     pub security: SecurityMode,
@@ -161,19 +161,19 @@ impl Intent {
         self.pool(pool).map_or(0, |pool| pool.replicas)
     }
 
-    /// Whether a node is declared for this seat.
-    pub fn wants(&self, seat: &Seat) -> bool {
-        seat.ordinal < self.replicas(&seat.pool)
-    }
-
     /// The declared number of nodes.
     pub fn nodes(&self) -> u32 {
         self.pools.iter().map(|pool| pool.replicas).sum()
     }
 
-    /// All declared seats, in order.
-    pub fn seats(&self) -> impl Iterator<Item = Seat> + '_ {
-        self.pools.iter().flat_map(|pool| Seat::of_pool(&pool.name, pool.replicas))
+    /// The seat of a node, from its name.
+    pub fn seat_of(&self, name: &str) -> Option<Seat> {
+        names::seat_of_pod(&self.name, name)
+    }
+
+    /// The name of the `StatefulSet` at a seat.
+    pub fn set_name(&self, seat: &Seat) -> String {
+        names::stateful_set(&self.name, &seat.pool, seat.ordinal)
     }
 
     /// The name of the pod and node at a seat.

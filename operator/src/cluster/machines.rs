@@ -20,26 +20,59 @@ use super::objects::pod::ZONE;
 use super::observed::Machine;
 use crate::runtime::caches;
 
+/// The annotation of a claim with the machine that the scheduler has chosen. It binds the pod too.
+const SELECTED_MACHINE: &str = "volume.kubernetes.io/selected-node";
+
 /// Reads a machine, and which of these pools it can run.
 pub fn observe(machine: &Node, pools: &[Pool]) -> Machine {
     Machine {
         zone: machine.labels().get(ZONE).cloned().unwrap_or_default(),
         ready: caches::is_ready(machine),
+        cordoned: is_cordoned(machine),
         suits: pools.iter().filter(|pool| suits(machine, pool)).map(|pool| pool.name.clone()).collect(),
     }
 }
 
-/// The machines that can mount the volume of a claim. None: all, or there is no volume yet.
+/// The machines that can mount the volume of a claim, or the one for which it is being created. None: all.
 pub fn of_claim(
     volumes: &Store<PersistentVolume>,
     machines: &[Arc<Node>],
     claim: &PersistentVolumeClaim,
 ) -> Option<BTreeSet<String>> {
-    let volume = volumes.get(&ObjectRef::new(claim.spec.as_ref()?.volume_name.as_ref()?))?;
-    let required = volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?;
-    let reachable = machines.iter().filter(|machine| is_selected(machine, required));
     // Without the permission to read machines, nothing is known about them.
-    (!machines.is_empty()).then(|| reachable.map(|machine| machine.name_any()).collect())
+    if machines.is_empty() {
+        return None;
+    }
+    if claim.spec.as_ref()?.volume_name.is_none() {
+        return Some([claim.annotations().get(SELECTED_MACHINE)?.clone()].into());
+    }
+    let required = affinity(volumes, claim)?;
+    let reachable = machines.iter().filter(|machine| is_selected(machine, &required));
+    Some(reachable.map(|machine| machine.name_any()).collect())
+}
+
+/// Whether the volume of a claim is a disk of one machine. Each driver has its own label for that, such as
+/// `kubernetes.io/hostname` or `topology.topolvm.io/node`. The only machine of a zone does not count, because
+/// the zone can get another one.
+pub fn is_local(volumes: &Store<PersistentVolume>, claim: &PersistentVolumeClaim) -> bool {
+    let Some(required) = affinity(volumes, claim) else { return false };
+    let [term] = required.node_selector_terms.as_slice() else { return false };
+    let mut requirements = term.match_expressions.iter().chain(&term.match_fields).flatten();
+    requirements.any(|requirement| {
+        let label = requirement.key.rsplit('/').next().unwrap_or_default().to_lowercase();
+        matches!(label.as_str(), "hostname" | "node" | "nodename" | "nodeid" | "metadata.name")
+            && requirement.operator == "In"
+            && requirement.values.as_ref().is_some_and(|values| values.len() == 1)
+    })
+}
+
+fn affinity(volumes: &Store<PersistentVolume>, claim: &PersistentVolumeClaim) -> Option<NodeSelector> {
+    let volume = volumes.get(&ObjectRef::new(claim.spec.as_ref()?.volume_name.as_ref()?))?;
+    volume.spec.as_ref()?.node_affinity.as_ref()?.required.clone()
+}
+
+fn is_cordoned(machine: &Node) -> bool {
+    machine.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
 }
 
 fn suits(machine: &Node, pool: &Pool) -> bool {
@@ -51,7 +84,7 @@ fn suits(machine: &Node, pool: &Pool) -> bool {
     let affinity = pod.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let required =
         affinity.and_then(|node| node.required_during_scheduling_ignored_during_execution.as_ref());
-    spec.and_then(|spec| spec.unschedulable) != Some(true)
+    !is_cordoned(machine)
         && repelling
             .all(|taint| pod.tolerations.iter().flatten().any(|toleration| tolerates(toleration, taint)))
         && pod.node_selector.iter().flatten().all(|(name, value)| labels.get(name) == Some(value))
@@ -215,19 +248,37 @@ mod tests {
             let fields = json!([{ "key": "metadata.name", "operator": "In", "values": [machine] }]);
             json!({ "required": { "nodeSelectorTerms": [{ "matchFields": fields }] } })
         };
+        let zone = json!([{ "key": ZONE, "operator": "In", "values": ["z1"] }]);
         let volumes = vec![
+            volume("zonal", json!({ "required": { "nodeSelectorTerms": [{ "matchExpressions": zone }] } })),
             volume("network", Value::Null),
             volume("local", on("m1")),
             volume("lost", on("a machine that no longer exists")),
         ];
         let volumes = crate::fixtures::store(volumes);
         let machines = [Arc::new(machine(&json!({})))];
-        let machines_of = |volume: Option<&str>| {
+        let claim = |volume: Option<&str>| -> PersistentVolumeClaim {
             let claim = json!({ "metadata": { "name": "data" }, "spec": { "volumeName": volume } });
-            of_claim(&volumes, &machines, &serde_json::from_value(claim).unwrap())
+            serde_json::from_value(claim).unwrap()
         };
+        let machines_of = |volume: Option<&str>| of_claim(&volumes, &machines, &claim(volume));
+        let local = ["network", "zonal", "local"].map(|volume| is_local(&volumes, &claim(Some(volume))));
+        assert_eq!(local, [false, false, true]);
         assert_eq!((machines_of(None), machines_of(Some("network"))), (None, None));
         assert_eq!(machines_of(Some("local")), Some(["m1".to_owned()].into()));
         assert_eq!(machines_of(Some("lost")), Some(BTreeSet::new()));
+    }
+
+    #[test]
+    fn an_unbound_claim_is_tied_to_the_machine_that_the_scheduler_has_selected() {
+        let volumes = crate::fixtures::store(Vec::new());
+        let machines = [Arc::new(machine(&json!({})))];
+        let claim = |volume: Option<&str>| -> PersistentVolumeClaim {
+            let metadata = json!({ "annotations": { "volume.kubernetes.io/selected-node": "m2" } });
+            serde_json::from_value(json!({ "metadata": metadata, "spec": { "volumeName": volume } })).unwrap()
+        };
+        assert_eq!(of_claim(&volumes, &machines, &claim(None)), Some(["m2".to_owned()].into()));
+        assert_eq!(of_claim(&volumes, &machines, &claim(Some("network"))), None, "only the volume counts");
+        assert_eq!(of_claim(&volumes, &[], &claim(None)), None, "the machines cannot be read");
     }
 }

@@ -5,7 +5,8 @@
 //!     inheritance.rs           the declared labels and annotations for all objects
 //!     service.rs               a DNS name for each node, one address for clients
 //!     config_map.rs            the settings of the nodes
-//!     stateful_set.rs          a pool ──▶ pod.rs: its nodes ──▶ inputs.rs: what restarts them
+//!     stateful_set.rs          a node ──▶ pod.rs: its pod ──▶ inputs.rs: what restarts it
+//!     placement.rs             where a new node may run
 //!     claim.rs                 the volume of a node
 //!     disruption_budget.rs     the limit for evictions
 //!     service_account.rs, network_policy.rs, service_monitor.rs
@@ -23,6 +24,7 @@ pub mod inputs;
 pub mod labels;
 pub mod names;
 pub mod network_policy;
+pub mod placement;
 pub mod pod;
 pub mod ports;
 pub mod service;

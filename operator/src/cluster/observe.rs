@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crds::annotations::{
     CLUSTER_ID, FENCED, FIRST_CLAIM, INPUTS_HASH, KUBECTL_RESTARTED_AT, NODE_ID, POOL, PULL_HASH,
-    REMOVED_NODE, RESTARTED_AT, TEMPORARY_CLAIM,
+    REMOVED_NODE, RESTARTED_AT,
 };
 use crds::cluster::status::NodeState;
 use crds::conditions::{ConditionType, Reason, find_condition};
@@ -21,7 +21,7 @@ use placement::{ClusterId, NodeId};
 use proto::v1::BackupSource;
 
 use super::annotations::{
-    FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, RETRIED_AT, TRIED_MACHINES,
+    FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, PLACEMENT, RETRIED_AT,
 };
 use super::machines;
 use super::objects::{
@@ -30,8 +30,8 @@ use super::objects::{
     ports::{GRPC, PEER},
 };
 use super::observed::{
-    Claim, FailedChange, IMAGE_PULL_FAILED, Identity, Machine, MissingPod, Observed, Pod, Predecessor,
-    Recorded, RestartRequests, Running, Seat, Set, Volume,
+    Claim, FailedChange, IMAGE_PULL_FAILED, Identity, Machine, MissingPod, Observed, Pod, PoolTemplate,
+    Predecessor, Recorded, RestartRequests, Running, Seat, Set, Volume,
 };
 use super::stateful_sets;
 use super::validate::ValidCluster;
@@ -61,8 +61,8 @@ const QUOTED_LOG_LINES: usize = 3;
 pub struct ClusterState {
     /// The input of planning.
     pub observed: Observed,
-    /// The `StatefulSets`, by pool.
-    pub sets: BTreeMap<String, Arc<StatefulSet>>,
+    /// The `StatefulSets`.
+    pub sets: BTreeMap<Seat, Arc<StatefulSet>>,
     /// The IP address of each pod, if it has one.
     pub hosts: BTreeMap<String, String>,
     /// Whether the operator connects to the nodes as a peer, over TLS.
@@ -104,7 +104,8 @@ pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
 
     let claims = claims.iter().filter_map(|claim| {
         let machines = machines::of_claim(&caches.volumes, &machines, claim);
-        Some(Claim { machines, ..claim_of(&key.name, claim, &classes)? })
+        let is_local = machines::is_local(&caches.volumes, claim);
+        Some(Claim { machines, is_local, ..claim_of(&key.name, claim, &classes)? })
     });
     let mut claims: Vec<Claim> = claims.collect();
     claims.sort_by(|one, other| one.seat.cmp(&other.seat));
@@ -117,10 +118,10 @@ pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
     let hosts = pods.iter().filter_map(|pod| Some((pod.name_any(), host(pod)?))).collect();
     let mut pods: Vec<Pod> = pods.iter().filter_map(|pod| pod_of(&key.name, pod)).collect();
     pods.sort_by(|one, other| one.seat.cmp(&other.seat));
-    let sets: BTreeMap<String, Arc<StatefulSet>> = sets
+    let sets: BTreeMap<Seat, Arc<StatefulSet>> = sets
         .into_iter()
         .filter(|set| set.metadata.deletion_timestamp.is_none())
-        .filter_map(|set| Some((set.labels().get(POOL)?.clone(), set)))
+        .filter_map(|set| Some((names::seat_of_set(&key.name, &set.name_any())?, set)))
         .collect();
     let machines: BTreeMap<String, Machine> = machines
         .iter()
@@ -135,7 +136,9 @@ pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
         now,
         pods,
         claims,
-        sets: sets.iter().map(|(pool, set)| (pool.clone(), set_of(set))).collect(),
+        sets: sets.iter().map(|(seat, set)| (seat.clone(), set_of(set))).collect(),
+        // The first `StatefulSet` of a pool counts: see `stateful_sets`.
+        templates: sets.iter().rev().map(|(seat, set)| (seat.pool.clone(), template_of(set))).collect(),
         machines,
         data: DataPlane::Unknown,
         recorded: recorded(status),
@@ -385,12 +388,6 @@ fn cluster_id(claims: &[Claim]) -> Option<ClusterId> {
     held.or_else(|| claims.iter().find(|claim| claim.first).and_then(|claim| claim.cluster))
 }
 
-/// The seat of a pod or claim, from its name and its pool label. None if they do not match.
-fn seat(prefix: &str, pool: &str, name: &str) -> Option<Seat> {
-    let ordinal = name.strip_prefix(prefix)?.parse().ok()?;
-    Some(Seat { pool: pool.to_owned(), ordinal })
-}
-
 /// Converts a pod for planning. None if it does not belong to the cluster.
 pub(super) fn pod_of(cluster: &str, pod: &core::Pod) -> Option<Pod> {
     let pool = pod.labels().get(POOL)?;
@@ -406,7 +403,7 @@ pub(super) fn pod_of(cluster: &str, pod: &core::Pod) -> Option<Pod> {
     let turned = turned.map_or(0, |time| time.0.as_second());
     let container = container(pod, condition("PodScheduled"));
     Some(Pod {
-        seat: seat(&format!("{}-", names::stateful_set(cluster, pool)), pool, &name)?,
+        seat: names::seat_of_pod(cluster, &name).filter(|seat| seat.pool == *pool)?,
         uid: pod.uid().unwrap_or_default(),
         machine: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
         inputs: pod.annotations().get(INPUTS_HASH).cloned().unwrap_or_default(),
@@ -565,9 +562,8 @@ fn claim_of(
     let known = class.as_ref().and_then(|name| classes.iter().find(|class| class.name_any() == *name));
     let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
     let label = |name: &str| claim.labels().get(name);
-    let first_claim = names::claim(cluster, pool, 0);
     Some(Claim {
-        seat: seat(first_claim.strip_suffix('0')?, pool, &name)?,
+        seat: names::seat_of_claim(cluster, &name).filter(|seat| seat.pool == *pool)?,
         uid: claim.uid().unwrap_or_default(),
         cluster: label(CLUSTER_ID).and_then(|id| id.parse().ok()),
         node: label(NODE_ID).and_then(|id| id.parse().ok()),
@@ -586,7 +582,7 @@ fn claim_of(
         growable: known.map(|class| class.allow_volume_expansion == Some(true)),
         resize_problem: resize_problem(claim),
         machines: None,
-        temporary: label(TEMPORARY_CLAIM).is_some_and(|value| value == "true"),
+        is_local: false,
         deleting: claim.metadata.deletion_timestamp.is_some(),
         name,
     })
@@ -614,26 +610,32 @@ fn resize_problem(claim: &core::PersistentVolumeClaim) -> String {
     failed.map_or_else(String::new, |one| one.message.clone().unwrap_or_else(|| one.type_.clone()))
 }
 
-fn set_of(set: &StatefulSet) -> Set {
+pub(super) fn set_of(set: &StatefulSet) -> Set {
     let spec = set.spec.as_ref();
     let template = spec.and_then(|spec| spec.template.metadata.as_ref()?.annotations.as_ref());
-    let hash = |name: &str| template.and_then(|annotations| annotations.get(name).cloned());
-    let note = |name: &str| set.annotations().get(name).cloned();
     Set {
         replicas: spec
             .and_then(|spec| spec.replicas)
             .map_or(0, |replicas| u32::try_from(replicas).unwrap_or(0)),
+        placement: set.annotations().get(PLACEMENT).and_then(|json| serde_json::from_str(json).ok()),
+        restarted_at: restart_requests(template).kubectl,
+    }
+}
+
+fn template_of(set: &StatefulSet) -> PoolTemplate {
+    let spec = set.spec.as_ref();
+    let template = spec.and_then(|spec| spec.template.metadata.as_ref()?.annotations.as_ref());
+    let hash = |name: &str| template.and_then(|annotations| annotations.get(name).cloned());
+    let note = |name: &str| set.annotations().get(name).cloned();
+    PoolTemplate {
         inputs: hash(INPUTS_HASH).unwrap_or_default(),
         pull: hash(PULL_HASH).unwrap_or_default(),
-        restarts: restart_requests(template),
+        restarted_at: restart_requests(template).cluster,
         fenced: fenced(template),
         good_inputs: note(GOOD_INPUTS),
         good_cluster_version: note(GOOD_CLUSTER_VERSION).and_then(|version| version.parse().ok()),
         failed_inputs: note(FAILED_INPUTS),
         failed_pull: note(FAILED_PULL),
-        tried_machines: note(TRIED_MACHINES)
-            .map(|names| names.split(',').map(str::to_owned).collect())
-            .unwrap_or_default(),
         retried_at: note(RETRIED_AT).and_then(|seconds| seconds.parse().ok()),
         create_error: None,
     }

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use placement::{ClusterId, NodeId};
+use serde::{Deserialize, Serialize};
 
-use crate::dataplane::DataPlane;
+use crate::dataplane::{DataPlane, NodeView};
 
 /// The prefix of a pod's problem if its image cannot be pulled.
 pub const IMAGE_PULL_FAILED: &str = "ImagePullBackOff";
@@ -14,6 +15,8 @@ const IMAGE_NEVER_PULLED: &str = "ErrImageNeverPull";
 /// How long a `StatefulSet` may take to create a pod, in seconds. A quota still counts the previous pod
 /// for a moment, and a new `ServiceAccount` is not known at once.
 pub const POD_CREATION_SECONDS: i64 = 10;
+/// A new pod can be scheduled only when its volume exists, which takes up to this long.
+pub const SCHEDULING_SECONDS: i64 = 30;
 /// A node that responds after this many seconds has started successfully.
 const MIN_WORKING_SECONDS: i64 = 60;
 /// A ready pod needs longer than this to fail its probes. An earlier change is due to its last crash.
@@ -28,8 +31,10 @@ pub struct Observed {
     pub pods: Vec<Pod>,
     /// The claims of the cluster, including those of an earlier `KVCluster` with the same name.
     pub claims: Vec<Claim>,
-    /// The `StatefulSets`, by pool.
-    pub sets: BTreeMap<String, Set>,
+    /// The `StatefulSets`. Each has one node.
+    pub sets: BTreeMap<Seat, Set>,
+    /// The template of each pool that has a `StatefulSet`.
+    pub templates: BTreeMap<String, PoolTemplate>,
     /// The machines, by name. Empty if the operator may not read them.
     pub machines: BTreeMap<String, Machine>,
     /// The view of the data plane.
@@ -38,7 +43,8 @@ pub struct Observed {
     pub recorded: Recorded,
     /// The last cluster that has saved backups under this namespace and name.
     pub predecessor: Predecessor,
-    /// Why the API server would reject pods. It is asked only about those that the plan depends on.
+    /// Why the API server would reject pods, or the claims and `StatefulSets` that they still need. It is asked
+    /// only about those that the plan depends on.
     pub rejections: BTreeMap<NewPod, String>,
 }
 
@@ -113,12 +119,12 @@ pub struct FailedChange {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Seat {
     pub pool: String,
-    /// The ordinal in the pool's `StatefulSet`.
+    /// The number in the pool. Replacements leave gaps.
     pub ordinal: u32,
 }
 
 impl Seat {
-    /// The seats of a pool with this many pods.
+    /// The seats of a new pool with this many pods.
     pub fn of_pool(pool: &str, pods: u32) -> impl Iterator<Item = Self> {
         (0..pods).map(|ordinal| Self { pool: pool.to_owned(), ordinal })
     }
@@ -164,7 +170,7 @@ pub struct Pod {
     pub identity: Identity,
 }
 
-/// The last requests to restart all pods of a pool. Each value is a new request.
+/// The last requests to restart a pod. Each value is a new request.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RestartRequests {
     /// From the annotation of the `KVCluster`.
@@ -221,10 +227,10 @@ pub struct Claim {
     pub growable: Option<bool>,
     /// Why the volume expansion failed, or an empty string.
     pub resize_problem: String,
-    /// The machines that can mount the volume. None: all, or there is no volume yet.
+    /// The machines that can mount the volume, or the one for which it is being created. None: all.
     pub machines: Option<BTreeSet<String>>,
-    /// Whether the node on this claim takes the place of a lost one for a time.
-    pub temporary: bool,
+    /// Whether the volume is a disk of one machine.
+    pub is_local: bool,
     /// Whether it is being deleted.
     pub deleting: bool,
 }
@@ -243,18 +249,41 @@ pub enum Volume {
     Lost,
 }
 
-/// A pool's `StatefulSet`.
+/// The `StatefulSet` of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Set {
-    /// The requested number of pods.
+    /// The requested number of pods: 1, or 0 during hibernation.
     pub replicas: u32,
-    /// The hash of the inputs in its template.
+    /// Where the pod may run until its node has joined.
+    pub placement: Option<Placement>,
+    /// The last request of `kubectl rollout restart`.
+    pub restarted_at: Option<String>,
+}
+
+/// Where a new pod may run, in addition to the rules of its pool.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Placement {
+    /// The names of the pods that leave. The scheduler does not count them.
+    pub replaces: BTreeSet<String>,
+    /// Those of them that still count on their machines, because the machines may be the cause.
+    pub avoids: BTreeSet<String>,
+    /// The maximum number of the cluster's pods on its machine, including itself.
+    pub max_per_machine: Option<usize>,
+    /// The same for its zone.
+    pub max_per_zone: Option<usize>,
+}
+
+/// The pod template that all `StatefulSets` of a pool share, and what the operator has recorded about it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PoolTemplate {
+    /// The hash of its inputs.
     pub inputs: String,
-    /// The hash of the image pull settings in its template.
+    /// The hash of its image pull settings.
     pub pull: String,
-    /// The requests for a restart in its template.
-    pub restarts: RestartRequests,
-    /// The names of the nodes whose processes do not run, from its template.
+    /// The last request of the `KVCluster` for a restart.
+    pub restarted_at: Option<String>,
+    /// The names of the nodes whose processes do not run.
     pub fenced: BTreeSet<String>,
     /// The hash of the last template with which all pods of the pool were ready.
     pub good_inputs: Option<String>,
@@ -264,12 +293,9 @@ pub struct Set {
     pub failed_inputs: Option<String>,
     /// The hash of the image pull settings of that template.
     pub failed_pull: Option<String>,
-    /// Machines that were free when a pod was last moved or added for the sake of the spread. The
-    /// scheduler had the choice, so they are not tried again.
-    pub tried_machines: BTreeSet<String>,
-    /// When the operator last made it retry the creation of pods, in seconds since 1970.
+    /// When the operator last made the `StatefulSets` retry the creation of pods, in seconds since 1970.
     pub retried_at: Option<i64>,
-    /// Why it has failed to create its overdue pod.
+    /// Why the overdue pod of the pool was not created.
     pub create_error: Option<String>,
 }
 
@@ -279,6 +305,8 @@ pub struct Machine {
     pub zone: String,
     /// Whether Kubernetes reports the machine as ready.
     pub ready: bool,
+    /// Whether it accepts no new pods, as during a drain.
+    pub cordoned: bool,
     /// The pools whose pods the machine can run, whether or not other pods leave room for them.
     pub suits: BTreeSet<String>,
 }
@@ -304,6 +332,11 @@ impl Pod {
     /// Whether a node of this cluster responds in the pod.
     pub fn responds(&self) -> bool {
         matches!(self.identity, Identity::Node(_))
+    }
+
+    /// Whether the scheduler has found no machine for the pod.
+    pub fn is_unschedulable(&self) -> bool {
+        self.machine.is_none() && !self.problem.is_empty()
     }
 
     /// Whether only the image is missing, so that other pull settings may help.
@@ -359,6 +392,30 @@ impl Observed {
         pod.machine.as_ref().and_then(|name| self.machines.get(name)).is_some_and(|machine| !machine.ready)
     }
 
+    /// Whether the volume of a seat is a disk of a cordoned machine. Its pod cannot restart.
+    pub fn is_bound_to_cordoned_machine(&self, seat: &Seat) -> bool {
+        let local = self.claim(seat).filter(|claim| claim.is_local).and_then(|claim| claim.machines.as_ref());
+        local
+            .into_iter()
+            .flatten()
+            .any(|name| self.machines.get(name).is_some_and(|machine| machine.cordoned))
+    }
+
+    /// Whether a pod cannot be scheduled whatever its template is: no machine in service can mount its volume.
+    pub fn is_stranded(&self, pod: &Pod) -> bool {
+        let is_usable =
+            |name| self.machines.get(name).is_some_and(|machine| machine.ready && !machine.cordoned);
+        let machines = self.claim(&pod.seat).and_then(|claim| claim.machines.as_ref());
+        pod.machine.is_none() && machines.is_some_and(|machines| !machines.iter().any(is_usable))
+    }
+
+    /// The machine and the zone in which a node runs, or last ran.
+    pub fn place_of<'a>(&'a self, node: &'a NodeView) -> (&'a str, &'a str) {
+        let pod = self.pods.iter().find(|pod| pod.name == node.name);
+        let machine = pod.and_then(|pod| pod.machine.as_ref()).unwrap_or(&node.host);
+        (machine, self.machines.get(machine).map_or(&node.zone, |machine| &machine.zone))
+    }
+
     /// The pod at a seat.
     pub fn pod(&self, seat: &Seat) -> Option<&Pod> {
         self.pods.iter().find(|pod| pod.seat == *seat)
@@ -369,19 +426,23 @@ impl Observed {
         self.claims.iter().find(|claim| claim.seat == *seat)
     }
 
-    /// The number of pods that a pool's `StatefulSet` requests.
-    pub fn replicas(&self, pool: &str) -> u32 {
-        self.sets.get(pool).map_or(0, |set| set.replicas)
+    /// The seats of a pool whose `StatefulSets` request a pod.
+    pub fn started_seats(&self, pool: &str) -> impl Iterator<Item = &Seat> {
+        self.sets
+            .iter()
+            .filter(move |(seat, set)| seat.pool == pool && set.replicas > 0)
+            .map(|(seat, _)| seat)
     }
 
-    /// The seats for which the `StatefulSet` of a pool has not created a pod.
-    pub fn empty_seats(&self, pool: &str) -> impl Iterator<Item = Seat> {
-        Seat::of_pool(pool, self.replicas(pool)).filter(|seat| self.pod(seat).is_none())
+    /// Those of them that have no pod.
+    pub fn empty_seats(&self, pool: &str) -> impl Iterator<Item = &Seat> {
+        self.started_seats(pool).filter(|seat| self.pod(seat).is_none())
     }
 
-    /// The first pod that the `StatefulSet` of a pool has not created.
+    /// The first pod of a pool that its `StatefulSet` has not created.
     pub fn missing_pod(&self, pool: &str) -> Option<MissingPod> {
-        let (seat, inputs) = (self.empty_seats(pool).next()?, self.sets.get(pool)?.inputs.clone());
+        let seat = self.empty_seats(pool).next()?.clone();
+        let inputs = self.templates.get(pool)?.inputs.clone();
         let mut recorded = self.recorded.missing_pods.iter();
         let recorded = recorded.find(|recorded| recorded.seat == seat && recorded.inputs == inputs);
         Some(MissingPod { seat, inputs, since: recorded.map_or(self.now, |recorded| recorded.since) })
@@ -401,7 +462,7 @@ impl Observed {
     /// rules apply only to the requests of the `StatefulSet`.
     pub fn why_missing(&self, pod: &MissingPod) -> Option<&str> {
         self.rejection(&pod.seat, &pod.inputs)
-            .or_else(|| self.sets.get(&pod.seat.pool)?.create_error.as_deref())
+            .or_else(|| self.templates.get(&pod.seat.pool)?.create_error.as_deref())
     }
 
     /// The zone of a pod, from its machine.

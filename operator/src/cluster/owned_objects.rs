@@ -16,6 +16,7 @@ use super::objects::{
 };
 use super::observe::ClusterState;
 use super::observed::Observed;
+use super::plan::Plan;
 use super::validate::ValidCluster;
 use crate::context::Context;
 use crate::dataplane::NamespacedName;
@@ -28,6 +29,7 @@ pub async fn apply(
     context: &Context,
     cluster: &ValidCluster,
     observed: &Observed,
+    plan: &Plan,
 ) -> Result<(), ObjectError> {
     let (client, caches) = (&context.client, &context.caches);
     let mut failed = None;
@@ -42,7 +44,7 @@ pub async fn apply(
     note(objects::apply_if_changed(client, &caches.config_maps, &config_map::config_map(cluster)).await);
     note(objects::apply_if_changed(client, &caches.services, &service::nodes(cluster)).await);
     note(objects::apply_if_changed(client, &caches.services, &service::client(cluster)).await);
-    if let Some(budget) = disruption_budget::disruption_budget(cluster, observed) {
+    if let Some(budget) = disruption_budget::disruption_budget(cluster, observed, plan) {
         note(objects::apply_if_changed(client, &caches.budgets, &budget).await);
     }
     if let Some(policy) = network_policy::network_policy(cluster, &context.operator_namespace) {
@@ -86,7 +88,7 @@ pub async fn prune(
     found: &ClusterState,
 ) -> Result<(), kube::Error> {
     let key = NamespacedName { namespace: cluster.namespace.clone(), name: cluster.name.clone() };
-    if disruption_budget::disruption_budget(cluster, &found.observed).is_none() {
+    if !disruption_budget::is_wanted(cluster) {
         let api: Api<PodDisruptionBudget> = Api::namespaced(client.clone(), &key.namespace);
         for budget in of_cluster(&caches.budgets, &key) {
             objects::delete(&api, &budget.name_any(), &budget.uid().unwrap_or_default(), false).await?;

@@ -3,16 +3,15 @@
 //! ```text
 //!   paused? ──▶ no steps
 //!   deleted? ─▶ deletion
-//!   always:     claims (labels, sizes), joins, runtime settings, the restore of a new cluster, good
-//!               templates, rollbacks, missing pods; while a temporary node is needed, it counts as
-//!               declared
-//!   then the first operation that has something to do. Only one operation changes the topology at
-//!   a time, but nodes can be added while others are drained:
-//!      fence ─▶ create ─▶ heal ─▶ drain (finish one) ─▶ scale ─▶ roll ─▶ rebalance
+//!   always:     claims (labels, sizes), dead pods, runtime settings, the restore of a new cluster, good
+//!               templates, rollbacks, missing pods, joins
+//!   then the operations, until one is in progress. One that meets an obstacle lets the next one go on:
+//!      fence ─▶ create ─▶ nodes (add, drain, remove) ─▶ roll ─▶ rebalance
 //!   and if there is no operation: raise the cluster version
 //! ```
 //!
-//! An operation uses only parts of simpler ones: heal ▶ temporary ▶ create, spread ▶ roll ▶ moves.
+//! If each partition has a majority and the machines have room, the plans lead to full replication and
+//! spread. Otherwise a problem names the obstacle. `tests/recovery.rs` searches for exceptions.
 //!
 //! No state is kept between plans. If a plan was executed only partly, the next plan continues from
 //! there. If the observed state matches the desired state, the plan is empty.
@@ -22,39 +21,34 @@ mod claims;
 mod create;
 mod declare;
 mod deletion;
-mod drain;
-mod failing_disk;
 mod fence;
-mod heal;
 mod moves;
+mod nodes;
 mod raise;
 mod rebalance;
 mod restore;
 mod roll;
 mod rolled_back;
-mod scale;
 mod security;
-mod spread;
 mod step;
-mod temporary;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crds::conditions::Reason;
 use units::counted;
 
-pub use admission::{new_pods, rejected_pod};
+pub use admission::new_pods;
+pub use claims::claim_size;
 pub use rebalance::plan_id;
 pub use restore::{RESTORE_RETRY_SECONDS, Restore, restore_state};
 pub use security::{current_mode, obstacle as security_obstacle};
-pub use spread::shared_machine;
 pub use step::{DrainReason, Gate, Step};
 
 use super::intent::Intent;
-use super::observed::{Observed, Set};
+use super::observed::Observed;
 use crate::dataplane::DataPlane;
 
 /// The seconds until the next reconcile while an operation is in progress. Watches trigger most
@@ -65,38 +59,34 @@ const OPERATION_REQUEUE_SECONDS: u64 = 2;
 const UNHEALTHY_REQUEUE_SECONDS: u64 = 3;
 /// The seconds until the next reconcile while there is a problem.
 const PROBLEM_REQUEUE_SECONDS: u64 = 30;
+/// The maximum number of nodes in a message.
+const MAX_LISTED_NODES: usize = 5;
 
 /// The next steps for a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
-    /// The steps, in order. The first blocked step ends the plan, unless no other step depends on
-    /// it.
+    /// The steps, in order. A blocked step stops only those that depend on it.
     pub steps: Vec<Step>,
-    /// The desired `StatefulSet` of each pool after these steps.
-    pub sets: BTreeMap<String, SetPlan>,
+    /// The template of each pool that has a `StatefulSet`, after these steps.
+    pub templates: BTreeMap<String, Template>,
     /// The operation in progress.
     pub operation: Option<Operation>,
     /// What the operation waits for.
     pub waiting_for: Option<String>,
     /// Parts of the spec that cannot be applied.
     pub problems: Vec<Problem>,
+    /// Why the nodes are not spread better.
+    pub spread_obstacle: Option<String>,
+    /// Whether replicas are about to leave a cordoned machine, so that an eviction should wait.
+    pub delays_evictions: bool,
     /// The restarts that wait for a maintenance window, and when it opens.
     pub postponed: Option<String>,
     /// The seconds until the next reconcile. None: when something changes.
     pub requeue: Option<u64>,
 }
 
-/// The desired `StatefulSet` of a pool.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SetPlan {
-    /// The number of pods.
-    pub replicas: u32,
-    /// The pod template.
-    pub template: Template,
-}
-
-/// The pod template of a `StatefulSet`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The pod template of a pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Template {
     /// The template of the current spec.
     Declared,
@@ -106,22 +96,24 @@ pub enum Template {
     LastGood,
 }
 
-/// A change of the topology. Only one is in progress at a time.
+/// A change of the topology. If several are in progress, a plan names the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     /// The processes of nodes are stopped or started again on request.
     Fence,
     /// The cluster is created, or restarted from its claims.
     Create,
-    /// A lost node is replaced.
-    Heal,
-    /// A node is removed.
-    Drain,
-    /// The number of nodes changes.
-    Scale,
+    /// Nodes with a defect are replaced.
+    Repair,
+    /// Nodes are added.
+    ScaleUp,
+    /// Nodes are drained and removed.
+    ScaleDown,
+    /// The objects of removed nodes are deleted.
+    CleanUp,
     /// Pods are restarted for an update.
     Roll,
-    /// Replicas and leaders are moved for a better balance.
+    /// Nodes, replicas and leaders are moved for a better balance.
     Rebalance,
     /// All pods are stopped.
     Hibernate,
@@ -138,8 +130,15 @@ pub struct Problem {
     pub message: String,
 }
 
-/// The planning function of an operation.
-type DecideFn = fn(&Intent, &Observed) -> Decision;
+/// What an operation leaves to the later ones.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Flow {
+    Continue,
+    /// Only pods that never ran or only crash are replaced by corrected ones. Otherwise a mistake in the spec
+    /// could not be corrected.
+    OnlyCorrections,
+    Stop,
+}
 
 /// The decision of an operation.
 enum Decision {
@@ -157,23 +156,28 @@ enum Decision {
 
 /// Plans the next steps for a cluster.
 pub fn plan(declared: &Intent, observed: &Observed) -> Plan {
-    let mut intent = temporary::with_temporary_node(declared, observed);
-    claims::enlarge_full_volumes(&mut intent, observed);
+    let mut intent = declared.clone();
+    for pool in &mut intent.pools {
+        pool.storage = claim_size(pool, observed);
+    }
     let intent = &intent;
-    let mut plan = Plan { sets: current_sets(intent, observed), ..Plan::default() };
+    let templates =
+        observed.templates.keys().map(|pool| (pool.clone(), current_template(intent, observed, pool)));
+    let mut plan = Plan { templates: templates.collect(), ..Plan::default() };
     if intent.paused {
         plan.requeue = is_unhealthy(observed).then_some(UNHEALTHY_REQUEUE_SECONDS);
         return plan;
     }
-    plan.steps = claims::update_claims(intent, observed, &mut plan.problems);
+    let mut claim_problems = Vec::new();
+    plan.steps = claims::update_claims(intent, observed, &mut claim_problems);
     if intent.hibernate {
-        hibernate(&mut plan, observed);
+        plan.problems = claim_problems;
+        hibernate(&mut plan, intent, observed);
         return plan;
     }
+    plan.steps.extend(nodes::mark_dead_pods(observed));
     plan.steps.extend(declare::declare(intent, observed));
-    plan.steps.extend(restore::start(declared, observed));
-    plan.steps.extend(temporary::mark_declared(declared, observed));
-    plan.steps.extend(spread::clear_tried_machines(intent, observed));
+    plan.steps.extend(restore::start(intent, observed));
     plan.steps.extend(roll::update_good_templates(intent, observed));
     let rollbacks = roll::roll_back(intent, observed);
     let rolls_back = !rollbacks.is_empty();
@@ -181,83 +185,35 @@ pub fn plan(declared: &Intent, observed: &Observed) -> Plan {
     if !rolls_back {
         plan.steps.extend(admission::recover_missing_pods(intent, observed));
     }
-    if let Some(message) = rejected_pod(intent, observed) {
-        plan.add_problem(Problem { reason: Reason::ObjectRejected, message });
-    }
-
-    let operations: [(Operation, DecideFn); 7] = [
-        (Operation::Fence, fence::decide),
-        (Operation::Create, create::decide),
-        (Operation::Heal, heal::decide),
-        (Operation::Drain, drain::decide),
-        (Operation::Scale, scale::decide),
-        (Operation::Roll, roll::decide),
-        (Operation::Rebalance, rebalance::decide),
-    ];
-    let mut blocked = false;
-    for (operation, turn) in operations {
-        // Pods that never ran or only crash are always replaced by corrected ones. Otherwise a
-        // mistake in the spec could not be corrected.
-        let turn = match blocked {
-            false => turn(intent, observed),
-            true if operation == Operation::Roll => roll::restart_stuck_pods(intent, observed),
-            true => continue,
-        };
-        match plan.if_admitted(intent, observed, operation, turn) {
-            Decision::Nothing => {}
-            Decision::Act(steps) => {
-                plan.steps.extend(steps);
-                plan.set_operation(operation, None);
-                break;
-            }
-            Decision::Wait(why) => {
-                plan.set_operation(operation, Some(why));
-                // Rebuilding replicas may need a node that does not exist yet, or one that never
-                // ran because of a mistake that is now corrected.
-                if matches!(operation, Operation::Heal | Operation::Drain) {
-                    plan.steps.extend(scale::scale_up(intent, observed));
-                    let corrected = roll::restart_stuck_pods(intent, observed);
-                    match plan.if_admitted(intent, observed, Operation::Roll, corrected) {
-                        Decision::Act(steps) => plan.steps.extend(steps),
-                        Decision::CannotAct(problem) => plan.problems.push(problem),
-                        _ => {}
-                    }
-                }
-                break;
-            }
-            Decision::CannotAct(problem) => plan.add_problem(problem),
-            Decision::Block(problem) => {
-                plan.add_problem(problem);
-                blocked = true;
-            }
-        }
-    }
-    if rolls_back && plan.operation.is_none() {
+    plan.problems
+        .extend(intent.pools.iter().filter_map(|pool| admission::rejected_pod(intent, observed, &pool.name)));
+    plan.add_operations(intent, observed);
+    plan.problems.extend(claim_problems);
+    if rolls_back {
         plan.set_operation(Operation::Roll, None);
     }
     if plan.operation.is_none() && plan.problems.is_empty() {
         plan.steps.extend(raise::raise(intent, observed));
     }
-    // Joins come last, so that a rejected one does not block other steps. A pod that is about to
-    // restart joins later.
-    let is_restarted = |name: &str| {
-        plan.steps.iter().any(|step| matches!(step, Step::RestartPod { pod, .. } if pod == name))
-    };
-    let mut joining = create::join(intent, observed);
-    joining.retain(|step| !matches!(step, Step::Join { pod } if is_restarted(pod)));
-    plan.steps.extend(joining);
-    if plan.operation.is_none() {
-        let soon = plan.requeue.into_iter().chain(heal::next_repair_in(intent, observed));
-        let soon = soon.chain(temporary::removal_in(declared, observed));
-        let soon = soon.chain(claims::next_check(intent));
-        let soon = soon.chain(security::next_step_in(intent, observed));
-        let soon = soon.chain(restore::next_step_in(declared, observed));
-        let soon = soon.chain(intent.update.windows.next_opening(observed.now).map(|next| next.seconds));
-        plan.requeue = soon.chain(is_unhealthy(observed).then_some(UNHEALTHY_REQUEUE_SECONDS)).min();
-    }
+    plan.requeue = requeue(&plan, intent, observed);
     plan.postponed = roll::postponed(intent, observed);
-    plan.update_sets();
+    plan.update_templates();
     plan
+}
+
+/// The seconds until the next reconcile.
+fn requeue(plan: &Plan, intent: &Intent, observed: &Observed) -> Option<u64> {
+    let has_obstacle = !plan.problems.is_empty() || plan.spread_obstacle.is_some();
+    let timers = [
+        plan.operation.map(|_| OPERATION_REQUEUE_SECONDS),
+        has_obstacle.then_some(PROBLEM_REQUEUE_SECONDS),
+        is_unhealthy(observed).then_some(UNHEALTHY_REQUEUE_SECONDS),
+        claims::next_check(intent),
+        security::next_step_in(intent, observed),
+        restore::next_step_in(intent, observed),
+        intent.update.windows.next_opening(observed.now).map(|next| next.seconds),
+    ];
+    timers.into_iter().flatten().min()
 }
 
 /// Whether the data plane is unhealthy or its state is unknown.
@@ -275,8 +231,8 @@ fn is_unhealthy(observed: &Observed) -> bool {
 
 /// Plans the deletion of a cluster. With `delete_claims` the data is deleted too, and the finalizer
 /// keeps the resource until then.
-pub fn plan_deletion(observed: &Observed, delete_claims: bool) -> Plan {
-    let steps = deletion::steps(observed, delete_claims);
+pub fn plan_deletion(cluster: &str, observed: &Observed, delete_claims: bool) -> Plan {
+    let steps = deletion::steps(cluster, observed, delete_claims);
     let operation = Some(Operation::Delete);
     Plan { steps, operation, requeue: Some(OPERATION_REQUEUE_SECONDS), ..Plan::default() }
 }
@@ -287,15 +243,75 @@ impl Plan {
         self.steps.is_empty()
     }
 
-    fn set_operation(&mut self, operation: Operation, waits: Option<String>) {
-        self.operation = Some(operation);
-        self.waiting_for = waits;
-        self.requeue = Some(OPERATION_REQUEUE_SECONDS);
+    fn add_operations(&mut self, intent: &Intent, observed: &Observed) {
+        let decide = |plan: &mut Self, operation, decide: fn(&Intent, &Observed) -> Decision| {
+            let decision = plan.if_admitted(intent, observed, operation, decide(intent, observed));
+            plan.add_decision(operation, decision)
+        };
+        let nodes = nodes::plan(intent, observed);
+        let mut flow = decide(self, Operation::Fence, fence::decide);
+        if flow == Flow::Continue {
+            flow = decide(self, Operation::Create, create::decide);
+        }
+        if flow == Flow::Continue || self.operation == Some(Operation::Create) {
+            self.steps.extend(nodes.steps);
+            self.problems.extend(nodes.problems);
+            self.spread_obstacle = nodes.spread_obstacle;
+            self.delays_evictions = nodes.delays_evictions;
+            if let Some((operation, waits)) = nodes.operation {
+                self.set_operation(operation, waits);
+                flow = Flow::OnlyCorrections;
+            }
+        }
+        if flow == Flow::OnlyCorrections {
+            decide(self, Operation::Roll, roll::restart_stuck_pods);
+        }
+        if flow == Flow::Continue {
+            flow = decide(self, Operation::Roll, roll::decide);
+        }
+        if flow == Flow::Continue {
+            decide(self, Operation::Rebalance, rebalance::decide);
+        }
+        if nodes.leftover.is_some() && self.problems.is_empty() {
+            self.set_operation(Operation::CleanUp, nodes.leftover);
+        }
+        for name in nodes.joins {
+            // A pod that is about to restart joins later.
+            if !self.steps.iter().any(|step| matches!(step, Step::RestartPod { pod, .. } if *pod == name)) {
+                self.steps.push(Step::Join { pod: name });
+            }
+        }
     }
 
-    fn add_problem(&mut self, problem: Problem) {
-        self.problems.push(problem);
-        self.requeue = Some(PROBLEM_REQUEUE_SECONDS);
+    fn add_decision(&mut self, operation: Operation, decision: Decision) -> Flow {
+        match decision {
+            Decision::Nothing => Flow::Continue,
+            Decision::Act(steps) => {
+                self.steps.extend(steps);
+                self.set_operation(operation, None);
+                Flow::Stop
+            }
+            Decision::Wait(why) => {
+                self.set_operation(operation, Some(why));
+                Flow::Stop
+            }
+            Decision::CannotAct(problem) => {
+                self.problems.push(problem);
+                Flow::Continue
+            }
+            Decision::Block(problem) => {
+                self.problems.push(problem);
+                Flow::OnlyCorrections
+            }
+        }
+    }
+
+    /// Names the operation, unless an earlier one is in progress.
+    fn set_operation(&mut self, operation: Operation, waits: Option<String>) {
+        if self.operation.is_none() {
+            self.operation = Some(operation);
+            self.waiting_for = waits;
+        }
     }
 
     /// The decision of an operation, unless it deletes a pod whose replacement would be rejected.
@@ -315,57 +331,56 @@ impl Plan {
         }
     }
 
-    /// Applies the effects of the steps to `sets`.
-    fn update_sets(&mut self) {
+    /// Applies the effects of the steps to `templates`.
+    fn update_templates(&mut self) {
         for step in &self.steps {
-            let (pool, replicas, template) = match step {
-                Step::ScaleStatefulSet { pool, from: None, to } => {
-                    (pool, Some(*to), Some(Template::Declared))
+            match step {
+                Step::SwitchTemplate { pool, .. } => self.templates.insert(pool.clone(), Template::Declared),
+                Step::RollBackTemplate { pool, .. } => {
+                    self.templates.insert(pool.clone(), Template::LastGood)
                 }
-                Step::ScaleStatefulSet { pool, to, .. } | Step::AddTemporaryPod { pool, to, .. } => {
-                    (pool, Some(*to), None)
-                }
-                Step::SwitchTemplate { pool, .. } => (pool, None, Some(Template::Declared)),
-                Step::RollBackTemplate { pool, .. } => (pool, None, Some(Template::LastGood)),
-                _ => continue,
+                _ => None,
             };
-            let set = self
-                .sets
-                .entry(pool.clone())
-                .or_insert(SetPlan { replicas: 0, template: Template::Declared });
-            set.replicas = replicas.unwrap_or(set.replicas);
-            if let Some(template) = template {
-                set.template = template;
-            }
         }
     }
 }
 
-/// The existing `StatefulSets`.
-fn current_sets(intent: &Intent, observed: &Observed) -> BTreeMap<String, SetPlan> {
-    let present = observed.sets.iter().map(|(pool, set)| {
-        (pool.clone(), SetPlan { replicas: set.replicas, template: current_template(intent, pool, set) })
-    });
-    present.collect()
+impl Problem {
+    fn blocked(message: String) -> Self {
+        Self { reason: Reason::Blocked, message }
+    }
+
+    /// The problem of nodes without which groups have no majority. None: there are no such nodes.
+    fn lost_majority<'a>(nodes: impl Iterator<Item = &'a str>) -> Option<Self> {
+        let names: Vec<&str> = nodes.collect::<BTreeSet<_>>().into_iter().take(MAX_LISTED_NODES).collect();
+        (!names.is_empty()).then(|| {
+            Self::blocked(format!(
+                "partitions have no majority without {}: recover or uncordon their machines; if their data is \
+                 lost, see `trilith cluster recover`",
+                names.join(", ")
+            ))
+        })
+    }
 }
 
-/// The template of an existing `StatefulSet`. Fields that need no restart follow the spec; the pod
-/// template stays. A pool without pods follows the spec, so that pods start with it after hibernation,
-/// unless a pod has failed with it.
-fn current_template(intent: &Intent, pool: &str, set: &Set) -> Template {
+/// The template of a pool. Fields that need no restart follow the spec; the pod template stays. A pool without
+/// pods follows the spec, so that pods start with it after hibernation, unless a pod has failed with it.
+fn current_template(intent: &Intent, observed: &Observed, pool: &str) -> Template {
+    let Some(template) = observed.templates.get(pool) else { return Template::Declared };
+    let is_stopped = observed.started_seats(pool).next().is_none();
     let declared = intent.pool(pool).is_some_and(|pool| {
-        let is_untried = set.replicas == 0 && set.failed_inputs.as_ref() != Some(&pool.inputs);
-        pool.inputs == set.inputs || is_untried
+        pool.inputs == template.inputs
+            || (is_stopped && template.failed_inputs.as_ref() != Some(&pool.inputs))
     });
     if declared { Template::Declared } else { Template::Current }
 }
 
 /// Stops all pods. The claims are kept for the restart.
-fn hibernate(plan: &mut Plan, observed: &Observed) {
+fn hibernate(plan: &mut Plan, intent: &Intent, observed: &Observed) {
     let running = observed.sets.iter().filter(|(_, set)| set.replicas > 0);
-    let steps = running.map(|(pool, set)| Step::ScaleStatefulSet {
-        pool: pool.clone(),
-        from: Some(set.replicas),
+    let steps = running.map(|(seat, _)| Step::ScaleStatefulSet {
+        seat: seat.clone(),
+        name: intent.set_name(seat),
         to: 0,
     });
     plan.steps.extend(steps);
@@ -375,8 +390,8 @@ fn hibernate(plan: &mut Plan, observed: &Observed) {
             Operation::Hibernate,
             Some(format!("{} must still terminate", counted(left, "pod"))),
         );
+        plan.requeue = Some(OPERATION_REQUEUE_SECONDS);
     }
-    plan.update_sets();
 }
 
 impl fmt::Display for Operation {
@@ -384,9 +399,10 @@ impl fmt::Display for Operation {
         f.write_str(match self {
             Self::Fence => "fence",
             Self::Create => "create",
-            Self::Heal => "heal",
-            Self::Drain => "drain",
-            Self::Scale => "scale",
+            Self::Repair => "repair",
+            Self::ScaleUp => "scale up",
+            Self::ScaleDown => "scale down",
+            Self::CleanUp => "clean up",
             Self::Roll => "roll",
             Self::Rebalance => "rebalance",
             Self::Hibernate => "hibernate",
@@ -408,8 +424,8 @@ impl fmt::Display for Plan {
         for problem in &self.problems {
             writeln!(f, "  ! {}: {}", problem.reason, problem.message)?;
         }
-        if let Some(postponed) = &self.postponed {
-            writeln!(f, "  ~ {postponed}")?;
+        for note in self.spread_obstacle.iter().chain(&self.postponed) {
+            writeln!(f, "  ~ {note}")?;
         }
         Ok(())
     }

@@ -16,12 +16,14 @@ use super::intent::Intent;
 use super::objects::labels;
 use super::observe::ClusterState;
 use super::observed::{Identity, Pod, Volume};
-use super::plan::{DrainReason, Operation, Plan, Restore, Step, plan_id, restore_state};
-use super::validate::ValidCluster;
+use super::plan::{Operation, Plan, Restore, Step, plan_id, restore_state};
+use super::validate::{Invalid, ValidCluster};
 use crate::runtime::status_metrics;
 
+mod fault_tolerance;
 mod findings;
 
+pub use fault_tolerance::survives;
 pub use findings::{Report, deletion_report, findings, invalid_report};
 
 /// The inputs of a status.
@@ -36,6 +38,8 @@ pub struct Facts<'a> {
     pub plan: &'a Plan,
     /// The result of executing the plan.
     pub outcome: &'a Outcome,
+    /// The mistakes of the spec, if `cluster` is the last valid one.
+    pub invalid: Option<&'a Invalid>,
     /// An error of the API server that is not related to a step.
     pub api_error: Option<(Reason, &'a str)>,
 }
@@ -46,13 +50,10 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
     let observed = &found.observed;
     let view = observed.data.known();
     let fresh = status_metrics::due_in(before.metrics_updated_at.as_ref(), now) == 0 && view.is_some();
-    let wanted: Vec<&Pod> = observed.pods.iter().filter(|pod| intent.wants(&pod.seat)).collect();
-    let ready = wanted.iter().filter(|pod| pod.ready).count();
+    let ready = || observed.pods.iter().filter(|pod| pod.ready && observed.sets.contains_key(&pod.seat));
     let report = findings(facts);
-    let current = wanted.len() as u32 == intent.nodes()
-        && wanted.iter().all(|pod| {
-            pod.ready && intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs == pod.inputs)
-        });
+    let current = ready().count() >= intent.nodes() as usize
+        && ready().all(|pod| intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs == pod.inputs));
     let nodes = nodes(before, found, fresh);
     // Unchanged metrics do not update the time, since that would be another write.
     let metrics_updated_at = if fresh && (nodes != before.nodes || before.metrics_updated_at.is_none()) {
@@ -87,7 +88,8 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
         },
         version: if current { Some(tag(&cluster.image)) } else { before.version.clone() },
         cluster_version: view.map(|view| view.cluster_version.into()).or(before.cluster_version),
-        ready_nodes: Some(format!("{ready}/{}", intent.nodes())),
+        ready_nodes: Some(format!("{}/{}", ready().count(), intent.nodes())),
+        survives: survives(observed),
         replicas: scaled.map(|pool| pool.replicas),
         selector: scaled.map(|pool| labels::query(&labels::pods_of_pool(&cluster.name, &pool.name))),
         meta_leader: view
@@ -101,6 +103,7 @@ pub fn status(before: &KVClusterStatus, facts: Facts<'_>, now: Timestamp) -> KVC
         proposed_plan: proposed(intent, found),
         rolled_back: rolled_back(before, facts),
         metrics_updated_at,
+        last_valid_spec: before.last_valid_spec.clone(),
     }
 }
 
@@ -128,7 +131,7 @@ pub(super) fn tag(image: &str) -> String {
 
 fn pools(intent: &Intent, found: &ClusterState) -> Vec<PoolStatus> {
     let declared = intent.pools.iter().map(|pool| pool.name.clone());
-    let leaving = found.sets.keys().filter(|name| intent.pool(name).is_none()).cloned();
+    let leaving = found.observed.templates.keys().filter(|name| intent.pool(name).is_none()).cloned();
     let count = |number: usize| i32::try_from(number).unwrap_or(i32::MAX);
     declared
         .chain(leaving)
@@ -290,19 +293,15 @@ pub(super) fn kind(plan: &Plan) -> Option<OperationKind> {
     Some(match plan.operation? {
         Operation::Fence => OperationKind::Fence,
         Operation::Create => OperationKind::Create,
-        Operation::Heal => OperationKind::Repair,
-        Operation::Drain => OperationKind::ScaleDown,
-        Operation::Scale if plan.steps.iter().any(is_scale_down) => OperationKind::ScaleDown,
-        Operation::Scale => OperationKind::ScaleUp,
+        Operation::Repair => OperationKind::Repair,
+        Operation::ScaleUp => OperationKind::ScaleUp,
+        Operation::ScaleDown => OperationKind::ScaleDown,
+        Operation::CleanUp => OperationKind::CleanUp,
         Operation::Roll => OperationKind::Roll,
         Operation::Rebalance => OperationKind::Rebalance,
         Operation::Hibernate => OperationKind::Hibernate,
         Operation::Delete => OperationKind::Delete,
     })
-}
-
-fn is_scale_down(step: &Step) -> bool {
-    matches!(step, Step::Drain { why: DrainReason::ScaleDown, .. })
 }
 
 fn node_of(step: &Step) -> Option<String> {
@@ -312,7 +311,6 @@ fn node_of(step: &Step) -> Option<String> {
         | Step::Remove { name, .. }
         | Step::TransferLeaders { name, .. } => Some(name.clone()),
         Step::RestartPod { pod, .. }
-        | Step::MovePod { pod, .. }
         | Step::FencePod { pod, .. }
         | Step::Init { pod }
         | Step::Join { pod } => Some(pod.clone()),
@@ -339,7 +337,7 @@ fn rolled_back(before: &KVClusterStatus, facts: Facts<'_>) -> Option<RolledBack>
         _ => None,
     });
     let recorded = facts.intent.pools.iter().find_map(|pool| {
-        let failed = observed.sets.get(&pool.name)?.failed_inputs.as_ref()?;
+        let failed = observed.templates.get(&pool.name)?.failed_inputs.as_ref()?;
         (*failed == pool.inputs).then_some((&pool.name, failed))
     });
     let (pool, failed) = rolled_back.or(recorded)?;

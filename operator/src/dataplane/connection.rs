@@ -165,7 +165,10 @@ impl Connection {
         };
         let settings = admin.list_settings(v1::ListSettingsRequest {}).await?.settings;
         let view = view(status, tables, settings, moves, proposal)?;
-        Ok(Some(ClusterView { events: Self::read_events(admin).await, ..view }))
+        let partitions = admin.list_partitions(v1::ListPartitionsRequest::default()).await?.partitions;
+        let entries = partitions.iter().filter_map(|partition| partition.entry.as_ref());
+        let voter_sets = entries.map(voters).collect::<Result<_, _>>()?;
+        Ok(Some(ClusterView { voter_sets, events: Self::read_events(admin).await, ..view }))
     }
 
     /// The newest events about problems. No decision depends on them, so errors are ignored.
@@ -355,6 +358,7 @@ fn view(
         tables: tables.into_iter().map(table_view).collect(),
         settings: settings.into_iter().filter_map(|status| status.set).map(setting_view).collect(),
         partitions: status.partitions,
+        voter_sets: BTreeSet::new(),
         without_leader: status.partitions_without_leader,
         under_replicated: status.partitions_under_replicated,
         not_fault_tolerant: status.groups_not_fault_tolerant,
@@ -378,6 +382,11 @@ fn view(
         events: Vec::new(),
         summary: status.summary,
     })
+}
+
+fn voters(partition: &v1::PartitionEntry) -> Result<BTreeSet<NodeId>, Error> {
+    let voters = partition.replicas.iter().filter(|replica| replica.role() == v1::ReplicaRole::Voter);
+    voters.map(|voter| node_id(&voter.node)).collect()
 }
 
 fn node_view(status: &v1::NodeStatus) -> Result<NodeView, Error> {

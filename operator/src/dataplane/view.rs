@@ -35,6 +35,8 @@ pub struct ClusterView {
     pub settings: BTreeMap<String, SettingView>,
     /// The number of partitions.
     pub partitions: u64,
+    /// The nodes with the voters of a partition. Partitions with the same nodes appear once.
+    pub voter_sets: BTreeSet<BTreeSet<NodeId>>,
     /// The number of partitions without a leader.
     pub without_leader: u64,
     /// The number of partitions with fewer healthy replicas than declared.
@@ -213,6 +215,12 @@ impl ClusterView {
     /// The nodes that are serving and reachable.
     pub fn serving_alive(&self) -> impl Iterator<Item = &NodeView> {
         self.nodes.values().filter(|node| node.alive && node.state == NodeState::Serving)
+    }
+
+    /// Whether the voters that meet a condition are a majority.
+    pub fn has_majority(&self, voters: &BTreeSet<NodeId>, counts: impl Fn(&NodeView) -> bool) -> bool {
+        let nodes = voters.iter().filter_map(|voter| self.nodes.get(voter));
+        nodes.filter(|node| counts(node)).count() * 2 > voters.len()
     }
 
     /// The number of voters that the meta group should have, from the number of serving nodes.

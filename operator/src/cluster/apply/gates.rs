@@ -2,12 +2,12 @@
 //!
 //! A plan is based on caches that may be slightly outdated. Therefore the data plane is asked again
 //! whether the data of a pod or claim is still needed, and the API server whether the pods are
-//! unchanged. If not, the plan ends, and the next reconcile makes a new one.
+//! unchanged. If not, the step is blocked, and the next reconcile makes a new one.
 
 use k8s_openapi::api::core::v1 as core;
 use kube::Api;
 use kube::api::ListParams;
-use placement::{NodeId, NodeState};
+use placement::NodeId;
 use units::counted;
 
 use super::{BlockedBy, Executor, StepResult, api_server, conflict, data_plane, unsafe_step};
@@ -34,7 +34,6 @@ impl Executor<'_> {
                 _ => Err(conflict(format!("{pod} was replaced in the meantime."))),
             },
             Gate::Forced => Ok(()),
-            Gate::Drained { node } => self.check_drained(node).await,
             Gate::NotInCluster => {
                 let address = self.current_address(pod).await?;
                 match self.connection()?.identify(&address).await.map_err(data_plane)? {
@@ -70,12 +69,11 @@ impl Executor<'_> {
     /// Checks that the data on a claim is no longer needed: the node on its label was removed, and
     /// no node has the name of its pod. The second check is needed because the label may be
     /// outdated.
-    pub(super) async fn check_claim_unused(&self, claim: &str, node: Option<NodeId>) -> StepResult {
+    pub(super) async fn check_claim_unused(&self, seat: &Seat, node: Option<NodeId>) -> StepResult {
         if !self.found.observed.was_created() {
             return Ok(());
         }
-        let pod = claim.strip_prefix(names::DATA).and_then(|rest| rest.strip_prefix('-')).unwrap_or(claim);
-        self.check_pod_unused(pod, node).await
+        self.check_pod_unused(&names::pod(&self.name(), &seat.pool, seat.ordinal), node).await
     }
 
     /// Checks in the same way that a pod is no longer needed.
@@ -101,16 +99,6 @@ impl Executor<'_> {
             self.check_removed(node).await?;
         }
         self.check_name_unused(&names::pod(&self.name(), &seat.pool, seat.ordinal)).await
-    }
-
-    /// Checks that a node has no replicas, and gets none.
-    pub(super) async fn check_drained(&self, node: NodeId) -> StepResult {
-        let view = self.connection()?.observe().await.map_err(data_plane)?;
-        let view = view.filter(|view| view.cluster == self.found.cluster_id);
-        match view.and_then(|view| Some(view.nodes.get(&node)?.state)) {
-            Some(NodeState::Drained) => Ok(()),
-            _ => Err(unsafe_step(format!("Node {node} is not drained."))),
-        }
     }
 
     async fn check_removed(&self, node: NodeId) -> StepResult {

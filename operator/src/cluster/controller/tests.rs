@@ -15,20 +15,24 @@ use proto::v1;
 use serde_json::json;
 
 use super::*;
-use crate::cluster::annotations::{GOOD_INPUTS, GOOD_TEMPLATE, RETRIED_AT, TRIED_MACHINES};
-use crate::cluster::observed::{Claim, Observed};
+use crate::cluster::annotations::{GOOD_INPUTS, GOOD_TEMPLATE, RETRIED_AT};
+use crate::cluster::observed::{Claim, Observed, Seat};
 use crate::dataplane::{ClusterView, DataPlane};
 use crate::fixtures::{self, ApiServer, FakeAdmin, address, caches, store};
 use crate::reconciler::reconcile_at;
 use crate::runtime::caches::Caches;
 
 mod argo_cd;
+mod fault_tolerance;
 mod inherited_metadata;
+mod nodes;
+mod test_cluster;
 
 const UID: &str = "00000000-0000-0000-0000-0000000000c1";
 const PODS: &str = "/api/v1/namespaces/shop/pods";
 const SECRETS: &str = "/api/v1/namespaces/shop/secrets";
-const SET: &str = "/apis/apps/v1/namespaces/shop/statefulsets/kv-a";
+const SET: &str = "/apis/apps/v1/namespaces/shop/statefulsets/kv-a-0";
+const SETS: &str = "/apis/apps/v1/namespaces/shop/statefulsets";
 const CLAIMS: &str = "/api/v1/namespaces/shop/persistentvolumeclaims";
 const PATH: &str = "/apis/kv.trilith.dev/v1alpha1/namespaces/shop/kvclusters/kv";
 
@@ -54,6 +58,20 @@ fn node(ordinal: u128) -> uuid::Uuid {
     uuid::Uuid::from_u128(ordinal + 1)
 }
 
+fn node_status(ordinal: i32) -> v1::NodeStatus {
+    v1::NodeStatus {
+        entry: Some(v1::NodeEntry {
+            node: node(ordinal as u128).as_bytes().to_vec().into(),
+            name: format!("kv-a-{ordinal}-0"),
+            ..v1::NodeEntry::default()
+        }),
+        load: Some(v1::NodeLoad { leaders: 2, replicas: 8, ..v1::NodeLoad::default() }),
+        alive: true,
+        has_meta_replica: true,
+        ..v1::NodeStatus::default()
+    }
+}
+
 /// A healthy cluster after its first reconciles, with ready pods and a healthy data plane.
 async fn settled(replicas: i32) -> (ApiServer, FakeAdmin, Vec<Pod>, KVCluster, Timestamp) {
     let server = ApiServer::default();
@@ -68,7 +86,7 @@ async fn settled(replicas: i32) -> (ApiServer, FakeAdmin, Vec<Pod>, KVCluster, T
     let pods = (0..replicas).map(|ordinal| {
         serde_json::from_value(json!({
             "metadata": {
-                "name": format!("kv-a-{ordinal}"), "namespace": "shop", "uid": format!("pod-{ordinal}"),
+                "name": format!("kv-a-{ordinal}-0"), "namespace": "shop", "uid": format!("pod-{ordinal}"),
                 "creationTimestamp": "2026-01-01T00:00:00Z",
                 "labels": { POOL: "a", "app.kubernetes.io/instance": "kv" },
                 "annotations": annotations,
@@ -78,22 +96,11 @@ async fn settled(replicas: i32) -> (ApiServer, FakeAdmin, Vec<Pod>, KVCluster, T
         }))
         .expect("a pod")
     });
-    let status = |ordinal: i32| v1::NodeStatus {
-        entry: Some(v1::NodeEntry {
-            node: node(ordinal as u128).as_bytes().to_vec().into(),
-            name: format!("kv-a-{ordinal}"),
-            ..v1::NodeEntry::default()
-        }),
-        load: Some(v1::NodeLoad { leaders: 2, replicas: 8, ..v1::NodeLoad::default() }),
-        alive: true,
-        has_meta_replica: true,
-        ..v1::NodeStatus::default()
-    };
     admin.script.lock().status = v1::StatusResponse {
         cluster: uuid::Uuid::parse_str(UID).unwrap().as_bytes().to_vec().into(),
         this_node: node(0).as_bytes().to_vec().into(),
         meta_leader: node(0).as_bytes().to_vec().into(),
-        nodes: (0..replicas).map(status).collect(),
+        nodes: (0..replicas).map(node_status).collect(),
         balanced: true,
         idle_nodes: String::new(),
         ..v1::StatusResponse::default()
@@ -238,14 +245,14 @@ async fn the_certificate_follows_the_declared_names_and_the_load_balancer() {
     let status = json!({ "status": { "loadBalancer": { "ingress": ingress } } });
     server.change("/api/v1/namespaces/shop/services/kv", &status);
     let labels = json!({ "app.kubernetes.io/instance": "kv" });
-    let pod = json!({ "metadata": { "name": "kv-a-0", "namespace": "shop", "labels": labels } });
+    let pod = json!({ "metadata": { "name": "kv-a-0-0", "namespace": "shop", "labels": labels } });
     let context = context(&server, vec![serde_json::from_value(pod).unwrap()], Vec::new());
     certificates::reconcile(&Pass { is_paused: true, ..pass(&context, now) }, &cluster, None).await;
     assert!(!is_valid_for(&server, outside[0]), "the operator is paused");
     certificates::reconcile(&pass(&context, now), &cluster, None).await;
     assert!(outside.iter().chain(&["kv.shop.svc"]).all(|name| is_valid_for(&server, name)));
     assert_eq!(secret_entry(&server, "kv-clients-tls", "ca.crt"), authority);
-    let annotations = &server.object(&format!("{PODS}/kv-a-0")).unwrap()["metadata"]["annotations"];
+    let annotations = &server.object(&format!("{PODS}/kv-a-0-0")).unwrap()["metadata"]["annotations"];
     assert!(annotations[certificates::CLIENTS_CHECKSUM].is_string());
     server.take_requests();
     certificates::reconcile(&pass(&context, now), &cluster, None).await;
@@ -281,7 +288,7 @@ async fn a_declared_certificate_between_nodes_is_trusted_before_it_is_used() {
         rotation_grace_period: None,
     });
     let pod = json!({ "metadata": {
-        "name": "kv-a-0", "namespace": "shop", "labels": { "app.kubernetes.io/instance": "kv" },
+        "name": "kv-a-0-0", "namespace": "shop", "labels": { "app.kubernetes.io/instance": "kv" },
     } });
     let pod: Pod = serde_json::from_value(pod).unwrap();
     let (mut now, mut checksums) = (start, Vec::new());
@@ -296,7 +303,7 @@ async fn a_declared_certificate_between_nodes_is_trusted_before_it_is_used() {
         context.caches.pods = store(vec![pod.clone()]);
         certificates::reconcile(&pass(&context, now), &cluster, None).await;
         context.caches.pods = store(Vec::new());
-        let annotated = server.object(&format!("{PODS}/kv-a-0")).expect("the pod was annotated");
+        let annotated = server.object(&format!("{PODS}/kv-a-0-0")).expect("the pod was annotated");
         checksums.push(annotated["metadata"]["annotations"][certificates::PEERS_CHECKSUM].clone());
         // All nodes have loaded them.
         certificates::reconcile(&pass(&context, now), &cluster, Some(&ClusterView::default())).await;
@@ -321,14 +328,14 @@ async fn a_cluster_is_created_on_the_marked_claim_once_its_pod_responds() {
     let claims = server.of_kind("persistentvolumeclaims");
     reconcile_at(&resource(3), &context(&server, pods, claims), Timestamp::now()).await.unwrap();
     assert_eq!(admin.script.lock().orders, ["init"]);
-    assert!(server.take_requests().contains("GET /api/v1/namespaces/shop/pods/kv-a-0\n"));
+    assert!(server.take_requests().contains("GET /api/v1/namespaces/shop/pods/kv-a-0-0\n"));
 }
 
 #[tokio::test]
 async fn no_cluster_is_created_at_an_address_that_was_reassigned() {
     let (server, admin, pods) = uninitialized().await;
     let claims = server.of_kind("persistentvolumeclaims");
-    server.change(&format!("{PODS}/kv-a-0"), &json!({ "metadata": { "uid": "another" } }));
+    server.change(&format!("{PODS}/kv-a-0-0"), &json!({ "metadata": { "uid": "another" } }));
     let action = reconcile_at(&resource(3), &context(&server, pods, claims), Timestamp::now()).await.unwrap();
     assert_eq!(action, Action::requeue(CONFLICT_RETRY_DELAY));
     assert!(admin.script.lock().orders.is_empty());
@@ -409,7 +416,7 @@ async fn a_problem_that_ended_between_two_reconciles_is_published() {
     let (server, admin, pods, resource, now) = settled(3).await;
     let context = context(&server, pods, claims(&server));
     let lost = |began_ms, ended_ms| v1::ClusterEvent {
-        message: "kv-a-1 is unreachable".to_owned(),
+        message: "kv-a-1-0 is unreachable".to_owned(),
         problem: v1::problem::Kind::NodeUnreachable.into(),
         began_ms,
         ended_ms,
@@ -426,14 +433,14 @@ async fn a_problem_that_ended_between_two_reconciles_is_published() {
     }
 }
 
-/// Reconciles the stored resource, and returns its size in `spec.replicas`, the pool and the `StatefulSet`.
+/// Reconciles the stored resource, and returns its size in `spec.replicas`, the pool and the `StatefulSets`.
 async fn sizes_after_reconcile(server: &ApiServer) -> [Option<i64>; 3] {
     let stored: KVCluster = serde_json::from_value(server.object(PATH).unwrap()).unwrap();
     let context = context(server, Vec::new(), server.of_kind("persistentvolumeclaims"));
     reconcile_at(&stored, &context, Timestamp::now()).await.unwrap();
-    let (spec, set) = (server.object(PATH).unwrap()["spec"].clone(), server.object(SET).unwrap());
-    [&spec["replicas"], &spec["pools"][0]["replicas"], &set["spec"]["replicas"]]
-        .map(serde_json::Value::as_i64)
+    let spec = &server.object(PATH).unwrap()["spec"];
+    let sets = server.of_kind::<StatefulSet>("statefulsets").len();
+    [spec["replicas"].as_i64(), spec["pools"][0]["replicas"].as_i64(), i64::try_from(sets).ok()]
 }
 
 #[tokio::test]
@@ -504,7 +511,7 @@ async fn a_pod_is_restarted_only_when_the_data_plane_allows_it() {
     let deletes = of_verb(&deleted, "DELETE");
     assert_eq!(
         deletes,
-        ["DELETE /api/v1/namespaces/shop/pods/kv-a-1"],
+        ["DELETE /api/v1/namespaces/shop/pods/kv-a-1-0"],
         "one pod, and not the metadata leader"
     );
 }
@@ -531,10 +538,11 @@ async fn a_pod_is_restarted_only_if_its_replacement_is_admitted() {
 #[tokio::test]
 async fn a_missing_pod_is_retried_and_reported_with_the_event_about_it() {
     let (denied, unknown) = ("the webhook denied the request", "a dry run admits it");
-    for (pod, age, expected) in [("kv-a-2", 1, denied), ("kv-a-2", 60, unknown), ("kv-a-1", 1, unknown)] {
+    for (pod, age, expected) in [("kv-a-2-0", 1, denied), ("kv-a-2-0", 60, unknown), ("kv-a-1-0", 1, unknown)]
+    {
         let (server, _admin, mut pods, mut resource, now) = settled(3).await;
         pods.pop();
-        let message = format!("create Pod {pod} in StatefulSet kv-a failed error: {denied}");
+        let message = format!("create Pod {pod} in StatefulSet kv-a-2 failed error: {denied}");
         let at = (now - Duration::from_secs(age)).to_string();
         let event = json!({ "metadata": {}, "involvedObject": {}, "message": message, "lastTimestamp": at });
         server.seed("/api/v1/namespaces/shop/events/failed", &event);
@@ -546,29 +554,8 @@ async fn a_missing_pod_is_retried_and_reported_with_the_event_about_it() {
             assert_eq!(is_retried, seconds >= 10, "after {seconds} s");
         }
         let status = server.object(PATH).unwrap()["status"].to_string();
-        assert!(status.contains(&format!("kv-a-2 cannot be created: {expected}")), "{pod} {age}: {status}");
+        assert!(status.contains(&format!("kv-a-2-0 cannot be created: {expected}")), "{pod} {age}: {status}");
     }
-}
-
-#[tokio::test]
-async fn free_machines_are_recorded_before_a_pod_is_moved() {
-    // All pods run on m1.
-    let (server, admin, pods, resource, now) = settled(3).await;
-    remove_leaders(&admin);
-    admin.script.lock().can_restart =
-        v1::CanRestartResponse { can_restart: true, ..v1::CanRestartResponse::default() };
-    let machine = |name: &str| -> k8s_openapi::api::core::v1::Node {
-        let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
-        serde_json::from_value(json!({ "metadata": { "name": name }, "status": status })).unwrap()
-    };
-    let mut context = context(&server, pods, claims(&server));
-    context.caches.machines = store(vec![machine("m1"), machine("m2")]);
-    reconcile_at(&resource, &context, now).await.unwrap();
-    let conversation = server.take_requests();
-    let (recorded, deleted) = (conversation.find(&format!("PATCH {SET}")), conversation.find("DELETE"));
-    assert!(recorded.is_some() && recorded < deleted, "{conversation}");
-    assert_eq!(of_verb(&conversation, "DELETE"), ["DELETE /api/v1/namespaces/shop/pods/kv-a-1"]);
-    assert_eq!(server.object(SET).unwrap()["metadata"]["annotations"][TRIED_MACHINES], "m2");
 }
 
 /// Otherwise an eviction could start the process at any time.
@@ -578,14 +565,15 @@ async fn a_fence_is_recorded_before_the_pod_is_restarted() {
     remove_leaders(&admin);
     admin.script.lock().can_restart =
         v1::CanRestartResponse { can_restart: true, ..v1::CanRestartResponse::default() };
-    resource.metadata.annotations = Some([(FENCED.to_owned(), "kv-a-1".to_owned())].into());
+    resource.metadata.annotations = Some([(FENCED.to_owned(), "kv-a-1-0".to_owned())].into());
     reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     let conversation = server.take_requests();
-    let (recorded, deleted) = (conversation.find(&format!("PATCH {SET}")), conversation.find("DELETE"));
+    let (recorded, deleted) =
+        (conversation.find(&format!("PATCH {SETS}/kv-a-1")), conversation.find("DELETE"));
     assert!(recorded.is_some() && recorded < deleted, "{conversation}");
-    assert_eq!(of_verb(&conversation, "DELETE"), ["DELETE /api/v1/namespaces/shop/pods/kv-a-1"]);
-    let template = server.object(SET).unwrap()["spec"]["template"]["metadata"].clone();
-    assert_eq!(template["annotations"][FENCED], "kv-a-1");
+    assert_eq!(of_verb(&conversation, "DELETE"), ["DELETE /api/v1/namespaces/shop/pods/kv-a-1-0"]);
+    let template = server.object(&format!("{SETS}/kv-a-1")).unwrap()["spec"]["template"]["metadata"].clone();
+    assert_eq!(template["annotations"][FENCED], "kv-a-1-0");
 }
 
 #[tokio::test]
@@ -615,7 +603,7 @@ async fn no_pod_is_restarted_while_another_one_terminates() {
         v1::CanRestartResponse { can_restart: true, ..v1::CanRestartResponse::default() };
     // The cache and the data plane still show the pod as healthy.
     let terminating = json!({ "metadata": { "deletionTimestamp": "2026-01-02T00:00:00Z" } });
-    server.change(&format!("{PODS}/kv-a-2"), &terminating);
+    server.change(&format!("{PODS}/kv-a-2-0"), &terminating);
     let context = context(&server, pods, claims(&server));
     let action = reconcile_at(&resource, &context, now).await.unwrap();
     assert_eq!(action, Action::requeue(CONFLICT_RETRY_DELAY));
@@ -642,14 +630,14 @@ fn without_image() -> serde_json::Value {
 async fn a_pod_that_cannot_pull_its_image_is_recreated_with_a_new_pull_secret() {
     let (server, _admin, mut pods, mut resource, now) = settled(3).await;
     pods[1].status = serde_json::from_value(without_image()).unwrap();
-    server.change(&format!("{PODS}/kv-a-1"), &json!({ "status": without_image() }));
+    server.change(&format!("{PODS}/kv-a-1-0"), &json!({ "status": without_image() }));
     reconcile_at(&resource, &context(&server, pods.clone(), claims(&server)), now).await.unwrap();
     assert!(of_verb(&server.take_requests(), "DELETE").is_empty(), "a restart would not help yet");
 
     resource.metadata.generation = Some(2);
     resource.spec.image_pull_secrets = vec![LocalObjectReference { name: "registry".to_owned() }];
     reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
-    assert_eq!(of_verb(&server.take_requests(), "DELETE"), ["DELETE /api/v1/namespaces/shop/pods/kv-a-1"]);
+    assert_eq!(of_verb(&server.take_requests(), "DELETE"), ["DELETE /api/v1/namespaces/shop/pods/kv-a-1-0"]);
     let template = server.object(SET).unwrap()["spec"]["template"]["spec"].clone();
     assert_eq!(template["imagePullSecrets"], json!([{ "name": "registry" }]));
 }
@@ -677,10 +665,10 @@ async fn a_crashing_pod_gets_more_memory_although_no_node_responds() {
     let more = json!({ "limits": { "memory": "2Gi" } });
     resource.spec.pools[0].resources = serde_json::from_value(more).unwrap();
     reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
-    assert_eq!(of_verb(&server.take_requests(), "DELETE"), ["DELETE /api/v1/namespaces/shop/pods/kv-a-0"]);
+    assert_eq!(of_verb(&server.take_requests(), "DELETE"), ["DELETE /api/v1/namespaces/shop/pods/kv-a-0-0"]);
     let template = server.object(SET).unwrap()["spec"]["template"]["spec"].clone();
     assert_eq!(template["containers"][0]["resources"]["limits"]["memory"], "2Gi");
-    assert!(server.object(PATH).unwrap()["status"].to_string().contains("kv-a-0: OOMKilled"));
+    assert!(server.object(PATH).unwrap()["status"].to_string().contains("kv-a-0-0: OOMKilled"));
 }
 
 /// Kubernetes has created new, empty claims and pods in place of the deleted ones.
@@ -702,15 +690,14 @@ async fn a_pod_that_started_in_the_meantime_is_not_deleted() {
     pods[1].status = serde_json::from_value(without_image()).unwrap();
     reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
     let conversation = server.take_requests();
-    assert!(conversation.contains("GET /api/v1/namespaces/shop/pods/kv-a-1"), "{conversation}");
+    assert!(conversation.contains("GET /api/v1/namespaces/shop/pods/kv-a-1-0"), "{conversation}");
     assert!(of_verb(&conversation, "DELETE").is_empty(), "{conversation}");
 }
 
 #[tokio::test]
 async fn a_stateful_set_that_was_changed_in_the_meantime_is_not_overwritten() {
     let (server, _admin, pods, mut resource, now) = settled(3).await;
-    resource.metadata.generation = Some(2);
-    resource.spec.pools[0].replicas = Some(4);
+    change_image(&mut resource);
     let context = context(&server, pods, claims(&server));
     // Another client has scaled it, and the cache does not show it yet.
     server.change(SET, &json!({ "spec": { "replicas": 6 } }));
@@ -728,7 +715,7 @@ async fn a_claim_that_cannot_grow_does_not_block_other_steps() {
     resource.spec.pools[0].storage.size = crds::ByteQuantity::new("20Gi");
     server.reject(&format!("PATCH {CLAIMS}"), "exceeded quota: storage");
     reconcile_at(&resource, &context(&server, pods, claims(&server)), now).await.unwrap();
-    assert_eq!(server.object(SET).unwrap()["spec"]["replicas"], 4);
+    assert!(server.object(&format!("{SETS}/kv-a-3")).is_some());
     let conditions = server.object(PATH).unwrap()["status"]["conditions"].to_string();
     assert!(conditions.contains("exceeded quota: storage"), "{conditions}");
 }
@@ -843,7 +830,8 @@ fn an_image_change_that_reached_some_pools_is_rolled_back_in_all() {
         let set = json!({ "metadata": { "annotations": { GOOD_TEMPLATE: good } } });
         Arc::new(serde_json::from_value(set).unwrap())
     };
-    let sets = [("a".to_owned(), set("trilith-node:2")), ("b".to_owned(), set("trilith-node:1"))].into();
+    let first = |pool: &str| Seat { pool: pool.to_owned(), ordinal: 0 };
+    let sets = [(first("a"), set("trilith-node:2")), (first("b"), set("trilith-node:1"))].into();
     let claims = vec![Claim { node: Some(placement::NodeId(node(0))), ..Claim::default() }];
     let found = ClusterState {
         sets,
@@ -916,10 +904,10 @@ async fn a_deleted_cluster_keeps_its_finalizer_until_its_claims_are_gone() {
         write!(transcript, "{}\n--\n", server.take_requests()).unwrap();
     }
     // A claim that is not in the cache yet.
-    server.seed(&format!("{CLAIMS}/data-kv-a-9"), &json!({ "metadata": { "name": "data-kv-a-9" } }));
+    server.seed(&format!("{CLAIMS}/data-kv-a-9-0"), &json!({ "metadata": { "name": "data-kv-a-9-0" } }));
     reconcile_at(&resource, &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
     write!(transcript, "{}\n--\n", server.take_requests()).unwrap();
-    server.remove(&format!("{CLAIMS}/data-kv-a-9"));
+    server.remove(&format!("{CLAIMS}/data-kv-a-9-0"));
     reconcile_at(&resource, &context(&server, Vec::new(), Vec::new()), now).await.unwrap();
     assert_snapshot!(transcript + &server.take_requests());
 }

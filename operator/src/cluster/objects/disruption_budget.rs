@@ -3,21 +3,26 @@
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::super::observed::{Observed, Seat};
+use super::super::observed::{Identity, Observed};
+use super::super::plan::Plan;
 use super::super::validate::ValidCluster;
-use super::{labels, names, owned_metadata};
+use super::{labels, owned_metadata};
 
-/// A pod without a node that was not ready for this many seconds is not expected soon.
-const MAX_START_SECONDS: i64 = 60;
+/// Whether a cluster has a budget. A single node could never be evicted.
+pub fn is_wanted(cluster: &ValidCluster) -> bool {
+    cluster.disruption_budget && !cluster.hibernate && cluster.nodes() > 1
+}
 
-/// The budget of a cluster. A cluster with one node has none, because the node could never be
-/// evicted. A hibernated cluster has none either.
-pub fn disruption_budget(cluster: &ValidCluster, observed: &Observed) -> Option<PodDisruptionBudget> {
-    let wanted = cluster.disruption_budget && !cluster.hibernate && cluster.nodes() > 1;
-    wanted.then(|| PodDisruptionBudget {
+/// The budget of a cluster.
+pub fn disruption_budget(
+    cluster: &ValidCluster,
+    observed: &Observed,
+    plan: &Plan,
+) -> Option<PodDisruptionBudget> {
+    is_wanted(cluster).then(|| PodDisruptionBudget {
         metadata: owned_metadata(cluster, cluster.name.clone()),
         spec: Some(PodDisruptionBudgetSpec {
-            max_unavailable: Some(IntOrString::Int(max_unavailable(&cluster.name, observed))),
+            min_available: Some(IntOrString::Int(min_available(observed, plan) as i32)),
             selector: Some(labels::selector(labels::pods(&cluster.name))),
             unhealthy_pod_eviction_policy: Some(unhealthy_pod_eviction_policy(observed).to_owned()),
             ..PodDisruptionBudgetSpec::default()
@@ -34,74 +39,92 @@ fn unhealthy_pod_eviction_policy(observed: &Observed) -> &'static str {
         Some(view) => view.nodes.values().any(|node| !node.alive) && responding().any(|pod| !pod.ready),
         None => responding().next().is_some(),
     };
-    let has_broken_pod = observed.pods.iter().any(|pod| !pod.ready);
+    // A pending pod can be evicted with either policy.
+    let has_broken_pod = observed.pods.iter().any(|pod| !pod.ready && !pod.never_ran);
     if has_broken_pod && !has_survivors { "AlwaysAllow" } else { "IfHealthyBudget" }
 }
 
-/// How many pods may be unavailable: one more, if every group keeps its quorum without it.
+/// How many pods must stay ready: all but one, if every group keeps its quorum without it.
 ///
-/// Kubernetes also counts pods that run no node of the cluster, for example on a machine that is
-/// lost for good. No group depends on them, so they are added. Otherwise no other machine could be
-/// drained until that one is back.
-fn max_unavailable(cluster: &str, observed: &Observed) -> i32 {
-    let Some(view) = observed.data.known() else { return i32::from(!observed.was_created()) };
-    if view.not_fault_tolerant > 0 {
-        return 0;
-    }
-    let seats = observed.sets.iter().flat_map(|(pool, set)| Seat::of_pool(pool, set.replicas));
-    let without_node = seats.filter(|seat| {
-        view.node_named(&names::pod(cluster, &seat.pool, seat.ordinal)).is_none()
-            && observed.pod(seat).is_some_and(|pod| pod.is_overdue(observed.now, MAX_START_SECONDS))
+/// With `maxUnavailable`, Kubernetes would not count a `StatefulSet` whose pod is missing.
+pub fn min_available(observed: &Observed, plan: &Plan) -> usize {
+    let Some(view) = observed.data.known() else {
+        return observed.sets.len().saturating_sub(usize::from(!observed.was_created()));
+    };
+    // A pod that is about to join, or was just removed, must not stand in for a node with replicas.
+    let others = observed.pods.iter().filter(|pod| {
+        view.node_named(&pod.name).is_none()
+            && !pod.deleting
+            && (pod.ready || pod.identity == Identity::NoCluster)
     });
-    1 + without_node.count() as i32
+    let allows_one = view.not_fault_tolerant == 0 && !plan.delays_evictions;
+    (view.nodes.len() + others.count()).saturating_sub(usize::from(allows_one))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::observed::{Claim, Identity, Pod, Set};
+    use crate::cluster::observed::{Claim, Pod, Seat, Set};
     use crate::dataplane::{ClusterView, DataPlane};
+    use crate::fixtures::node_view;
 
-    /// Three pods, of which the last one runs no node.
+    /// Four pods, of which the last one runs no node.
     fn observed(not_fault_tolerant: u64) -> Observed {
-        let pod = |ordinal, ready| Pod {
-            name: format!("kv-a-{ordinal}"),
-            seat: Seat { pool: "a".to_owned(), ordinal },
-            ready,
+        let pod = |seat: Seat| Pod {
+            name: format!("kv-a-{}-0", seat.ordinal),
+            ready: seat.ordinal < 3,
+            seat,
             ..Pod::default()
         };
+        let nodes = (0..3).map(node_view).map(|node| (node.id, node)).collect();
         Observed {
-            now: MAX_START_SECONDS,
-            pods: vec![pod(0, true), pod(1, true), pod(2, false)],
-            sets: [("a".to_owned(), Set { replicas: 3, ..Set::default() })].into(),
-            data: DataPlane::Known(Box::new(ClusterView { not_fault_tolerant, ..ClusterView::default() })),
+            pods: Seat::of_pool("a", 4).map(pod).collect(),
+            sets: Seat::of_pool("a", 4).map(|seat| (seat, Set { replicas: 1, ..Set::default() })).collect(),
+            data: DataPlane::Known(Box::new(ClusterView {
+                nodes,
+                not_fault_tolerant,
+                ..ClusterView::default()
+            })),
             ..Observed::default()
         }
     }
 
     #[test]
     fn one_more_pod_may_be_evicted_if_no_group_loses_its_quorum() {
-        assert_eq!(max_unavailable("kv", &observed(0)), 2, "a pod without a node does not count");
-        assert_eq!(max_unavailable("kv", &observed(1)), 0);
+        assert_eq!(min_available(&observed(0), &Plan::default()), 2, "a pod without a node does not count");
+        assert_eq!(min_available(&observed(1), &Plan::default()), 3);
+        assert_eq!(min_available(&observed(0), &Plan { delays_evictions: true, ..Plan::default() }), 3);
+    }
+
+    #[test]
+    fn neither_a_missing_nor_a_further_pod_allows_a_second_eviction() {
+        let after = |change: fn(&mut Vec<Pod>)| {
+            let mut observed = observed(0);
+            change(&mut observed.pods);
+            min_available(&observed, &Plan::default())
+        };
+        assert_eq!(after(|pods| pods.truncate(2)), 2);
+        assert_eq!(after(|pods| pods[3].identity = Identity::NoCluster), 3, "it is about to join");
+        assert_eq!(after(|pods| pods[3].ready = true), 3, "its node was just removed");
     }
 
     #[test]
     fn a_node_that_has_lost_its_majority_is_not_evicted_for_being_unready() {
         let mut observed = Observed { data: DataPlane::Unknown, ..observed(1) };
         assert_eq!(unhealthy_pod_eviction_policy(&observed), "AlwaysAllow", "no node works");
-        observed.pods[2].identity = Identity::Node(placement::NodeId(uuid::Uuid::from_u128(1)));
+        observed.pods[3].identity = Identity::Node(placement::NodeId(uuid::Uuid::from_u128(1)));
         assert_eq!(unhealthy_pod_eviction_policy(&observed), "IfHealthyBudget");
         let mut healthy = self::observed(0);
-        healthy.pods[2].ready = true;
+        healthy.pods[3].ready = true;
         assert_eq!(unhealthy_pod_eviction_policy(&healthy), "IfHealthyBudget");
     }
 
     #[test]
     fn nothing_is_evicted_while_an_existing_cluster_does_not_respond() {
-        let mut observed = Observed::default();
-        assert_eq!(max_unavailable("kv", &observed), 1, "there is no data yet");
+        let mut observed = Observed { data: DataPlane::Unknown, ..observed(0) };
+        assert_eq!(min_available(&observed, &Plan::default()), 3, "there is no data yet");
         let node = Some(placement::NodeId(uuid::Uuid::from_u128(1)));
         observed.claims.push(Claim { node, ..Claim::default() });
-        assert_eq!(max_unavailable("kv", &observed), 0);
+        assert_eq!(min_available(&observed, &Plan::default()), 4);
     }
 }

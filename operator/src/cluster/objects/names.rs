@@ -3,18 +3,38 @@
 use crds::cluster::NODES_SUFFIX;
 
 use crate::cluster::certificates::Purpose;
+use crate::cluster::observed::Seat;
 
 /// The name of a pod's data volume, and the prefix of claim names.
 pub const DATA: &str = "data";
 
-/// The `StatefulSet` of a pool.
-pub fn stateful_set(cluster: &str, pool: &str) -> String {
-    format!("{cluster}-{pool}")
+/// The end of the name of the only pod of a `StatefulSet`.
+const POD_SUFFIX: &str = "-0";
+
+/// The `StatefulSet` of a node.
+pub fn stateful_set(cluster: &str, pool: &str, ordinal: u32) -> String {
+    format!("{cluster}-{pool}-{ordinal}")
 }
 
 /// A pod and its node.
 pub fn pod(cluster: &str, pool: &str, ordinal: u32) -> String {
-    format!("{cluster}-{pool}-{ordinal}")
+    stateful_set(cluster, pool, ordinal) + POD_SUFFIX
+}
+
+/// The seat of a `StatefulSet`. None: the name is not that of a node of this cluster.
+pub fn seat_of_set(cluster: &str, name: &str) -> Option<Seat> {
+    let (pool, ordinal) = name.strip_prefix(cluster)?.strip_prefix('-')?.rsplit_once('-')?;
+    Some(Seat { pool: pool.to_owned(), ordinal: ordinal.parse().ok()? })
+}
+
+/// The same for a pod or a node.
+pub fn seat_of_pod(cluster: &str, name: &str) -> Option<Seat> {
+    seat_of_set(cluster, name.strip_suffix(POD_SUFFIX)?)
+}
+
+/// The same for a claim.
+pub fn seat_of_claim(cluster: &str, name: &str) -> Option<Seat> {
+    seat_of_pod(cluster, name.strip_prefix(DATA)?.strip_prefix('-')?)
 }
 
 /// The claim of a pod, as the `StatefulSet` expects it.

@@ -1,6 +1,9 @@
-//! The `StatefulSet` of a pool. Kubernetes starts and restarts its pods. The operator decides when
-//! a pod is replaced by one with a newer template.
+//! The `StatefulSet` of a node. Kubernetes starts and restarts its pod. The operator decides when the pod is
+//! replaced by one with a newer template.
+//!
+//! Each node has its own, because a `StatefulSet` can only give up its last pod.
 
+use crds::annotations::ORDINAL;
 use k8s_openapi::api::apps::v1::{
     StatefulSet, StatefulSetPersistentVolumeClaimRetentionPolicy, StatefulSetSpec, StatefulSetUpdateStrategy,
 };
@@ -17,7 +20,9 @@ use super::{claim, labels, names, owned_metadata, pod};
 pub struct StatefulSetParams {
     /// The id of the cluster, for the labels of its claims.
     pub cluster_id: ClusterId,
-    /// The current number of pods. It approaches the declared number step by step.
+    /// The number of the node in its pool.
+    pub ordinal: u32,
+    /// The number of pods: 1, or 0 during hibernation.
     pub replicas: u32,
     /// The claim template in the existing `StatefulSet`, which is immutable. The claims themselves can
     /// grow, and may belong to an earlier `KVCluster`.
@@ -26,27 +31,32 @@ pub struct StatefulSetParams {
     pub template: Option<PodTemplateSpec>,
 }
 
-/// The `StatefulSet` of a pool.
+/// The `StatefulSet` of a node.
 pub fn stateful_set(cluster: &ValidCluster, pool: &ValidPool, params: &StatefulSetParams) -> StatefulSet {
-    let name = names::stateful_set(&cluster.name, &pool.spec.name);
+    let name = names::stateful_set(&cluster.name, &pool.spec.name, params.ordinal);
+    let with_ordinal = |mut labels: labels::Labels| {
+        labels.insert(ORDINAL.to_owned(), params.ordinal.to_string());
+        labels
+    };
     let mut template = params.template.clone().unwrap_or_else(|| pod::template(cluster, pool));
     // An earlier template has inherited from an earlier spec.
     template.metadata = template.metadata.map(|metadata| inherit(&cluster.inherited_metadata, metadata));
+    let metadata = template.metadata.get_or_insert_default();
+    metadata.labels = Some(with_ordinal(metadata.labels.take().unwrap_or_default()));
     let keep = || Some("Retain".to_owned());
     StatefulSet {
         metadata: inherit(
             &cluster.inherited_metadata,
             ObjectMeta {
-                labels: Some(labels::of_pool(&cluster.name, &pool.spec.name)),
+                labels: Some(with_ordinal(labels::of_pool(&cluster.name, &pool.spec.name))),
                 ..owned_metadata(cluster, name)
             },
         ),
         spec: Some(StatefulSetSpec {
             replicas: Some(i32::try_from(params.replicas).unwrap_or(i32::MAX)),
-            selector: labels::selector(labels::pods_of_pool(&cluster.name, &pool.spec.name)),
+            selector: labels::selector(with_ordinal(labels::pods_of_pool(&cluster.name, &pool.spec.name))),
             service_name: Some(names::nodes_service(&cluster.name)),
-            // A stopped cluster needs a quorum of its nodes to start, so they must start in
-            // parallel.
+            // Otherwise a pod that is not ready could delay a change of the replicas.
             pod_management_policy: Some("Parallel".to_owned()),
             update_strategy: Some(StatefulSetUpdateStrategy {
                 type_: Some("OnDelete".to_owned()),

@@ -1,8 +1,10 @@
 //! Snapshots of all objects, and tests of values that must never change.
 
+use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use serde_json::{Value, json};
 
-use super::super::observed::Observed;
+use super::super::observed::{Observed, Placement, Seat, Set};
+use super::super::plan::Plan;
 use super::super::validate::{ValidCluster, ValidPool, validate};
 use super::stateful_set::{StatefulSetParams, stateful_set};
 use super::*;
@@ -94,7 +96,8 @@ fn pool(cluster: &ValidCluster) -> &ValidPool {
 fn params(cluster: &ValidCluster) -> StatefulSetParams {
     StatefulSetParams {
         cluster_id: cluster.uid,
-        replicas: pool(cluster).replicas,
+        ordinal: 2,
+        replicas: 1,
         claim_template: None,
         template: None,
     }
@@ -128,7 +131,9 @@ fn the_rest() {
     let (small, all) = (smallest(), everything());
     snapshot!("claim", claim::claim(&all, pool(&all), 10, all.uid, 100 << 30, true));
     snapshot!("config_map", config_map::config_map(&all));
-    let budget = disruption_budget::disruption_budget(&small, &Observed::default());
+    let sets = Seat::of_pool("main", 3).map(|seat| (seat, Set::default())).collect();
+    let observed = Observed { sets, ..Observed::default() };
+    let budget = disruption_budget::disruption_budget(&small, &observed, &Plan::default());
     snapshot!("disruption_budget", budget.unwrap());
     snapshot!("service_account", service_account::service_account(&small).unwrap());
     snapshot!("network_policy", network_policy::network_policy(&all, "trilith-system").unwrap());
@@ -143,9 +148,11 @@ fn disabled_objects_are_not_built() {
     assert!(service_account::service_account(&everything()).is_none());
     let one =
         cluster_of(json!({ "pools": [{ "name": "a", "replicas": 1 }, { "name": "b", "replicas": 0 }] }));
-    assert!(disruption_budget::disruption_budget(&one, &Observed::default()).is_none());
+    assert!(disruption_budget::disruption_budget(&one, &Observed::default(), &Plan::default()).is_none());
     let hibernated = cluster_of(json!({ "pools": [{ "name": "a" }], "hibernate": "Enabled" }));
-    assert!(disruption_budget::disruption_budget(&hibernated, &Observed::default()).is_none());
+    assert!(
+        disruption_budget::disruption_budget(&hibernated, &Observed::default(), &Plan::default()).is_none()
+    );
 }
 
 #[test]
@@ -154,12 +161,40 @@ fn a_required_spread_leaves_pods_unscheduled_and_restarts_none() {
     assert_eq!(inputs::hash(&cluster, pool(&cluster)), inputs::hash(&smallest(), pool(&smallest())));
     let template = pod::template(&cluster, pool(&cluster));
     let constraints = template.spec.unwrap().topology_spread_constraints.unwrap();
-    let strict = |one: &k8s_openapi::api::core::v1::TopologySpreadConstraint| {
+    let strict = |one: &TopologySpreadConstraint| {
         one.when_unsatisfiable == "DoNotSchedule" && one.node_taints_policy.as_deref() == Some("Honor")
     };
     assert!(constraints.len() == 2 && constraints.iter().all(strict), "{constraints:?}");
     let exclusive = constraints.iter().filter(|one| one.min_domains == Some(i32::MAX));
     assert_eq!(exclusive.map(|one| one.topology_key.as_str()).collect::<Vec<_>>(), [pod::HOST]);
+}
+
+/// The constraints of a node that replaces two others, of which the first is unreachable.
+fn constraints_of_replacement(cluster: &ValidCluster) -> Vec<TopologySpreadConstraint> {
+    let placement = Placement {
+        replaces: ["orders-main-0-0", "orders-main-1-0"].map(str::to_owned).into(),
+        avoids: ["orders-main-0-0".to_owned()].into(),
+        max_per_machine: Some(1),
+        max_per_zone: Some(2),
+    };
+    let template = pod::template(cluster, pool(cluster));
+    let mut constraints = template.spec.unwrap().topology_spread_constraints.unwrap();
+    super::placement::restrict(&mut constraints, &cluster.name, &placement);
+    constraints
+}
+
+#[test]
+fn a_placement_becomes_topology_spread_constraints() {
+    snapshot!("placement", constraints_of_replacement(&smallest()));
+}
+
+/// The API server would reject the pod.
+#[test]
+fn a_placement_does_not_repeat_a_required_constraint() {
+    let cluster = cluster_of(json!({ "pools": [{ "name": "main" }], "spread": "Required" }));
+    let constraints = constraints_of_replacement(&cluster);
+    assert_eq!(constraints.len(), 2, "{constraints:?}");
+    assert!(constraints.iter().all(|one| json!(one.label_selector).to_string().contains("orders-main-1-0")));
 }
 
 #[test]
@@ -266,7 +301,7 @@ fn a_rollback_of_the_template_restores_its_settings() {
     let before = cluster_of(json!({ "pools": [{ "name": "main" }], "config": { "worker_threads": 2 } }));
     let after = cluster_of(json!({ "pools": [{ "name": "main" }], "config": { "worker_threads": 4 } }));
     assert_ne!(config_map::name(&before), config_map::name(&after));
-    let good = pod::template(&before, pool(&before));
+    let good = stateful_set(&before, pool(&before), &params(&before)).spec.unwrap().template;
     let rollback = StatefulSetParams { template: Some(good.clone()), ..params(&after) };
     let set = stateful_set(&after, pool(&after), &rollback).spec.unwrap();
     assert_eq!(set.template, good);
@@ -282,7 +317,7 @@ fn immutable_fields_do_not_follow_the_spec() {
     let mut changed = before.clone();
     changed.pools[0].spec.storage.size = crds::ByteQuantity::new("1Ti");
     // Without any claims, the id of the cluster is that of the new `KVCluster`.
-    let cluster_id = placement::ClusterId::default();
+    let cluster_id = ::placement::ClusterId::default();
     let existing = StatefulSetParams { cluster_id, claim_template, ..params(&changed) };
     let after = stateful_set(&changed, pool(&changed), &existing).spec.unwrap();
     assert_eq!(after.volume_claim_templates, set.volume_claim_templates);
@@ -294,8 +329,8 @@ fn immutable_fields_do_not_follow_the_spec() {
 fn the_longest_names_fit() {
     let (cluster, pool) = ("c".repeat(25), "p".repeat(20));
     // A StatefulSet appends a hash of up to ten characters to its name, as a label.
-    assert!(names::stateful_set(&cluster, &pool).len() + 1 + 10 <= 63);
-    assert!(names::pod(&cluster, &pool, 99).len() <= 63);
+    assert!(names::stateful_set(&cluster, &pool, 99_999).len() + 1 + 10 <= 63);
+    assert!(names::pod(&cluster, &pool, 99_999).len() <= 63);
     let longest = "c".repeat(crds::cluster::MAX_CLUSTER_NAME_LEN);
     assert!(names::nodes_service(&longest).len() <= 63);
 }

@@ -4,7 +4,7 @@ use super::*;
 
 fn pod(state: &Value, last: &Value, restarts: i32) -> Pod {
     let pod = json!({
-        "metadata": { "name": "kv-a-1", "uid": "u", "creationTimestamp": "2026-01-01T00:00:00Z", "labels": { POOL: "a" } },
+        "metadata": { "name": "kv-a-1-0", "uid": "u", "creationTimestamp": "2026-01-01T00:00:00Z", "labels": { POOL: "a" } },
         "spec": { "containers": [{ "name": "node", "resources": { "limits": { "memory": "768Mi" } } }] },
         "status": {
             "phase": "Pending",
@@ -85,21 +85,21 @@ fn the_status_keeps_what_is_needed_while_no_node_responds() {
             "lastTransitionTime": "1970-01-01T00:01:00Z",
         }],
         "nodes": [
-            { "name": "kv-a-0", "id": "00000000-0000-0000-0000-000000000001", "state": "Serving" },
-            { "name": "kv-a-1", "id": "00000000-0000-0000-0000-000000000002", "state": "Removed" },
-            { "name": "kv-a-2", "state": "Joining" },
+            { "name": "kv-a-0-0", "id": "00000000-0000-0000-0000-000000000001", "state": "Serving" },
+            { "name": "kv-a-1-0", "id": "00000000-0000-0000-0000-000000000002", "state": "Removed" },
+            { "name": "kv-a-2-0", "state": "Joining" },
         ],
     });
     let found = recorded(serde_json::from_value(status).unwrap());
     assert_eq!((found.cluster_version, found.unavailable_since), (Some(2), Some(60)));
-    assert_eq!(found.members.into_values().collect::<Vec<_>>(), ["kv-a-0"]);
+    assert_eq!(found.members.into_values().collect::<Vec<_>>(), ["kv-a-0-0"]);
 }
 
 #[test]
 fn a_claim_with_a_node_or_a_source_is_restored() {
     let volume = |label: &str, spec: &Value| {
         let claim = json!({
-            "metadata": { "name": "data-kv-a-0", "labels": { POOL: "a", CLUSTER_ID: "1", label: "2" } },
+            "metadata": { "name": "data-kv-a-0-0", "labels": { POOL: "a", CLUSTER_ID: "1", label: "2" } },
             "spec": spec,
             "status": { "phase": "Pending" },
         });
@@ -160,19 +160,22 @@ fn the_timeout_starts_when_a_pod_stops_being_ready() {
 
 #[test]
 fn seats_are_parsed_from_names_and_ordered_by_number() {
-    let named = |name: &str| seat("kv-a-", "a", name).map(|seat| seat.ordinal);
-    assert_eq!((named("kv-a-10"), named("kv-a-2")), (Some(10), Some(2)));
-    assert!(seat("kv-a-", "a", "kv-a-10") > seat("kv-a-", "a", "kv-a-2"));
-    assert_eq!((named("kv-a-x"), named("kv-b-1")), (None, None));
+    let seat = |name: &str| names::seat_of_pod("kv", name);
+    assert_eq!(seat("kv-zone-1-10-0"), Some(Seat { pool: "zone-1".to_owned(), ordinal: 10 }));
+    assert!(seat("kv-a-10-0") > seat("kv-a-2-0"));
+    for other in ["kv-a-x-0", "kv-a-0", "kv-a-2-1", "kv2-a-2-0", "kv-a-2-0~7"] {
+        assert_eq!(seat(other), None, "{other}");
+    }
 }
 
 #[test]
 fn a_pod_is_fenced_if_its_annotation_names_it() {
     let fenced = |names: &str| {
-        let metadata = json!({ "name": "kv-a-1", "labels": { POOL: "a" }, "annotations": { FENCED: names } });
+        let metadata =
+            json!({ "name": "kv-a-1-0", "labels": { POOL: "a" }, "annotations": { FENCED: names } });
         let pod = serde_json::from_value(json!({ "metadata": metadata })).unwrap();
         pod_of("kv", &pod).unwrap().fenced
     };
-    assert!(fenced("kv-a-1") && fenced("kv-a-0,kv-a-1"));
-    assert!(!fenced("") && !fenced("kv-a-10"));
+    assert!(fenced("kv-a-1-0") && fenced("kv-a-0-0,kv-a-1-0"));
+    assert!(!fenced("") && !fenced("kv-a-10-0"));
 }

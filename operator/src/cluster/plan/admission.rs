@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   a replacement would be rejected ─▶ the pod stays, and so does the template
-//!   a further pod would be rejected ─▶ the pool does not grow
+//!   a further node would be rejected ▶ the pool does not grow
 //!   a pod is missing ────────────────▶ the declared template, the last good one, or a retry
 //! ```
 //!
@@ -25,35 +25,26 @@ pub fn new_pods(intent: &Intent, observed: &Observed, plan: &Plan) -> Vec<NewPod
     let mut pods = Vec::new();
     for pool in &intent.pools {
         let Some(missing) = observed.overdue_pod(&pool.name) else { continue };
-        let good = observed.sets.get(&pool.name).and_then(|set| set.good_inputs.clone());
+        let good = observed.templates.get(&pool.name).and_then(|template| template.good_inputs.clone());
         let templates = [missing.inputs, pool.inputs.clone()].into_iter().chain(good);
         pods.extend(templates.map(|inputs| NewPod { seat: missing.seat.clone(), inputs }));
     }
     let seats = plan.steps.iter().filter_map(|step| match step {
-        Step::ScaleStatefulSet { pool, from: Some(from), to } if from < to => {
-            observed.data.known().map(|_| Seat { pool: pool.clone(), ordinal: *from })
-        }
+        Step::CreateStatefulSet { seat, .. } => observed.data.known().map(|_| seat.clone()),
         step => replaced_seat(observed, step),
     });
     pods.extend(seats.filter_map(|seat| pod_after(intent, observed, &plan.steps, seat)));
     pods
 }
 
-/// Names a declared pod that does not exist, with the message of the API server. None: no such pod is
-/// rejected.
-pub fn rejected_pod(intent: &Intent, observed: &Observed) -> Option<String> {
-    intent.pools.iter().find_map(|pool| {
-        let (seat, why) = match observed.overdue_pod(&pool.name) {
-            Some(missing) => {
-                // If the spec was changed in vain, its own rejection shows what is left to correct.
-                let declared = observed.rejection(&missing.seat, &pool.inputs);
-                let why = observed.why_missing(&missing)?;
-                (missing.seat, declared.filter(|_| may_switch(intent, observed, pool)).unwrap_or(why))
-            }
-            None => (next_seat(observed, pool), admit_next_pod(intent, observed, pool).err()?),
-        };
-        intent.wants(&seat).then(|| format!("{} cannot be created: {why}", intent.pod_name(&seat)))
-    })
+/// Names a pod of a pool that its `StatefulSet` cannot create, with the message of the API server.
+pub(super) fn rejected_pod(intent: &Intent, observed: &Observed, pool: &str) -> Option<Problem> {
+    let missing = observed.overdue_pod(pool)?;
+    let why = observed.why_missing(&missing)?;
+    // If the spec was changed in vain, its own rejection shows what is left to correct.
+    let changed = intent.pool(pool).filter(|pool| may_switch(intent, observed, pool));
+    let declared = changed.and_then(|pool| observed.rejection(&missing.seat, &pool.inputs));
+    Some(cannot_be_created(intent, &missing.seat, declared.unwrap_or(why)))
 }
 
 /// The problem if one of the steps deletes a pod whose replacement would be rejected. They follow the
@@ -73,19 +64,22 @@ pub(super) fn rejected_replacement(
     })
 }
 
-/// Whether a pool can get a further pod: with its template, or after this step with the declared one.
-/// Otherwise the message of the API server.
-pub(super) fn admit_next_pod<'a>(
+/// Whether a pool can get a node at this seat: with its template, or after this step with the declared one.
+pub(super) fn admit_node(
     intent: &Intent,
-    observed: &'a Observed,
+    observed: &Observed,
     pool: &PoolIntent,
-) -> Result<Option<Step>, &'a str> {
-    let Some(pod) = pod_after(intent, observed, &[], next_seat(observed, pool)) else { return Ok(None) };
-    let Some(why) = observed.rejections.get(&pod) else { return Ok(None) };
+    seat: &Seat,
+) -> Result<Option<Step>, Problem> {
+    let pod = pod_after(intent, observed, &[], seat.clone());
+    let Some(why) = pod.and_then(|pod| observed.rejections.get(&pod)) else { return Ok(None) };
     if !may_switch(intent, observed, pool) {
-        return Err(why);
+        return Err(cannot_be_created(intent, seat, why));
     }
-    observed.rejection(&pod.seat, &pool.inputs).map_or_else(|| Ok(Some(switch(pool))), Err)
+    match observed.rejection(seat, &pool.inputs) {
+        None => Ok(Some(switch(pool))),
+        Some(why) => Err(cannot_be_created(intent, seat, why)),
+    }
 }
 
 /// Gives missing pods the declared template, or else lets their `StatefulSet` retry. This does not wait for
@@ -96,7 +90,7 @@ pub(super) fn recover_missing_pods(intent: &Intent, observed: &Observed) -> Vec<
         if is_corrected(intent, observed, pool, &missing) {
             return Some(switch(pool));
         }
-        let retried_at = observed.sets.get(&pool.name)?.retried_at;
+        let retried_at = observed.templates.get(&pool.name)?.retried_at;
         let is_due = retried_at.is_none_or(|at| observed.now - at >= RETRY_SECONDS);
         let is_admitted = observed.rejection(&missing.seat, &missing.inputs).is_none();
         (is_due && is_admitted).then(|| Step::RetryPods { pool: pool.name.clone() })
@@ -107,14 +101,14 @@ pub(super) fn recover_missing_pods(intent: &Intent, observed: &Observed) -> Vec<
 /// The missing pod of a pool, if it shows that the template has failed: a node cannot start with it, but
 /// could with the last good one.
 pub(super) fn failed_pod(intent: &Intent, observed: &Observed, pool: &str) -> Option<MissingPod> {
-    let (missing, set) = (observed.overdue_pod(pool)?, observed.sets.get(pool)?);
+    let (missing, template) = (observed.overdue_pod(pool)?, observed.templates.get(pool)?);
     // An Event may be about a cause that is gone, until the `StatefulSet` has tried again.
     let retries = missing.since..=observed.now - POD_CREATION_SECONDS;
     let is_rejected = observed.rejection(&missing.seat, &missing.inputs).is_some()
-        || (set.create_error.is_some() && set.retried_at.is_some_and(|at| retries.contains(&at)));
+        || (template.create_error.is_some() && template.retried_at.is_some_and(|at| retries.contains(&at)));
     let has_failed = is_rejected
         && lacks_pod_of_node(intent, observed, pool)
-        && observed.rejection(&missing.seat, set.good_inputs.as_ref()?).is_none()
+        && observed.rejection(&missing.seat, template.good_inputs.as_ref()?).is_none()
         && !is_corrected(intent, observed, intent.pool(pool)?, &missing);
     has_failed.then_some(missing)
 }
@@ -130,21 +124,21 @@ fn lacks_pod_of_node(intent: &Intent, observed: &Observed, pool: &str) -> bool {
     let view = observed.data.known();
     observed
         .empty_seats(pool)
-        .any(|seat| view.is_none_or(|view| view.node_named(&intent.pod_name(&seat)).is_some()))
+        .any(|seat| view.is_none_or(|view| view.node_named(&intent.pod_name(seat)).is_some()))
 }
 
 /// Whether the declared template should replace that of a missing pod. If it is rejected, it only replaces
 /// a template that is rejected too and was never good.
 fn is_corrected(intent: &Intent, observed: &Observed, pool: &PoolIntent, missing: &MissingPod) -> bool {
     let is_rejected = |inputs: &str| observed.rejection(&missing.seat, inputs).is_some();
-    let good = observed.sets.get(&pool.name).and_then(|set| set.good_inputs.as_ref());
+    let good = observed.templates.get(&pool.name).and_then(|template| template.good_inputs.as_ref());
     let is_useless = is_rejected(&missing.inputs) && good != Some(&missing.inputs);
     may_switch(intent, observed, pool) && (!is_rejected(&pool.inputs) || is_useless)
 }
 
 /// Whether the spec has a change for the pool that may be tried.
 fn may_switch(intent: &Intent, observed: &Observed, pool: &PoolIntent) -> bool {
-    observed.sets.get(&pool.name).is_some_and(|set| set.inputs != pool.inputs)
+    observed.templates.get(&pool.name).is_some_and(|template| template.inputs != pool.inputs)
         && !intent.update.paused
         && !was_rolled_back(intent, observed, &pool.name)
 }
@@ -153,24 +147,22 @@ fn switch(pool: &PoolIntent) -> Step {
     Step::SwitchTemplate { pool: pool.name.clone(), to: pool.inputs.clone() }
 }
 
-fn next_seat(observed: &Observed, pool: &PoolIntent) -> Seat {
-    Seat { pool: pool.name.clone(), ordinal: observed.replicas(&pool.name) }
+fn cannot_be_created(intent: &Intent, seat: &Seat, why: &str) -> Problem {
+    let message = format!("{} cannot be created: {why}", intent.pod_name(seat));
+    Problem { reason: Reason::ObjectRejected, message }
 }
 
 /// The seat of the pod that a step deletes in order to get a new one. None also if the pod need not return:
 /// the step is forced, or the cluster does not exist yet.
 fn replaced_seat(observed: &Observed, step: &Step) -> Option<Seat> {
-    let (Step::RestartPod { pod, gate, .. }
-    | Step::MovePod { pod, gate, .. }
-    | Step::FencePod { pod, gate, .. }) = step
-    else {
+    let (Step::RestartPod { pod, gate, .. } | Step::FencePod { pod, gate, .. }) = step else {
         return None;
     };
     let pod = observed.pods.iter().find(|other| other.name == *pod)?;
     (*gate != Gate::Forced && observed.was_created()).then(|| pod.seat.clone())
 }
 
-/// The pod that is created at a seat after these steps. None: its pool has no `StatefulSet` yet.
+/// The pod that is created at a seat after these steps. None: there is no template for it.
 fn pod_after(intent: &Intent, observed: &Observed, steps: &[Step], seat: Seat) -> Option<NewPod> {
     let changed = steps.iter().rev().find_map(|step| match step {
         Step::SwitchTemplate { pool, to } | Step::RollBackTemplate { pool, back_to: to, .. } => {
@@ -178,8 +170,8 @@ fn pod_after(intent: &Intent, observed: &Observed, steps: &[Step], seat: Seat) -
         }
         _ => None,
     });
-    let set = observed.sets.get(&seat.pool)?;
-    let follows_spec = super::current_template(intent, &seat.pool, set) == Template::Declared;
+    let current = observed.templates.get(&seat.pool).map(|template| &template.inputs);
+    let follows_spec = super::current_template(intent, observed, &seat.pool) == Template::Declared;
     let declared = intent.pool(&seat.pool).filter(|_| follows_spec).map(|pool| &pool.inputs);
-    Some(NewPod { inputs: changed.or(declared).unwrap_or(&set.inputs).clone(), seat })
+    Some(NewPod { inputs: changed.or(declared).or(current)?.clone(), seat })
 }

@@ -5,7 +5,6 @@
 //! have the same size, because replicas are spread evenly. The claims themselves record this size.
 
 use crds::ByteQuantity;
-use crds::cluster::Retention;
 use crds::conditions::Reason;
 
 use crate::cluster::intent::{Intent, PoolIntent};
@@ -27,22 +26,20 @@ const SIZE_UNIT: u64 = 1 << 30;
 /// The seconds until the disk usage is checked again. No watch shows it.
 const DISK_CHECK_SECONDS: u64 = 30;
 
-/// Raises the size of the claims in pools with full volumes, and keeps sizes that were raised before.
-pub(super) fn enlarge_full_volumes(intent: &mut Intent, observed: &Observed) {
-    for pool in &mut intent.pools {
-        let Some(max) = pool.max_storage else { continue };
-        let in_pool = |claim: &&Claim| {
-            claim.seat.pool == pool.name && claim.seat.ordinal < pool.replicas && !claim.deleting
-        };
-        let claims: Vec<&Claim> = observed.claims.iter().filter(in_pool).collect();
-        let mut size = claims.iter().map(|claim| claim.requested).max().unwrap_or(0);
-        // Smaller claims grow to the same size first.
-        let are_equal = claims.iter().all(|claim| claim.requested == size);
-        if are_equal && claims.iter().any(|claim| is_full(observed, claim)) {
-            size = (size + size / 100 * GROWTH_PERCENT).next_multiple_of(SIZE_UNIT);
-        }
-        pool.storage = pool.storage.max(size.min(max));
+/// The size of a pool's claims. It is raised if a volume is full, and stays so.
+pub fn claim_size(pool: &PoolIntent, observed: &Observed) -> u64 {
+    let Some(max) = pool.max_storage else { return pool.storage };
+    let in_pool = |claim: &&Claim| {
+        claim.seat.pool == pool.name && observed.sets.contains_key(&claim.seat) && !claim.deleting
+    };
+    let claims: Vec<&Claim> = observed.claims.iter().filter(in_pool).collect();
+    let mut size = claims.iter().map(|claim| claim.requested).max().unwrap_or(0);
+    // Smaller claims grow to the same size first.
+    let are_equal = claims.iter().all(|claim| claim.requested == size || claim.volume != Volume::Bound);
+    if are_equal && claims.iter().any(|claim| is_full(observed, claim)) {
+        size = (size + size / 100 * GROWTH_PERCENT).next_multiple_of(SIZE_UNIT);
     }
+    pool.storage.max(size.min(max))
 }
 
 /// Whether the volume of a claim is too small for its node.
@@ -66,7 +63,7 @@ pub(super) fn next_check(intent: &Intent) -> Option<u64> {
 /// Labels claims with their nodes, and expands claims that are too small. Claims never shrink.
 pub(super) fn update_claims(intent: &Intent, observed: &Observed, problems: &mut Vec<Problem>) -> Vec<Step> {
     let mut steps: Vec<Step> =
-        intent.pools.iter().flat_map(|pool| correct_storage_class(observed, pool)).collect();
+        intent.pools.iter().flat_map(|pool| correct_storage_class(intent, observed, pool)).collect();
     for claim in observed.claims.iter().filter(|claim| !claim.deleting) {
         let pod = observed.pod(&claim.seat).filter(|pod| !pod.deleting);
         if let Some(Identity::Node(node)) = pod.map(|pod| pod.identity) {
@@ -75,9 +72,9 @@ pub(super) fn update_claims(intent: &Intent, observed: &Observed, problems: &mut
                 steps.push(Step::LabelClaim { claim: claim.name.clone(), node });
             }
         }
-        steps.extend(mark_removed(intent, observed, claim));
         let Some(pool) = intent.pool(&claim.seat.pool) else { continue };
-        if !intent.wants(&claim.seat) {
+        // Only a bound claim can grow.
+        if !observed.sets.contains_key(&claim.seat) || claim.volume != Volume::Bound {
             continue;
         }
         if pool.storage > claim.requested {
@@ -105,18 +102,10 @@ pub(super) fn update_claims(intent: &Intent, observed: &Observed, problems: &mut
     steps
 }
 
-/// A `KVCluster` that is applied again has no status. Only this mark tells it that a kept claim needs no pod.
-fn mark_removed(intent: &Intent, observed: &Observed, claim: &Claim) -> Option<Step> {
-    let (node, view) = (claim.member()?, observed.data.known()?);
-    let is_kept = intent.claims_when_scaled == Retention::Retain && !claim.temporary;
-    (is_kept && !intent.wants(&claim.seat) && view.tombstones.contains(&node))
-        .then(|| Step::MarkRemoved { claim: claim.name.clone(), node })
-}
-
 /// Creates the claims of a pool again if the declared storage class was corrected before there were
-/// any volumes, and none is being restored. The class is immutable in claims and in the `StatefulSet`,
-/// which would create the old claims again, so it is deleted first.
-fn correct_storage_class(observed: &Observed, pool: &PoolIntent) -> Vec<Step> {
+/// any volumes, and none is being restored. The class is immutable in claims and in the `StatefulSets`,
+/// which would create the old claims again, so they are deleted first.
+fn correct_storage_class(intent: &Intent, observed: &Observed, pool: &PoolIntent) -> Vec<Step> {
     let claims = observed.claims.iter().filter(|claim| claim.seat.pool == pool.name && !claim.deleting);
     let claims: Vec<&Claim> = claims.collect();
     let is_wrong = |claim: &Claim| match &pool.storage_class {
@@ -127,8 +116,15 @@ fn correct_storage_class(observed: &Observed, pool: &PoolIntent) -> Vec<Step> {
     if has_volume || !claims.iter().any(|claim| is_wrong(claim)) {
         return Vec::new();
     }
-    if observed.sets.contains_key(&pool.name) {
-        return vec![Step::DeleteStatefulSet { pool: pool.name.clone() }];
+    if observed.templates.contains_key(&pool.name) {
+        let seats = observed.sets.keys().filter(|seat| seat.pool == pool.name);
+        return seats
+            .map(|seat| Step::DeleteStatefulSet {
+                seat: seat.clone(),
+                name: intent.set_name(seat),
+                unchecked: true,
+            })
+            .collect();
     }
     let wrong = claims.into_iter().filter(|claim| is_wrong(claim));
     wrong

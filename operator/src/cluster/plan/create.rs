@@ -5,12 +5,12 @@
 //! overwritten. A cluster that has existed is not created again, even if all its volumes are lost:
 //! an empty cluster in its place would hide the loss.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use crds::conditions::Reason;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Claim, Identity, Observed, Seat};
+use crate::cluster::observed::{Claim, Identity, Observed, Placement, Pod, Seat};
 use crate::dataplane::DataPlane;
 
 use super::{Decision, Problem, Step};
@@ -34,18 +34,47 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
     }
 }
 
-/// Joins pods that belong to no cluster, if their names are free.
-pub(super) fn join(intent: &Intent, observed: &Observed) -> Vec<Step> {
-    let Some(view) = observed.data.known() else { return Vec::new() };
-    let joining = observed.pods.iter().filter(|pod| {
-        pod.identity == Identity::NoCluster
-            && !pod.deleting
-            && intent.wants(&pod.seat)
-            // The name of a leaving node is free if the node is unreachable: the data plane gives
-            // the name to the new node.
-            && view.node_named(&pod.name).is_none_or(|holder| holder.is_leaving() && !holder.alive)
-    });
-    joining.map(|pod| Step::Join { pod: pod.name.clone() }).collect()
+/// Creates what a seat lacks for its pod. Without the spec of its pool, only an existing `StatefulSet` can start.
+pub(super) fn start_node(
+    intent: &Intent,
+    observed: &Observed,
+    seat: &Seat,
+    placement: Option<&Placement>,
+) -> Vec<Step> {
+    let mut steps = Vec::new();
+    let pool = intent.pool(&seat.pool);
+    if let Some(pool) = pool.filter(|_| observed.claim(seat).is_none()) {
+        let first = !observed.was_created() && first_seat(intent, observed).as_ref() == Some(seat);
+        steps.push(Step::CreateClaim {
+            seat: seat.clone(),
+            claim: intent.claim_name(seat),
+            size: pool.storage,
+            first,
+        });
+    }
+    match observed.sets.get(seat) {
+        None if pool.is_some() => steps.push(Step::CreateStatefulSet {
+            seat: seat.clone(),
+            name: intent.set_name(seat),
+            placement: placement.cloned(),
+        }),
+        Some(set) if set.replicas != 1 => {
+            steps.push(Step::ScaleStatefulSet { seat: seat.clone(), name: intent.set_name(seat), to: 1 });
+        }
+        _ => {}
+    }
+    steps
+}
+
+/// The seats of a new cluster.
+fn initial_seats(intent: &Intent) -> BTreeSet<Seat> {
+    intent.pools.iter().flat_map(|pool| Seat::of_pool(&pool.name, pool.replicas)).collect()
+}
+
+/// The seat on which the cluster is created.
+fn first_seat(intent: &Intent, observed: &Observed) -> Option<Seat> {
+    let marked = observed.claims.iter().find(|claim| claim.first);
+    marked.map(|claim| claim.seat.clone()).or_else(|| initial_seats(intent).pop_first())
 }
 
 fn find_foreign_data(observed: &Observed) -> Option<Problem> {
@@ -64,9 +93,10 @@ fn find_foreign_data(observed: &Observed) -> Option<Problem> {
 /// Creates a cluster that never existed: claims, pods, then one `init`. The spec may still change
 /// in any way, because there is no data to lose.
 fn bootstrap(intent: &Intent, observed: &Observed) -> Decision {
-    let Some(lowest) = intent.seats().min() else { return Decision::Nothing };
+    let Some(first) = first_seat(intent, observed) else { return Decision::Nothing };
+    let seats = initial_seats(intent);
     let marked = observed.claims.iter().find(|claim| claim.first);
-    if let Some(claim) = marked.filter(|claim| !intent.wants(&claim.seat)) {
+    if let Some(claim) = marked.filter(|claim| !seats.contains(&claim.seat)) {
         return Decision::Block(Problem {
             reason: Reason::Blocked,
             message: format!(
@@ -76,9 +106,14 @@ fn bootstrap(intent: &Intent, observed: &Observed) -> Decision {
             ),
         });
     }
-    let first = marked.map_or(lowest, |claim| claim.seat.clone());
-    let mut steps = missing_claims(intent, observed, intent.seats(), Some(&first));
-    steps.extend(set_sizes(intent, observed, &declared_sizes(intent, observed)));
+    let surplus = observed.sets.keys().filter(|seat| !seats.contains(seat));
+    let mut steps: Vec<Step> =
+        seats.iter().flat_map(|seat| start_node(intent, observed, seat, None)).collect();
+    steps.extend(surplus.map(|seat| Step::DeleteStatefulSet {
+        seat: seat.clone(),
+        name: intent.set_name(seat),
+        unchecked: false,
+    }));
     if !steps.is_empty() {
         return Decision::Act(steps);
     }
@@ -102,15 +137,12 @@ fn bootstrap(intent: &Intent, observed: &Observed) -> Decision {
         };
     }
     // If a quota admits only two pods, neither of their nodes could restart to make room for the third.
-    if let Some(seat) = intent.seats().find(|seat| observed.pod(seat).is_none()) {
+    if let Some(seat) = seats.iter().find(|seat| observed.pod(seat).is_none()) {
         let restarts = super::roll::restart_unused_pods(intent, observed);
         return match restarts.is_empty() {
-            true => Decision::Wait(format!("{} does not exist yet", intent.pod_name(&seat))),
+            true => Decision::Wait(format!("{} does not exist yet", intent.pod_name(seat))),
             false => Decision::Act(restarts),
         };
-    }
-    if let Some(decision) = super::spread::move_unused_pod(intent, observed) {
-        return decision;
     }
     match observed.pod(&first) {
         Some(pod) if pod.identity == Identity::NoCluster => {
@@ -126,16 +158,11 @@ fn bootstrap(intent: &Intent, observed: &Observed) -> Decision {
 /// The cluster exists, but the meta group does not respond. Every claim with data gets its pod, and
 /// nothing else changes.
 fn restart_nodes(intent: &Intent, observed: &Observed) -> Decision {
-    if let Some(problem) = find_lost_volumes(observed) {
+    if let Some(problem) = find_lost_volumes(intent, observed) {
         return Decision::Block(problem);
     }
-    let held = claimed_sizes(observed);
-    let stopped = observed.sets.values().all(|set| set.replicas == 0);
-    let sizes =
-        if stopped { all_sizes(intent, observed, held) } else { unstarted_sizes(intent, observed, held) };
-    let seats = sizes.iter().flat_map(|(pool, replicas)| Seat::of_pool(pool, *replicas)).collect::<Vec<_>>();
-    let mut steps = missing_claims(intent, observed, seats.into_iter(), None);
-    steps.extend(set_sizes(intent, observed, &sizes));
+    let seats = seats_with_data(intent, observed);
+    let steps: Vec<Step> = seats.iter().flat_map(|seat| start_node(intent, observed, seat, None)).collect();
     if !steps.is_empty() {
         return Decision::Act(steps);
     }
@@ -143,23 +170,35 @@ fn restart_nodes(intent: &Intent, observed: &Observed) -> Decision {
     if !matches!(rescued, Decision::Nothing) {
         return rescued;
     }
-    Decision::Wait(format!("no majority of the nodes responds yet{}", undeclared_pool_hint(intent, observed)))
+    let hint = undeclared_pool_hint(intent, observed);
+    let is_lost = |pod: &&Pod| {
+        let is_late =
+            pod.is_overdue(observed.now, intent.update.timeout) && !pod.is_starting() && !pod.fenced;
+        let has_data = observed.claim(&pod.seat).is_some_and(|claim| claim.member().is_some());
+        let is_silent = is_late && (pod.problem.is_empty() || pod.is_unschedulable());
+        has_data
+            && !pod.responds()
+            && (observed.is_on_lost_machine(pod) || observed.is_stranded(pod) || is_silent)
+    };
+    match Problem::lost_majority(observed.pods.iter().filter(is_lost).map(|pod| pod.name.as_str())) {
+        Some(problem) => Decision::Block(Problem { message: problem.message + &hint, ..problem }),
+        None => Decision::Wait(format!("no majority of the nodes responds yet{hint}")),
+    }
 }
 
 /// The problem if too few volumes are left for the cluster to start. Pods with new, empty volumes do
 /// not count, and neither do the claims of removed nodes. A node that gave its name to a new one, and is
 /// listed as `NAME~ID`, is not counted beside it.
-fn find_lost_volumes(observed: &Observed) -> Option<Problem> {
+fn find_lost_volumes(intent: &Intent, observed: &Observed) -> Option<Problem> {
     let mut members = observed.recorded.members.clone();
     members.retain(|_, name| !name.contains('~'));
     let lost: Vec<&str> =
         members.iter().filter(|(id, _)| !observed.has_data_of(**id)).map(|(_, name)| name.as_str()).collect();
-    // If the claims are older than the `KVCluster`, only they show how many nodes there were.
+    // If the claims are older than the `KVCluster`, only the spec suggests how many nodes there were.
     let (expected, left) = match members.len() {
-        0 => (
-            claimed_sizes(observed).values().sum::<u32>() as usize,
-            observed.claims.iter().filter(|claim| claim.member().is_some()).count(),
-        ),
+        0 => {
+            (intent.nodes() as usize, observed.claims.iter().filter(|claim| claim.member().is_some()).count())
+        }
         all => (all, all - lost.len()),
     };
     // The lost nodes may have been the majority of the meta group, which has fewer members.
@@ -169,7 +208,8 @@ fn find_lost_volumes(observed: &Observed) -> Option<Problem> {
         nodes.filter(|pod| pod.has_run_for(ELECTION_SECONDS, observed.now)).count() >= left
             && since.is_some_and(|since| observed.now - since > ELECTION_SECONDS)
     };
-    if left * 2 > expected && (lost.is_empty() || !has_waited()) {
+    let is_certain = left == 0 || (!members.is_empty() && left * 2 <= expected);
+    if !is_certain && (left >= expected || !has_waited()) {
         return None;
     }
     let named = if lost.is_empty() { String::new() } else { format!(" (lost: {})", lost.join(", ")) };
@@ -186,7 +226,7 @@ fn find_lost_volumes(observed: &Observed) -> Option<Problem> {
 /// A hint for claims with data of a pool that is not declared and has no `StatefulSet`: the
 /// operator has no template for its pods.
 fn undeclared_pool_hint(intent: &Intent, observed: &Observed) -> String {
-    let unknown = |pool: &str| intent.pool(pool).is_none() && !observed.sets.contains_key(pool);
+    let unknown = |pool: &str| intent.pool(pool).is_none() && !observed.templates.contains_key(pool);
     let claim = observed.claims.iter().find(|claim| claim.member().is_some() && unknown(&claim.seat.pool));
     claim.map_or_else(String::new, |claim| {
         format!(
@@ -199,12 +239,12 @@ fn undeclared_pool_hint(intent: &Intent, observed: &Observed) -> String {
 /// The meta group responds. Waits until it has all its voters.
 fn await_first_nodes(intent: &Intent, observed: &Observed) -> Decision {
     let Some(view) = observed.data.known() else { return Decision::Nothing };
-    // Only while the first nodes join. Later, `heal` handles a missing voter.
+    // Only while the first nodes join. Later, a missing voter is replaced like any node.
     let young = view.tables.is_empty() && view.nodes.values().all(|node| !node.is_leaving());
     let joined = view.nodes.len() as u32;
     let awaited = intent.nodes().min(observed.sets.values().map(|set| set.replicas).sum());
     let joining = observed.pods.iter().any(|pod| {
-        pod.identity == Identity::NoCluster && intent.wants(&pod.seat) && view.node_named(&pod.name).is_none()
+        pod.identity == Identity::NoCluster && !pod.deleting && view.node_named(&pod.name).is_none()
     });
     if young && joining && joined < awaited {
         return Decision::Wait(format!("{joined} of {awaited} nodes have joined"));
@@ -215,87 +255,14 @@ fn await_first_nodes(intent: &Intent, observed: &Observed) -> Decision {
     Decision::Nothing
 }
 
-/// Creates the missing claims of these seats.
-pub(super) fn missing_claims(
-    intent: &Intent,
-    observed: &Observed,
-    seats: impl Iterator<Item = Seat>,
-    first: Option<&Seat>,
-) -> Vec<Step> {
-    let missing = seats.filter(|seat| observed.claim(seat).is_none());
-    missing
-        .map(|seat| Step::CreateClaim {
-            claim: intent.claim_name(&seat),
-            size: intent.pool(&seat.pool).map_or(0, |pool| pool.storage),
-            first: first == Some(&seat),
-            seat,
-        })
-        .collect()
-}
-
-/// The number of pods for each pool when all pods are stopped: enough for all claims with data and
-/// for the declared replicas.
-fn all_sizes(intent: &Intent, observed: &Observed, held: BTreeMap<String, u32>) -> BTreeMap<String, u32> {
-    let mut sizes = held;
-    for (pool, replicas) in declared_sizes(intent, observed) {
-        let size = sizes.entry(pool).or_default();
-        *size = replicas.max(*size);
-    }
-    sizes
-}
-
-/// The same when some pods are running: for declared pools without pods, whose start was
-/// interrupted, and for pools that were scaled below the number of their nodes.
-fn unstarted_sizes(
-    intent: &Intent,
-    observed: &Observed,
-    held: BTreeMap<String, u32>,
-) -> BTreeMap<String, u32> {
-    let sizes = all_sizes(intent, observed, held.clone()).into_iter();
-    let lacking = sizes.filter_map(|(pool, all)| {
-        let (wanted, present) = (intent.replicas(&pool), observed.replicas(&pool));
-        let needed = wanted.min(held.get(&pool).copied().unwrap_or(0));
-        match present {
-            0 if wanted > 0 => Some((pool, all)),
-            _ if present < needed => Some((pool, needed)),
-            _ => None,
-        }
-    });
-    lacking.collect()
-}
-
-/// The declared number of pods for each pool. Pools that are not in the spec get 0.
-fn declared_sizes(intent: &Intent, observed: &Observed) -> BTreeMap<String, u32> {
-    let gone = observed.sets.keys().map(|pool| (pool.clone(), 0));
-    gone.chain(intent.pools.iter().map(|pool| (pool.name.clone(), pool.replicas))).collect()
-}
-
-/// The number of pods for each pool so that every claim with data has a pod.
-fn claimed_sizes(observed: &Observed) -> BTreeMap<String, u32> {
-    let mut sizes = BTreeMap::new();
+/// The seats that may have the data of a node. A removed node leaves its label on a claim that is kept, and a
+/// node that has just joined has none yet.
+fn seats_with_data(intent: &Intent, observed: &Observed) -> BTreeSet<Seat> {
     let members = &observed.recorded.members;
-    // A removed node leaves its label on a claim that is kept.
-    let is_needed =
-        |claim: &&Claim| claim.member().is_some_and(|node| members.is_empty() || members.contains_key(&node));
-    for claim in observed.claims.iter().filter(is_needed) {
-        let size = sizes.entry(claim.seat.pool.clone()).or_insert(0);
-        *size = (*size).max(claim.seat.ordinal + 1);
-    }
-    sizes
-}
-
-/// Scales pools to these sizes. Pools that are not declared come first: if the operator is
-/// interrupted, the state of the declared pools shows that their start is not complete.
-fn set_sizes(intent: &Intent, observed: &Observed, sizes: &BTreeMap<String, u32>) -> Vec<Step> {
-    let known =
-        sizes.iter().filter(|(pool, _)| observed.sets.contains_key(*pool) || intent.pool(pool).is_some());
-    let (declared, undeclared): (Vec<_>, Vec<_>) = known.partition(|(pool, _)| intent.pool(pool).is_some());
-    undeclared
-        .into_iter()
-        .chain(declared)
-        .filter_map(|(pool, to)| {
-            let from = observed.sets.get(pool).map(|set| set.replicas);
-            (from != Some(*to)).then(|| Step::ScaleStatefulSet { pool: pool.clone(), from, to: *to })
-        })
-        .collect()
+    let is_needed = |claim: &&Claim| {
+        members.is_empty() && !claim.deleting && (claim.node.is_none() || claim.member().is_some())
+    };
+    let claimed = observed.claims.iter().filter(is_needed).map(|claim| &claim.seat);
+    let recorded = members.values().filter_map(|name| intent.seat_of(name));
+    claimed.chain(observed.sets.keys()).cloned().chain(recorded).collect()
 }

@@ -1,18 +1,23 @@
 //! Deletes a cluster. If the retention policy deletes data, a finalizer keeps the resource until
 //! the data is gone. Otherwise there is no finalizer, and Kubernetes deletes the owned objects.
 
+use crate::cluster::objects::names;
 use crate::cluster::observed::Observed;
 
 use super::Step;
 
 /// The next steps of the deletion. The data plane is not asked, because an unreachable cluster must
 /// be deletable too.
-pub(super) fn steps(observed: &Observed, delete_claims: bool) -> Vec<Step> {
+pub(super) fn steps(cluster: &str, observed: &Observed, delete_claims: bool) -> Vec<Step> {
     if !delete_claims {
         return vec![Step::ConfirmDeletion];
     }
-    let sets: Vec<Step> =
-        observed.sets.keys().map(|pool| Step::DeleteStatefulSet { pool: pool.clone() }).collect();
+    let sets = observed.sets.keys().map(|seat| Step::DeleteStatefulSet {
+        seat: seat.clone(),
+        name: names::stateful_set(cluster, &seat.pool, seat.ordinal),
+        unchecked: true,
+    });
+    let sets: Vec<Step> = sets.collect();
     if !sets.is_empty() {
         return sets;
     }
@@ -20,12 +25,7 @@ pub(super) fn steps(observed: &Observed, delete_claims: bool) -> Vec<Step> {
         .claims
         .iter()
         .filter(|claim| !claim.deleting)
-        .map(|claim| Step::DeleteClaim {
-            claim: claim.name.clone(),
-            uid: claim.uid.clone(),
-            node: claim.node,
-            unchecked: true,
-        })
+        .map(|claim| Step::delete_claim(claim, true))
         .collect();
     // Kubernetes keeps each claim until its pod is gone. A pod on a lost machine would never
     // terminate, so it is force-deleted.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crds::conditions::Reason;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Observed, Pod, Set};
+use crate::cluster::observed::{Observed, Pod, PoolTemplate};
 
 use super::{Decision, Gate, Problem, Step, roll};
 
@@ -20,9 +20,9 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
     let mut messages = Vec::new();
     // The nodes of each pool that are fenced after these steps.
     let is_wanted = |name: &&String| intent.fence.includes(name);
-    let listed = |set: &Set| set.fenced.iter().filter(is_wanted).cloned().collect();
+    let listed = |template: &PoolTemplate| template.fenced.iter().filter(is_wanted).cloned().collect();
     let mut fenced: BTreeMap<&String, BTreeSet<String>> =
-        observed.sets.iter().map(|(pool, set)| (pool, listed(set))).collect();
+        observed.templates.iter().map(|(pool, template)| (pool, listed(template))).collect();
     for pod in observed.pods.iter().filter(|pod| !pod.deleting && !is_done(intent, observed, pod)) {
         match gate(intent, observed, pod) {
             Ok(gate) => {
@@ -73,7 +73,8 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
 
 /// Whether a pod runs as requested, and will do so after it was recreated.
 fn is_done(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
-    let is_listed = observed.sets.get(&pod.seat.pool).is_some_and(|set| set.fenced.contains(&pod.name));
+    let is_listed =
+        observed.templates.get(&pod.seat.pool).is_some_and(|template| template.fenced.contains(&pod.name));
     let wanted = intent.fence.includes(&pod.name);
     pod.fenced == wanted && is_listed == wanted
 }
@@ -112,7 +113,7 @@ fn gate(intent: &Intent, observed: &Observed, pod: &Pod) -> Result<Gate, String>
 fn unknown_names(intent: &Intent, observed: &Observed) -> Option<String> {
     let exists = |name: &String| {
         observed.pods.iter().any(|pod| pod.name == *name)
-            || intent.seats().any(|seat| intent.pod_name(&seat) == *name)
+            || observed.sets.keys().any(|seat| intent.pod_name(seat) == *name)
     };
     let unknown: Vec<&str> =
         intent.fence.nodes.iter().filter(|name| !exists(name)).map(String::as_str).collect();

@@ -1,5 +1,4 @@
-//! Moves replicas and leaders for a better balance, according to the rebalance mode. Before that,
-//! pods that share a machine are [spread](super::spread).
+//! Moves replicas and leaders for a better balance, according to the rebalance mode.
 //!
 //! Missing replicas are added and surplus ones removed in every mode.
 
@@ -36,9 +35,6 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
     }
     if let Some(duties) = required_moves(intent, view) {
         return Decision::Act(vec![duties]);
-    }
-    if let Some(steps) = super::spread::move_pod(intent, observed, view) {
-        return Decision::Act(steps);
     }
     let balance = view.proposal.iter();
     let moves: Vec<&ProposedMove> = match mode {

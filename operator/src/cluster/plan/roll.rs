@@ -13,11 +13,11 @@
 use crds::cluster::RebalanceMode;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Identity, Observed, Pod, RestartRequests, Set};
+use crate::cluster::observed::{Identity, Observed, Pod, PoolTemplate, RestartRequests};
 use crate::dataplane::{ClusterView, NodeView};
 
 use super::rolled_back::{rolled_back_problem, was_rolled_back};
-use super::{Decision, Gate, Step, admission};
+use super::{Decision, Gate, Problem, Step, admission};
 
 /// A changed template must keep a container running for at least this long, in seconds, before the
 /// next stuck pod gets it.
@@ -62,6 +62,14 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
     }
     if intent.update.paused || due.is_empty() {
         return Decision::Nothing;
+    }
+    let bound: Vec<&Pod> =
+        due.extract_if(.., |pod| observed.is_bound_to_cordoned_machine(&pod.seat)).collect();
+    if let Some(pod) = bound.first().filter(|_| due.is_empty()) {
+        return Decision::CannotAct(Problem::blocked(format!(
+            "{} is not restarted, because its volume is on a cordoned machine: uncordon the machine",
+            pod.name
+        )));
     }
     if let Some(why) = wait_for_changed_pods(intent, observed, view) {
         return Decision::Wait(why);
@@ -113,7 +121,7 @@ fn due_pods<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Ite
 fn is_restart_requested(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     let is_new = |request: Option<&String>, last: Option<&String>| request.is_some() && request != last;
     let RestartRequests { cluster, kubectl } = &pod.restarts;
-    let by_kubectl = observed.sets.get(&pod.seat.pool).and_then(|set| set.restarts.kubectl.as_ref());
+    let by_kubectl = observed.sets.get(&pod.seat).and_then(|set| set.restarted_at.as_ref());
     is_new(intent.restarted_at.as_ref(), cluster.as_ref()) || is_new(by_kubectl, kubectl.as_ref())
 }
 
@@ -123,11 +131,13 @@ fn is_restart_requested(intent: &Intent, observed: &Observed, pod: &Pod) -> bool
 fn apply_declared_templates(intent: &Intent, observed: &Observed) -> Decision {
     let mut steps = Vec::new();
     for pool in &intent.pools {
-        let Some(set) = observed.sets.get(&pool.name).filter(|set| set.inputs != pool.inputs) else {
+        let Some(template) =
+            observed.templates.get(&pool.name).filter(|template| template.inputs != pool.inputs)
+        else {
             continue;
         };
         let waits = observed.pods.iter().any(|pod| pod.seat.pool == pool.name && !pod.ready);
-        if waits && set.failed_inputs.as_ref() == Some(&pool.inputs) {
+        if waits && template.failed_inputs.as_ref() == Some(&pool.inputs) {
             return rolled_back_problem(intent, observed).map_or(Decision::Nothing, Decision::CannotAct);
         }
         steps.push(Step::SwitchTemplate { pool: pool.name.clone(), to: pool.inputs.clone() });
@@ -145,7 +155,7 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &Observed) -> Decisi
     // A pod that is only starting, with a template that is known to be good, may be needed for a
     // quorum.
     let starts = |pod: &Pod| {
-        let good = observed.sets.get(&pod.seat.pool).and_then(|set| set.good_inputs.as_ref());
+        let good = observed.templates.get(&pod.seat.pool).and_then(|template| template.good_inputs.as_ref());
         let is_late = pod.is_overdue(observed.now, intent.update.timeout);
         pod.problem.is_empty() && good == Some(&pod.inputs) && !is_late
     };
@@ -182,17 +192,17 @@ pub(super) fn restart_unused_pods(intent: &Intent, observed: &Observed) -> Vec<S
     let mut steps = Vec::new();
     for pod in outdated(intent, observed).filter(unused) {
         steps.extend(switch(intent, observed, pod).filter(|step| !steps.contains(step)));
-        steps.push(Step::RestartPod {
-            pod: pod.name.clone(),
-            uid: pod.uid.clone(),
-            gate: Gate::NotInCluster,
-        });
+        steps.push(restart_step(pod, Gate::NotInCluster));
     }
     steps
 }
 
 fn restart_stuck(pod: &Pod) -> Step {
-    Step::RestartPod { pod: pod.name.clone(), uid: pod.uid.clone(), gate: stuck_gate(pod) }
+    restart_step(pod, stuck_gate(pod))
+}
+
+fn restart_step(pod: &Pod, gate: Gate) -> Step {
+    Step::RestartPod { pod: pod.name.clone(), uid: pod.uid.clone(), gate, pool: pod.seat.pool.clone() }
 }
 
 pub(super) fn stuck_gate(pod: &Pod) -> Gate {
@@ -232,22 +242,22 @@ pub(super) fn can_retry_pull(intent: &Intent, pod: &Pod) -> bool {
 /// The pods that still have the template of a change that was rolled back.
 fn rolled_back_pods<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
     updated(intent, observed).filter(move |pod| {
-        let set = observed.sets.get(&pod.seat.pool);
+        let template = observed.templates.get(&pod.seat.pool);
         !pod.ready
             && !pod.deleting
-            && set.is_some_and(|set| {
-                set.failed_inputs.as_ref() == Some(&pod.inputs)
-                    && set.good_inputs.as_ref() == Some(&set.inputs)
-                    && set.inputs != pod.inputs
-                    && reads_data(observed, set)
+            && template.is_some_and(|template| {
+                template.failed_inputs.as_ref() == Some(&pod.inputs)
+                    && template.good_inputs.as_ref() == Some(&template.inputs)
+                    && template.inputs != pod.inputs
+                    && reads_data(observed, template)
             })
     })
 }
 
 /// Whether the program of the last good template can read the data: the cluster version was not
 /// raised since.
-fn reads_data(observed: &Observed, set: &Set) -> bool {
-    set.good_cluster_version == observed.cluster_version()
+fn reads_data(observed: &Observed, template: &PoolTemplate) -> bool {
+    template.good_cluster_version == observed.cluster_version()
 }
 
 /// Keeps the targets of rollbacks up to date. The template of a pool is good once all its pods are
@@ -256,22 +266,22 @@ fn reads_data(observed: &Observed, set: &Set) -> bool {
 pub(super) fn update_good_templates(intent: &Intent, observed: &Observed) -> Vec<Step> {
     let absent = |pod: &Pod| observed.data.known().is_some_and(|view| is_absent(intent, observed, view, pod));
     let Some(cluster_version) = observed.cluster_version() else { return Vec::new() };
-    let steps = observed.sets.iter().filter_map(|(pool, set)| {
-        let pods: Vec<&Pod> = observed.pods.iter().filter(|pod| pod.seat.pool == *pool).collect();
+    let steps = observed.templates.iter().filter_map(|(pool, template)| {
+        let pods: Vec<&Pod> = observed.started_seats(pool).filter_map(|seat| observed.pod(seat)).collect();
         let crashes =
-            |pod: &&Pod| set.good_inputs.as_ref() == Some(&pod.inputs) && pod.is_crashing(observed.now);
+            |pod: &&Pod| template.good_inputs.as_ref() == Some(&pod.inputs) && pod.is_crashing(observed.now);
         if observed.data.known().is_none() && pods.iter().any(crashes) {
             return Some(Step::ForgetGoodTemplate { pool: pool.clone() });
         }
-        let good = |pod: &Pod| pod.ready && !pod.deleting && pod.inputs == set.inputs;
-        let is_recorded = set.good_inputs.as_ref() == Some(&set.inputs)
-            && set.good_cluster_version == Some(cluster_version);
-        let is_proven = pods.len() == set.replicas as usize
+        let good = |pod: &Pod| pod.ready && !pod.deleting && pod.inputs == template.inputs;
+        let is_recorded = template.good_inputs.as_ref() == Some(&template.inputs)
+            && template.good_cluster_version == Some(cluster_version);
+        let is_proven = observed.missing_pod(pool).is_none()
             && pods.iter().any(|pod| good(pod))
             && pods.iter().all(|pod| good(pod) || absent(pod));
         (is_proven && !is_recorded).then(|| Step::RecordGoodTemplate {
             pool: pool.clone(),
-            inputs: set.inputs.clone(),
+            inputs: template.inputs.clone(),
             cluster_version,
         })
     });
@@ -280,29 +290,33 @@ pub(super) fn update_good_templates(intent: &Intent, observed: &Observed) -> Vec
 
 fn outdated<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
     observed.pods.iter().filter(|pod| {
-        intent.wants(&pod.seat) && intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs != pod.inputs)
+        observed.sets.contains_key(&pod.seat)
+            && intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs != pod.inputs)
     })
 }
 
 fn updated<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
     observed.pods.iter().filter(|pod| {
-        intent.wants(&pod.seat) && intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs == pod.inputs)
+        observed.sets.contains_key(&pod.seat)
+            && intent.pool(&pod.seat.pool).is_some_and(|pool| pool.inputs == pod.inputs)
     })
 }
 
 /// Restores the last good template if a changed pod has failed or is rejected. This does not wait for
 /// other operations, because any pod that is recreated in the meantime would be broken too.
 pub(super) fn roll_back(intent: &Intent, observed: &Observed) -> Vec<Step> {
-    let pools = observed.sets.iter().filter(|(_, set)| reads_data(observed, set));
+    let pools = observed.templates.iter().filter(|(_, template)| reads_data(observed, template));
     pools
-        .filter_map(|(pool, set)| {
+        .filter_map(|(pool, template)| {
             let mut pods = updated(intent, observed).filter(|pod| pod.seat.pool == *pool);
             let timeout = intent.update.timeout.min(URGENT_ROLLBACK_SECONDS);
-            let has_failed = pods.any(|pod| pod.inputs == set.inputs && has_failed(intent, observed, pod))
+            let has_failed = pods
+                .any(|pod| pod.inputs == template.inputs && has_failed(intent, observed, pod))
                 || admission::failed_pod(intent, observed, pool)
                     .is_some_and(|pod| observed.now - pod.since >= timeout);
-            let back_to = set.good_inputs.clone().filter(|good| has_failed && *good != set.inputs)?;
-            Some(Step::RollBackTemplate { pool: pool.clone(), failed: set.inputs.clone(), back_to })
+            let back_to =
+                template.good_inputs.clone().filter(|good| has_failed && *good != template.inputs)?;
+            Some(Step::RollBackTemplate { pool: pool.clone(), failed: template.inputs.clone(), back_to })
         })
         .collect()
 }
@@ -316,7 +330,8 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     // beginning.
     let has_node = view.is_none_or(|view| view.node_named(&pod.name).is_some());
     let container_fails = pod.is_stuck(now) && pod.machine.is_some() && !pod.problem.is_empty();
-    let is_evidence = (has_node || container_fails) && !observed.is_on_lost_machine(pod);
+    let is_evidence =
+        (has_node || container_fails) && !observed.is_on_lost_machine(pod) && !observed.is_stranded(pod);
     if pod.deleting || pod.is_starting() || !is_evidence {
         return false;
     }
@@ -345,31 +360,40 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     view.is_some() && !is_cut_off && pod.is_overdue(now, timeout) && now - last_return >= timeout
 }
 
-/// Waits for the last restarted pod to become ready, until its timeout.
+/// Waits for the last restarted pod to become ready, until its timeout. A pod that has failed or was evicted
+/// is no part of an update.
 fn wait_for_last_pod(intent: &Intent, observed: &Observed, view: &ClusterView) -> Option<String> {
-    let mut awaited = observed.pods.iter().filter(|pod| !is_absent(intent, observed, view, pod));
-    let pending = awaited.find(|pod| {
-        intent.wants(&pod.seat) && !pod.ready && !pod.is_overdue(observed.now, intent.update.timeout)
+    let pending = updated(intent, observed).find(|pod| {
+        let good = observed.templates.get(&pod.seat.pool).and_then(|template| template.good_inputs.as_ref());
+        let was_restarted = good != Some(&pod.inputs) || pod.restarts != RestartRequests::default();
+        was_restarted
+            && !pod.ready
+            && observed.now - pod.created < intent.update.timeout
+            && !is_absent(intent, observed, view, pod)
+            && !observed.is_on_lost_machine(pod)
+            && !observed.is_stranded(pod)
     })?;
     Some(format!("{} is not ready yet", pending.name))
 }
 
-/// Whether a pod is not waited for: it runs no node of the cluster, and its timeout has passed or its
-/// machine is lost.
+/// Whether a pod is not waited for: it runs no node of the cluster, and is not about to.
 fn is_absent(intent: &Intent, observed: &Observed, view: &ClusterView, pod: &Pod) -> bool {
-    view.node_named(&pod.name).is_none()
-        && !pod.responds()
-        && (pod.is_overdue(observed.now, intent.update.timeout) || observed.is_on_lost_machine(pod))
+    let is_idle = pod.is_overdue(observed.now, intent.update.timeout)
+        || pod.is_unschedulable()
+        || observed.is_on_lost_machine(pod)
+        || !observed.sets.contains_key(&pod.seat);
+    is_idle && view.node_named(&pod.name).is_none() && !pod.responds()
 }
 
 /// Why the update has to wait for changed pods. None: all are ready.
 fn wait_for_changed_pods(intent: &Intent, observed: &Observed, view: &ClusterView) -> Option<String> {
-    let awaited = |pod: &&Pod| intent.wants(&pod.seat) && !is_absent(intent, observed, view, pod);
+    let awaited =
+        |pod: &&Pod| observed.sets.contains_key(&pod.seat) && !is_absent(intent, observed, view, pod);
     let terminating = observed.pods.iter().filter(awaited).find(|pod| pod.deleting);
     if let Some(pod) = terminating {
         return Some(format!("{} is terminating", pod.name));
     }
-    if let Some(pool) = observed.sets.keys().find(|pool| admission::awaits_pod(intent, observed, pool)) {
+    if let Some(pool) = observed.templates.keys().find(|pool| admission::awaits_pod(intent, observed, pool)) {
         return Some(format!("a pod of pool {pool} does not exist yet"));
     }
     let is_current = |pod: &&Pod| !is_restart_requested(intent, observed, pod);
@@ -427,8 +451,7 @@ fn unhealthy_peer(intent: &Intent, observed: &Observed, view: &ClusterView, pod:
 /// The steps to restart a pod. None if the identity of the pod is unknown.
 fn restart(intent: &Intent, observed: &Observed, view: &ClusterView, pod: &Pod) -> Option<Vec<Step>> {
     let gate = restart_gate(intent, observed, view, pod)?;
-    let restart = Step::RestartPod { pod: pod.name.clone(), uid: pod.uid.clone(), gate };
-    Some(transfer_leaders(view, pod).into_iter().chain([restart]).collect())
+    Some(transfer_leaders(view, pod).into_iter().chain([restart_step(pod, gate)]).collect())
 }
 
 /// The check before a pod is restarted. None if the identity of the pod is unknown.
@@ -459,8 +482,10 @@ pub(super) fn transfer_leaders(view: &ClusterView, pod: &Pod) -> Option<Step> {
 /// Switches the pool of a pod to the declared template, if needed.
 fn switch(intent: &Intent, observed: &Observed, pod: &Pod) -> Option<Step> {
     let pool = intent.pool(&pod.seat.pool)?;
-    let set = observed.sets.get(&pool.name)?;
-    (set.inputs != pool.inputs || set.pull != intent.pull || set.restarts.cluster != intent.restarted_at)
+    let template = observed.templates.get(&pool.name)?;
+    (template.inputs != pool.inputs
+        || template.pull != intent.pull
+        || template.restarted_at != intent.restarted_at)
         .then(|| Step::SwitchTemplate { pool: pool.name.clone(), to: pool.inputs.clone() })
 }
 

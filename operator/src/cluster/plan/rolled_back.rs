@@ -10,11 +10,11 @@ use super::Problem;
 /// Whether the current spec of a pool was tried and rolled back. It is tried again if only the image
 /// was missing, and the pull settings have changed since.
 pub(super) fn was_rolled_back(intent: &Intent, observed: &Observed, pool: &str) -> bool {
-    let Some((pool, set)) = intent.pool(pool).zip(observed.sets.get(pool)) else { return false };
+    let Some((pool, template)) = intent.pool(pool).zip(observed.templates.get(pool)) else { return false };
     let failed = failed_change(observed, &pool.inputs);
     let can_retry = failed.is_some_and(FailedChange::lacked_image)
-        && set.failed_pull.as_ref().is_some_and(|pull| *pull != intent.pull);
-    set.failed_inputs.as_ref() == Some(&pool.inputs) && !can_retry
+        && template.failed_pull.as_ref().is_some_and(|pull| *pull != intent.pull);
+    template.failed_inputs.as_ref() == Some(&pool.inputs) && !can_retry
 }
 
 /// The problem of a change that was rolled back. It is not retried until the spec changes again.

@@ -9,7 +9,7 @@ use placement::{Move, NodeId};
 use proto::v1::RestoreClusterRequest;
 use units::counted;
 
-use crate::cluster::observed::Seat;
+use crate::cluster::observed::{Claim, Placement, Seat};
 use crate::dataplane::restore_target;
 
 /// One step of a plan.
@@ -43,13 +43,6 @@ pub enum Step {
         claim: String,
         node: NodeId,
     },
-    /// Records whether the node on a claim only takes the place of a lost one.
-    MarkTemporary {
-        /// The name of the claim.
-        claim: String,
-        /// Whether it does. If not, the node is declared by now.
-        temporary: bool,
-    },
     /// Expands a claim.
     GrowClaim {
         /// The name of the claim.
@@ -61,6 +54,7 @@ pub enum Step {
     },
     /// Deletes a claim and its data.
     DeleteClaim {
+        seat: Seat,
         /// The name of the claim.
         claim: String,
         /// The UID of the claim, so that a new claim with the same name is never deleted.
@@ -70,15 +64,6 @@ pub enum Step {
         /// Whether that check is skipped, because the whole cluster is being deleted.
         unchecked: bool,
     },
-    /// Deletes the claim of a drained node whose disk is failing.
-    DeleteFailingClaim {
-        /// The name of the claim.
-        claim: String,
-        /// The UID of the claim.
-        uid: String,
-        /// The node. It is checked again right before the deletion that it has no replicas.
-        node: NodeId,
-    },
     /// Deletes a claim that has no volume yet, so that it is created again with the declared storage
     /// class.
     DeletePendingClaim {
@@ -87,23 +72,23 @@ pub enum Step {
         /// The UID of the claim.
         uid: String,
     },
-    /// Changes the number of pods in a pool's `StatefulSet`, or creates the `StatefulSet`.
+    /// Creates the `StatefulSet` of a node, with the template of its pool.
+    CreateStatefulSet {
+        seat: Seat,
+        name: String,
+        /// Where the pod may run until its node has joined.
+        placement: Option<Placement>,
+    },
+    /// Starts or stops the pod of a `StatefulSet`.
     ScaleStatefulSet {
-        pool: String,
-        /// The previous number of pods. None: there was no `StatefulSet`.
-        from: Option<u32>,
+        seat: Seat,
+        name: String,
         /// The new number of pods.
         to: u32,
     },
-    /// Adds a pod for a temporary node, and records which machines the scheduler can choose.
-    AddTemporaryPod {
-        pool: String,
-        /// The new number of pods.
-        to: u32,
-        /// The machines that are not tried again.
-        tried: BTreeSet<String>,
-    },
-    /// Switches a pool's `StatefulSet` to the template of other inputs. This restarts no pods.
+    /// Lets the next pod of a node that has joined run wherever its pool may.
+    ClearPlacement { seat: Seat, name: String },
+    /// Switches a pool's `StatefulSets` to the template of other inputs. This restarts no pods.
     SwitchTemplate {
         pool: String,
         /// The hash of the inputs.
@@ -128,11 +113,16 @@ pub enum Step {
     },
     /// Removes the rollback target, because pods crash with it.
     ForgetGoodTemplate { pool: String },
-    /// Changes an annotation of a pool's `StatefulSet`, so that it tries to create its missing pods at
-    /// once. After rejections it would wait for up to 17 minutes.
+    /// Changes an annotation of a pool's `StatefulSets`, so that they try to create their missing pods at
+    /// once. After rejections they would wait for up to 17 minutes.
     RetryPods { pool: String },
-    /// Deletes the `StatefulSet` of a pool without nodes.
-    DeleteStatefulSet { pool: String },
+    /// Deletes a `StatefulSet` and its pod.
+    DeleteStatefulSet {
+        seat: Seat,
+        name: String,
+        /// Whether the check that it has no node is skipped: the cluster is being deleted, or there is no volume.
+        unchecked: bool,
+    },
     /// Creates the cluster on this pod.
     Init { pod: String },
     /// Joins a pod to the cluster.
@@ -171,19 +161,8 @@ pub enum Step {
         uid: String,
         /// The check right before the deletion.
         gate: Gate,
-    },
-    /// Restarts a pod so that the scheduler can choose another machine, and records first which
-    /// machines it can choose.
-    MovePod {
-        pod: String,
-        /// The UID of the pod.
-        uid: String,
-        /// The check right before the deletion.
-        gate: Gate,
         /// The pool of the pod.
         pool: String,
-        /// The machines that are not tried again.
-        tried: BTreeSet<String>,
     },
     /// Restarts a pod with or without the process of its node, and records first for which nodes of
     /// the pool it does not run.
@@ -198,8 +177,12 @@ pub enum Step {
         /// The names of the nodes of the pool whose processes do not run any more.
         fenced: BTreeSet<String>,
     },
-    /// Deletes the record of tried machines.
-    ClearTriedMachines { pool: String },
+    /// Marks the pod of a dead node as not ready, so that it leaves the Service.
+    MarkUnready {
+        pod: String,
+        /// The UID of the pod.
+        uid: String,
+    },
     /// Force-deletes a pod on a lost machine.
     ForceDeletePod {
         pod: String,
@@ -243,8 +226,10 @@ pub enum Step {
 /// Why a node is drained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DrainReason {
-    /// The pool was scaled down.
-    ScaleDown,
+    /// Its pool has more nodes than declared.
+    Surplus,
+    /// Its volume is a disk of a cordoned machine.
+    Cordoned,
     /// The node has been unreachable for too long.
     Unreachable,
     /// The claim is lost, and a new node runs in the pod.
@@ -267,8 +252,6 @@ pub enum Gate {
     Fenced,
     /// A user has allowed that partitions lose their quorum. Nothing is checked.
     Forced,
-    /// The node has no replicas.
-    Drained { node: NodeId },
     /// Every Raft group keeps a quorum of caught-up replicas without the node.
     CanRestart {
         node: NodeId,
@@ -280,22 +263,47 @@ pub enum Gate {
 }
 
 impl Step {
-    /// Whether later steps may be executed if this one is blocked, because none depends on it.
-    pub fn is_independent(&self) -> bool {
-        matches!(
-            self,
-            Self::GrowClaim { .. }
-                | Self::MarkRemoved { .. }
-                | Self::RollBackTemplate { .. }
-                | Self::RetryPods { .. }
-                | Self::DeclareSettings { .. }
-                | Self::Restore { .. }
-                | Self::Join { .. }
-                | Self::RestartPod { .. }
-                | Self::MovePod { .. }
-                | Self::FencePod { .. }
-                | Self::ForceDeletePod { .. }
-        )
+    pub(super) fn delete_claim(claim: &Claim, unchecked: bool) -> Self {
+        Self::DeleteClaim {
+            seat: claim.seat.clone(),
+            claim: claim.name.clone(),
+            uid: claim.uid.clone(),
+            node: claim.node,
+            unchecked,
+        }
+    }
+
+    /// Whether this step must be skipped if an earlier one of its plan was not executed.
+    pub fn depends_on(&self, earlier: &Self) -> bool {
+        match (earlier, self) {
+            (Self::CreateClaim { seat, .. }, Self::CreateStatefulSet { seat: own, .. })
+            | (Self::DeleteStatefulSet { seat, .. }, Self::DeleteClaim { seat: own, .. }) => seat == own,
+            (
+                Self::RecordGoodTemplate { pool, .. }
+                | Self::ForgetGoodTemplate { pool }
+                | Self::SwitchTemplate { pool, .. }
+                | Self::RollBackTemplate { pool, .. },
+                _,
+            ) if self.pool_of_template() == Some(pool) => true,
+            // It cannot be undone.
+            (_, Self::RaiseVersion { .. }) => true,
+            _ => false,
+        }
+    }
+
+    /// The pool whose template this step writes to `StatefulSets`.
+    fn pool_of_template(&self) -> Option<&String> {
+        match self {
+            Self::CreateStatefulSet { seat, .. }
+            | Self::ScaleStatefulSet { seat, .. }
+            | Self::ClearPlacement { seat, .. } => Some(&seat.pool),
+            Self::SwitchTemplate { pool, .. }
+            | Self::RollBackTemplate { pool, .. }
+            | Self::RetryPods { pool }
+            | Self::RestartPod { pool, .. }
+            | Self::FencePod { pool, .. } => Some(pool),
+            _ => None,
+        }
     }
 
     /// The name of the step in Events, metrics and fault points.
@@ -305,13 +313,12 @@ impl Step {
             Self::MarkClaim { .. } => "mark-claim",
             Self::LabelClaim { .. } => "label-claim",
             Self::MarkRemoved { .. } => "mark-removed",
-            Self::MarkTemporary { .. } => "mark-temporary",
             Self::GrowClaim { .. } => "grow-claim",
             Self::DeleteClaim { .. } => "delete-claim",
-            Self::DeleteFailingClaim { .. } => "delete-failing-claim",
             Self::DeletePendingClaim { .. } => "delete-pending-claim",
             Self::ScaleStatefulSet { .. } => "scale-stateful-set",
-            Self::AddTemporaryPod { .. } => "add-temporary-pod",
+            Self::CreateStatefulSet { .. } => "create-stateful-set",
+            Self::ClearPlacement { .. } => "clear-placement",
             Self::SwitchTemplate { .. } => "switch-template",
             Self::RollBackTemplate { .. } => "roll-back-template",
             Self::RecordGoodTemplate { .. } => "record-good-template",
@@ -326,10 +333,9 @@ impl Step {
             Self::Remove { .. } => "remove",
             Self::TransferLeaders { .. } => "transfer-leaders",
             Self::RestartPod { .. } => "restart-pod",
-            Self::MovePod { .. } => "move-pod",
             Self::FencePod { pod, fenced, .. } if fenced.contains(pod) => "fence-pod",
             Self::FencePod { .. } => "unfence-pod",
-            Self::ClearTriedMachines { .. } => "clear-tried-machines",
+            Self::MarkUnready { .. } => "mark-unready",
             Self::ForceDeletePod { .. } => "force-delete-pod",
             Self::StartMoves { .. } => "start-moves",
             Self::CancelMove { .. } => "cancel-move",
@@ -352,12 +358,6 @@ impl fmt::Display for Step {
             Self::MarkRemoved { claim, node } => {
                 write!(f, "mark claim {claim} as that of the removed node {node}")
             }
-            Self::MarkTemporary { claim, temporary: true } => {
-                write!(f, "mark claim {claim} as that of a temporary node")
-            }
-            Self::MarkTemporary { claim, temporary: false } => {
-                write!(f, "mark claim {claim} as that of a declared node")
-            }
             Self::GrowClaim { claim, from, to } => {
                 let [from, to] = [*from, *to].map(ByteQuantity::from);
                 write!(f, "grow claim {claim} from {from} to {to}")
@@ -371,21 +371,21 @@ impl fmt::Display for Step {
             Self::DeleteClaim { claim, node: None, .. } => {
                 write!(f, "delete the unused claim {claim}")
             }
-            Self::DeleteFailingClaim { claim, .. } => {
-                write!(f, "delete claim {claim}, whose disk is failing; its node is drained")
-            }
             Self::DeletePendingClaim { claim, .. } => {
                 write!(f, "delete claim {claim}, which has no volume and another storage class than declared")
             }
-            Self::ScaleStatefulSet { pool, from: None, to } => {
-                write!(f, "start pool {pool} with {}", counted(*to, "pod"))
+            Self::CreateStatefulSet { name, placement: None, .. } => write!(f, "create StatefulSet {name}"),
+            Self::CreateStatefulSet { name, placement: Some(placement), .. } => {
+                let replaced: Vec<&str> = placement.replaces.iter().map(String::as_str).collect();
+                match replaced.is_empty() {
+                    true => write!(f, "create StatefulSet {name} for a better spread"),
+                    false => write!(f, "create StatefulSet {name} to replace {}", replaced.join(" or ")),
+                }
             }
-            Self::ScaleStatefulSet { pool, from: Some(from), to } => {
-                write!(f, "scale pool {pool} from {from} to {}", counted(*to, "pod"))
+            Self::ScaleStatefulSet { name, to, .. } => {
+                write!(f, "scale StatefulSet {name} to {}", counted(*to, "pod"))
             }
-            Self::AddTemporaryPod { pool, to, .. } => {
-                write!(f, "scale pool {pool} to {to} pods for a temporary node")
-            }
+            Self::ClearPlacement { name, .. } => write!(f, "remove the placement from StatefulSet {name}"),
             Self::SwitchTemplate { pool, to } => write!(f, "switch pool {pool} to template {to}"),
             Self::RollBackTemplate { pool, failed, back_to } => {
                 write!(f, "roll back pool {pool} from template {failed} to {back_to}")
@@ -397,7 +397,7 @@ impl fmt::Display for Step {
                 write!(f, "keep no rollback target for pool {pool}: pods crash with it")
             }
             Self::RetryPods { pool } => write!(f, "retry the creation of the missing pods of pool {pool}"),
-            Self::DeleteStatefulSet { pool } => write!(f, "delete the empty pool {pool}"),
+            Self::DeleteStatefulSet { name, .. } => write!(f, "delete StatefulSet {name}"),
             Self::Init { pod } => write!(f, "create the cluster on {pod}"),
             Self::Join { pod } => write!(f, "join {pod} to the cluster"),
             Self::Restore(request) => {
@@ -409,14 +409,11 @@ impl fmt::Display for Step {
             Self::Remove { node, name } => write!(f, "remove {name} ({node})"),
             Self::TransferLeaders { name, .. } => write!(f, "transfer leaders from {name}"),
             Self::RestartPod { pod, gate, .. } => write!(f, "restart {pod}: {gate}"),
-            Self::MovePod { pod, gate, .. } => write!(f, "restart {pod} on another machine: {gate}"),
             Self::FencePod { pod, gate, fenced, .. } if fenced.contains(pod) => {
                 write!(f, "stop the process of {pod}: {gate}")
             }
             Self::FencePod { pod, gate, .. } => write!(f, "start the process of {pod} again: {gate}"),
-            Self::ClearTriedMachines { pool } => {
-                write!(f, "delete the record of the machines that pool {pool} has tried")
-            }
+            Self::MarkUnready { pod, .. } => write!(f, "mark {pod} as not ready: its node is unreachable"),
             Self::ForceDeletePod { pod, unchecked: true, .. } => {
                 write!(f, "force-delete pod {pod} on a lost machine, with its cluster")
             }
@@ -443,7 +440,8 @@ impl fmt::Display for Step {
 impl fmt::Display for DrainReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::ScaleDown => "the pool is scaled down",
+            Self::Surplus => "its pool has more nodes than declared",
+            Self::Cordoned => "its volume is on a cordoned machine",
             Self::Unreachable => "it has been unreachable for too long",
             Self::IdentityLost => "its claim was lost",
             Self::DiskFailing => "its disk is failing",
@@ -459,7 +457,6 @@ impl fmt::Display for Gate {
             Self::NotInCluster => f.write_str("it belongs to no cluster"),
             Self::Fenced => f.write_str("it does not run"),
             Self::Forced => f.write_str("it is forced"),
-            Self::Drained { .. } => f.write_str("its node is drained"),
             Self::CanRestart { with_leaders: false, .. } => {
                 f.write_str("once it has no leaders and a restart is safe")
             }

@@ -9,4 +9,7 @@ mod recovery;
 mod requests;
 mod restore;
 mod security;
+mod spread;
+mod updates;
+mod volumes;
 mod world;

@@ -8,12 +8,12 @@ use placement::NodeState;
 use proto::v1::Problem;
 use proto::v1::problem::{Kind, Severity};
 
-use super::{Facts, is_scale_down};
+use super::Facts;
+use super::fault_tolerance::fault_tolerant;
 use crate::cluster::apply::{BlockedBy, Outcome};
-use crate::cluster::observed::Pod;
+use crate::cluster::observed::{Pod, SCHEDULING_SECONDS};
 use crate::cluster::plan::{
-    Operation, Plan, Problem as PlanProblem, Restore, Step, current_mode, rejected_pod, restore_state,
-    security_obstacle, shared_machine,
+    Operation, Plan, Problem as PlanProblem, Restore, Step, current_mode, restore_state, security_obstacle,
 };
 use crate::cluster::validate::Invalid;
 use crate::cluster::validate::PLAINTEXT_CLIENTS;
@@ -21,8 +21,6 @@ use crate::dataplane::{ClusterView, NodeView, percent};
 
 /// The maximum number of lost machines in a message.
 const MAX_LISTED_MACHINES: usize = 5;
-/// A new pod can be scheduled only when its volume exists, which takes up to this long.
-const SCHEDULING_SECONDS: i64 = 30;
 
 /// Conditions and summary.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +40,7 @@ pub fn findings(facts: Facts<'_>) -> Report {
     let summary = summary(facts, &all, &ready);
     let mut findings = all;
     findings.push(ready);
+    findings.push(fault_tolerant(facts));
     findings.extend(secure(facts));
     Report { findings, summary }
 }
@@ -83,7 +82,7 @@ fn blocked_step(outcome: &Outcome) -> Option<(ConditionStatus, Reason, String)> 
     Some((holds, reason, format!("blocked: {}: {}", held.step, held.why)))
 }
 
-/// The report about a cluster with an invalid spec. Its state is not evaluated, so the conditions
+/// The report about a cluster that never had a valid spec. Its state is not evaluated, so the conditions
 /// are unknown.
 pub fn invalid_report(invalid: &Invalid) -> Report {
     let message = invalid.to_string();
@@ -95,6 +94,7 @@ pub fn invalid_report(invalid: &Invalid) -> Report {
         unknown(ConditionType::Degraded),
         finding(ConditionType::Progressing, ConditionStatus::False, Reason::Invalid, message.clone()),
         unknown(ConditionType::Balanced),
+        unknown(ConditionType::FaultTolerant),
         finding(ConditionType::Ready, ConditionStatus::False, Reason::Invalid, message),
     ];
     Report { findings, summary: "the spec is invalid".to_owned() }
@@ -173,18 +173,20 @@ fn degraded(facts: Facts<'_>) -> Finding {
 fn cause(facts: Facts<'_>) -> Option<(Reason, String)> {
     let planned =
         |reasons: &[Reason]| planned(facts, reasons).map(|problem| (problem.reason, problem.message.clone()));
-    let rejected = rejected_pod(facts.intent, &facts.found.observed);
+    // A rejected update leaves all nodes running.
+    let lacks_pod = facts.intent.pools.iter().any(|pool| {
+        let pods = facts.found.observed.pods.iter().filter(|pod| pod.seat.pool == pool.name);
+        pods.count() < pool.replicas as usize
+    });
     planned(&[Reason::VolumesMissing])
-        .or_else(|| planned(&[Reason::SeveralFailures]).filter(|_| rejected.is_none()))
         .or_else(|| lost_machines(facts).map(|message| (Reason::NodesNotReady, message)))
-        .or_else(|| Some((Reason::ObjectRejected, rejected?)))
+        .or_else(|| planned(&[Reason::ObjectRejected]).filter(|_| lacks_pod))
         .or_else(|| planned(&[Reason::Fenced, Reason::RolledBack]))
         .or_else(|| failing(facts).map(|pod| (Reason::PodFailing, format!("{}: {}", pod.name, pod.problem))))
         .or_else(|| {
             let problem = reported(view(&facts)?, Severity::Warning)?;
             Some((reason_of(problem), problem.message.clone()))
         })
-        .or_else(|| Some((Reason::SharedMachine, shared_machine(facts.intent, &facts.found.observed)?)))
         .or_else(|| {
             let failed = restored(facts).filter(|restored| restored.reason == Reason::RestoreFailed)?;
             Some((failed.reason, failed.message))
@@ -249,7 +251,7 @@ fn reason_of(problem: &Problem) -> Reason {
     }
 }
 
-/// The machines that Kubernetes cannot reach, with the declared pods on them. A machine counts only
+/// The machines that Kubernetes cannot reach, with the needed pods on them. A machine counts only
 /// if its storage nodes do not respond either.
 fn lost_machines(facts: Facts<'_>) -> Option<String> {
     let observed = &facts.found.observed;
@@ -257,7 +259,7 @@ fn lost_machines(facts: Facts<'_>) -> Option<String> {
         observed.data.known().and_then(|view| view.node_named(&pod.name)).is_some_and(|node| node.alive)
     };
     let mut lost: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for pod in observed.pods.iter().filter(|pod| facts.intent.wants(&pod.seat) && !responds(pod)) {
+    for pod in observed.pods.iter().filter(|pod| is_needed(facts, pod) && !responds(pod)) {
         let Some(machine) = pod.machine.as_deref() else { continue };
         if observed.machines.get(machine).is_some_and(|machine| !machine.ready) {
             lost.entry(machine).or_default().push(&pod.name);
@@ -271,19 +273,34 @@ fn lost_machines(facts: Facts<'_>) -> Option<String> {
     (!message.is_empty()).then_some(message)
 }
 
-/// The first declared pod with a problem.
+/// Whether a pod has a node, or its pool lacks one. A pod that only waits for a better place is not needed.
+fn is_needed(facts: Facts<'_>, pod: &Pod) -> bool {
+    let has_node = view(&facts).is_none_or(|view| view.node_named(&pod.name).is_some());
+    let pool = &pod.seat.pool;
+    facts.found.observed.sets.contains_key(&pod.seat)
+        && (has_node || ready_in(facts, pool) < facts.intent.replicas(pool))
+}
+
+/// The number of ready pods of a pool.
+fn ready_in(facts: Facts<'_>, pool: &str) -> u32 {
+    let observed = &facts.found.observed;
+    observed.started_seats(pool).filter(|seat| observed.pod(seat).is_some_and(|pod| pod.ready)).count() as u32
+}
+
+/// The first needed pod with a problem.
 fn failing(facts: Facts<'_>) -> Option<&Pod> {
     let observed = &facts.found.observed;
     observed.pods.iter().find(|pod| {
         let awaits_volume = pod.machine.is_none() && observed.now - pod.created < SCHEDULING_SECONDS;
-        facts.intent.wants(&pod.seat) && !pod.problem.is_empty() && !awaits_volume
+        is_needed(facts, pod) && !pod.problem.is_empty() && !awaits_volume
     })
 }
 
 fn progressing(facts: Facts<'_>) -> Finding {
     let say = |holds, reason, message: String| finding(ConditionType::Progressing, holds, reason, message);
     if facts.intent.paused {
-        let message = "the operator is paused by the annotation kv.trilith.dev/paused".to_owned();
+        let message = "the operator is paused by the annotation kv.trilith.dev/paused: remove it to continue"
+            .to_owned();
         return say(ConditionStatus::False, Reason::Paused, message);
     }
     if let Some((reason, why)) = facts.api_error {
@@ -297,18 +314,23 @@ fn progressing(facts: Facts<'_>) -> Finding {
     if let Some(problem) = planned(facts, &[Reason::ObjectRejected]).filter(|_| !acts) {
         return say(ConditionStatus::False, problem.reason, problem.message.clone());
     }
-    // Every pod that is not ready is awaited like one in an update, also that of a lost machine.
+    // An update also waits for a lost node.
     let awaits_pod = facts.plan.operation == Some(Operation::Roll) && facts.plan.waiting_for.is_some();
-    if let Some(problem) = planned(facts, &[Reason::Blocked]).filter(|_| awaits_pod) {
+    if let Some(problem) =
+        planned(facts, &[Reason::Blocked, Reason::PodFailing, Reason::NodesNotReady]).filter(|_| awaits_pod)
+    {
         return say(ConditionStatus::False, problem.reason, problem.message.clone());
     }
     if let Some(operation) = facts.plan.operation {
         let step = facts.plan.steps.last().map(ToString::to_string);
         let message = facts.plan.waiting_for.clone().or(step).unwrap_or_else(|| operation.to_string());
-        return say(ConditionStatus::True, operation_reason(facts.plan, operation), message);
+        return say(ConditionStatus::True, operation_reason(operation), message);
     }
     if let Some(problem) = facts.plan.problems.first() {
         return say(ConditionStatus::False, problem.reason, problem.message.clone());
+    }
+    if let Some(invalid) = facts.invalid {
+        return say(ConditionStatus::False, Reason::Invalid, invalid.to_string());
     }
     if let Some(restoring) = restored(facts).filter(|restored| restored.reason == Reason::Restoring) {
         return say(ConditionStatus::True, restoring.reason, restoring.message);
@@ -335,14 +357,14 @@ fn progressing(facts: Facts<'_>) -> Finding {
     say(ConditionStatus::False, Reason::Idle, "no operation is in progress".to_owned())
 }
 
-fn operation_reason(plan: &Plan, operation: Operation) -> Reason {
+fn operation_reason(operation: Operation) -> Reason {
     match operation {
         Operation::Fence => Reason::Fenced,
         Operation::Create => Reason::Bootstrapping,
-        Operation::Heal => Reason::Repairing,
-        Operation::Drain => Reason::ScalingDown,
-        Operation::Scale if plan.steps.iter().any(is_scale_down) => Reason::ScalingDown,
-        Operation::Scale => Reason::ScalingUp,
+        Operation::Repair => Reason::Repairing,
+        Operation::ScaleUp => Reason::ScalingUp,
+        Operation::ScaleDown => Reason::ScalingDown,
+        Operation::CleanUp => Reason::CleaningUp,
         Operation::Roll => Reason::Rolling,
         Operation::Rebalance => Reason::Rebalancing,
         Operation::Hibernate => Reason::Hibernated,
@@ -487,6 +509,9 @@ fn backed_up(facts: Facts<'_>) -> Option<Finding> {
 fn ready(facts: Facts<'_>, others: &[Finding]) -> Finding {
     let say = |holds, reason, message: String| finding(ConditionType::Ready, holds, reason, message);
     let intent = facts.intent;
+    if let Some(invalid) = facts.invalid {
+        return say(ConditionStatus::False, Reason::Invalid, invalid.to_string());
+    }
     let of = |type_| others.iter().find(|finding| finding.type_ == type_);
     if let Some(unavailable) =
         of(ConditionType::Available).filter(|finding| finding.status != ConditionStatus::True)
@@ -512,12 +537,11 @@ fn ready(facts: Facts<'_>, others: &[Finding]) -> Finding {
     if let Some(broken) = broken(others) {
         return say(ConditionStatus::False, broken.reason, broken.message.clone());
     }
-    let ready = facts.found.observed.pods.iter().filter(|pod| intent.wants(&pod.seat) && pod.ready).count();
-    if (ready as u32) < intent.nodes() {
-        let missing =
-            intent.seats().find(|seat| !facts.found.observed.pod(seat).is_some_and(|pod| pod.ready));
-        let name = missing.map(|seat| intent.pod_name(&seat)).unwrap_or_default();
-        let message = format!("{ready} of {} nodes are ready; {name} is not", intent.nodes());
+    let ready: u32 = intent.pools.iter().map(|pool| ready_in(facts, &pool.name).min(pool.replicas)).sum();
+    if ready < intent.nodes() {
+        let unready = facts.found.observed.pods.iter().find(|pod| !pod.ready && is_needed(facts, pod));
+        let named = unready.map_or_else(String::new, |pod| format!("; {} is not", pod.name));
+        let message = format!("{ready} of {} nodes are ready{named}", intent.nodes());
         return say(ConditionStatus::False, Reason::NodesNotReady, message);
     }
     let message = match intent.nodes() {

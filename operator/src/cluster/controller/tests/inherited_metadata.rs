@@ -92,6 +92,7 @@ async fn a_change_restarts_no_node_and_is_written_once() {
     for is_first in [true, false] {
         let pods = pods.iter().map(|pod| serde_json::from_value(stored(pod)).unwrap()).collect();
         reconcile_at(&cluster, &context(&server, pods, claims(&server)), now).await.unwrap();
+        cluster.status = serde_json::from_value(server.object(PATH).unwrap()["status"].clone()).unwrap();
         assert_everywhere(&server, "team", Some("shop"));
         let requests = server.take_requests();
         assert!(!requests.contains("DELETE"), "{requests}");

@@ -3,7 +3,6 @@
 use insta::assert_snapshot;
 
 use super::world::{World, intent, pool};
-use crate::cluster::plan::shared_machine;
 
 fn declare(world: &mut World, inputs: &str) {
     inputs.clone_into(&mut world.intent.pools[0].inputs);
@@ -37,7 +36,7 @@ fn a_new_cluster_that_fits_partly_is_created_once_all_pods_fit() {
     let mut world = World::new(intent(3));
     world.quota = Some(8);
     let transcript = world.run(80);
-    assert!(transcript.contains("kv-a-2 cannot be created") && !transcript.contains("create the cluster"));
+    assert!(transcript.contains("kv-a-2-0 cannot be created") && !transcript.contains("create the cluster"));
     declare(&mut world, "small");
     world.run(80);
     assert_eq!(ready(&world), ["small"; 3]);
@@ -61,7 +60,7 @@ fn a_rejected_change_does_not_reach_the_pod_of_an_eviction() {
     world.forbidden = vec!["two".to_owned()];
     declare(&mut world, "two");
     world.run(80);
-    evict(&mut world, "kv-a-0");
+    evict(&mut world, "kv-a-0-0");
     world.settle();
     assert_eq!(ready(&world), ["one"; 3]);
 }
@@ -72,7 +71,7 @@ fn a_change_is_rolled_back_if_an_evicted_pod_does_not_fit_with_it() {
     world.quota = Some(14);
     declare(&mut world, "large");
     world.run(80);
-    evict(&mut world, "kv-a-0");
+    evict(&mut world, "kv-a-0-0");
     assert_snapshot!(world.run(80));
     assert_eq!(ready(&world), ["one", "large", "one"]);
 }
@@ -106,7 +105,7 @@ fn new_pods_that_do_not_fit_never_take_the_room_of_a_node() {
     world.quota = Some(16);
     world.intent.pools[0].replicas = 6;
     assert_snapshot!(world.run(80));
-    evict(&mut world, "kv-a-0");
+    evict(&mut world, "kv-a-0-0");
     world.settle();
     assert!(world.view().nodes.values().all(|node| node.alive));
     declare(&mut world, "small");
@@ -127,26 +126,41 @@ fn a_pool_that_shrinks_makes_room_for_one_that_grows() {
 }
 
 #[test]
-fn a_corrected_spec_reaches_the_rejected_pod_of_a_temporary_node() {
+fn a_corrected_spec_reaches_the_rejected_pod_of_a_replacement() {
     let mut world = World::on_machines(4);
     world.quota = Some(14);
-    world.lose("kv-a-2", 400);
+    world.lose("kv-a-2-0", 400);
     let transcript = world.run(80);
-    assert!(transcript.contains("kv-a-3 cannot be created: exceeded quota"), "{transcript}");
+    assert!(transcript.contains("kv-a-3-0 cannot be created: exceeded quota"), "{transcript}");
     declare(&mut world, "small");
     world.run_until(80, |step| step.name() == "remove");
-    assert!(world.view().node_named("kv-a-3").is_some() && world.view().node_named("kv-a-2").is_none());
+    assert!(world.view().node_named("kv-a-3-0").is_some() && world.view().node_named("kv-a-2-0").is_none());
 }
 
 #[test]
-fn no_pod_is_fenced_or_moved_if_it_cannot_return() {
+fn no_node_is_fenced_or_replaced_if_the_next_pod_would_be_rejected() {
     let mut world = World::settled(3);
     world.forbidden = vec!["one".to_owned()];
-    world.pod_mut("kv-a-1").machine = Some("m1".to_owned());
-    let (plan, observed) = world.plan_with_dry_runs();
-    let shared = shared_machine(&world.intent, &observed).unwrap();
-    assert!(plan.is_empty() && shared.ends_with("would be rejected: a policy forbids one"), "{plan}{shared}");
-    world.intent.fence.nodes.insert("kv-a-2".to_owned());
+    world.pod_mut("kv-a-1-0").machine = Some("m1".to_owned());
     let plan = world.plan();
-    assert!(plan.is_empty() && plan.to_string().contains("kv-a-2 is not restarted"), "{plan}");
+    let shared = plan.spread_obstacle.as_ref().unwrap();
+    assert!(plan.is_empty() && shared.ends_with("cannot be created: a policy forbids one"), "{plan}");
+    world.intent.fence.nodes.insert("kv-a-2-0".to_owned());
+    let plan = world.plan();
+    assert!(plan.is_empty() && plan.to_string().contains("kv-a-2-0 is not restarted"), "{plan}");
+}
+
+#[test]
+fn a_rejected_claim_stops_neither_the_admitted_nodes_nor_an_update() {
+    let mut world = World::settled(3);
+    world.claim_quota = Some(4);
+    world.intent.pools[0].replicas = 5;
+    world.run(80);
+    declare(&mut world, "two");
+    world.run(80);
+    assert_eq!(ready(&world), ["two"; 4]);
+    assert_eq!(world.plan().problems[0].message, "kv-a-4-0 cannot be created: exceeded quota for claims");
+    world.claim_quota = None;
+    world.run(80);
+    assert_eq!(ready(&world), ["two"; 5]);
 }

@@ -55,7 +55,7 @@ fn a_cluster_follows_an_autoscaler_that_flaps() {
 }
 
 #[test]
-fn a_cluster_shrinks_from_the_highest_and_one_pod_at_a_time() {
+fn a_cluster_shrinks_from_the_highest_ordinal() {
     let mut world = World::settled(5);
     world.intent.pools[0].replicas = 3;
     assert_snapshot!(world.run(50));
@@ -72,7 +72,7 @@ fn claims_are_kept_under_the_retain_policy() {
 
 #[test]
 fn kept_claims_of_removed_nodes_get_no_pods_in_a_cluster_that_is_applied_again() {
-    // The fourth claim has a node again in the second case.
+    // In the second case, a node has a higher ordinal than the kept claims.
     for nodes in [3, 4] {
         let mut world = World::settled(6);
         world.intent.claims_when_scaled = Retention::Retain;
@@ -86,7 +86,7 @@ fn kept_claims_of_removed_nodes_get_no_pods_in_a_cluster_that_is_applied_again()
         world.observed = crate::cluster::observed::Observed { claims, machines, ..Default::default() };
         world.intent.pools[0].replicas = 3;
         let steps = world.run(80);
-        assert!(steps.contains(&format!("start pool a with {nodes} pods")), "{steps}");
+        assert_eq!(steps.matches("create StatefulSet").count(), nodes as usize, "{steps}");
         assert_eq!(world.view().serving_alive().count(), 3, "{steps}");
     }
 }
@@ -104,7 +104,7 @@ fn a_scale_down_is_cancelled_half_way() {
 
 #[test]
 fn a_scale_down_is_cancelled_after_any_of_its_steps() {
-    for after in ["drain", "remove", "scale-stateful-set", "delete-claim"] {
+    for after in ["drain", "remove", "delete-stateful-set", "delete-claim"] {
         let mut world = World::settled(5);
         world.intent.pools[0].replicas = 3;
         world.run_until(50, |step| step.name() == after);
@@ -128,13 +128,27 @@ fn a_pool_that_is_no_longer_declared_is_drained_first() {
     let mut world = World::settled(3);
     world.intent.pools = vec![pool("b", 3)];
     assert_snapshot!(world.run(80));
-    assert_eq!(world.observed.sets.keys().collect::<Vec<_>>(), ["b"]);
+    assert_eq!(world.observed.templates.keys().collect::<Vec<_>>(), ["b"]);
+    assert!(world.observed.claims.iter().all(|claim| claim.seat.pool == "b"));
+}
+
+#[test]
+fn a_removed_pool_leaves_no_claim_that_was_never_bound() {
+    let mut world = World::settled(3);
+    world.intent.claims_when_scaled = Retention::Retain;
+    world.full = world.observed.machines.keys().cloned().collect();
+    world.intent.pools.push(pool("b", 2));
+    world.run(80);
+    assert_eq!(world.observed.claims.len(), 5);
+    world.intent.pools.pop();
+    world.run(80);
+    assert_eq!(world.observed.claims.len(), 3);
 }
 
 #[test]
 fn pods_are_restarted_one_zone_at_a_time_and_the_metadata_leader_last() {
     let mut world = World::settled(4);
-    world.node_mut("kv-a-1").leaders = 5;
+    world.node_mut("kv-a-1-0").leaders = 5;
     world.intent.pools[0].inputs = "two".to_owned();
     assert_snapshot!(world.run(80));
 }
@@ -157,17 +171,17 @@ fn full_volumes_grow_up_to_the_maximum_size() {
     assert!(world.plan().is_empty());
     assert_eq!(world.plan().requeue, Some(30), "no event shows that a disk is full");
 
-    world.node_mut("kv-a-1").disk_used = 8 * GIB;
+    world.node_mut("kv-a-1-0").disk_used = 8 * GIB;
     world.run(50);
     assert_eq!(sizes(&world), [13; 3]);
     world.intent.pools[0].replicas = 4;
     world.run(80);
     assert_eq!(sizes(&world), [13; 4], "a new node has as much space as the others");
 
-    world.node_mut("kv-a-1").disk_used = 10 * GIB;
+    world.node_mut("kv-a-1-0").disk_used = 10 * GIB;
     world.run(50);
     assert_eq!(sizes(&world), [15; 4]);
-    world.node_mut("kv-a-1").disk_used = 14 * GIB;
+    world.node_mut("kv-a-1-0").disk_used = 14 * GIB;
     assert!(world.plan().is_empty() && world.plan().requeue.is_none(), "{}", world.plan());
 }
 
@@ -176,7 +190,7 @@ fn full_volumes_grow_up_to_the_maximum_size() {
 fn a_volume_does_not_grow_twice_for_the_same_reason() {
     let mut world = World::settled(3);
     world.intent.pools[0].max_storage = Some(100 * GIB);
-    let node = world.node_mut("kv-a-1");
+    let node = world.node_mut("kv-a-1-0");
     (node.disk_room, node.disk_total) = (Some(GIB / 2), 10 * GIB);
     world.run(50);
     assert!(world.observed.claims.iter().all(|claim| claim.requested == 13 * GIB));
@@ -186,7 +200,7 @@ fn a_volume_does_not_grow_twice_for_the_same_reason() {
 fn moves_follow_the_rebalance_mode() {
     let mut world = World::settled(4);
     let shown = |world: &World| world.plan().to_string();
-    world.propose(replace(1, id(1), id(4)), "partition 1 of orders: from kv-a-0 to kv-a-3");
+    world.propose(replace(1, id(1), id(4)), "partition 1 of orders: from kv-a-0-0 to kv-a-3-0");
     let auto = shown(&world);
     world.intent.rebalance.mode = RebalanceMode::Disabled;
     let off = shown(&world);
@@ -235,36 +249,36 @@ fn a_paused_cluster_is_not_changed() {
 fn a_deletion_follows_the_retention_policy() {
     let world = World::settled(3);
     let mut observed = world.observed.clone();
-    let kept = plan_deletion(&observed, false).to_string();
-    let sets = plan_deletion(&observed, true).to_string();
+    let kept = plan_deletion("kv", &observed, false).to_string();
+    let sets = plan_deletion("kv", &observed, true).to_string();
     observed.sets.clear();
-    let claims = plan_deletion(&observed, true).to_string();
+    let claims = plan_deletion("kv", &observed, true).to_string();
     for claim in &mut observed.claims {
         claim.deleting = true;
     }
     for pod in &mut observed.pods {
         pod.deleting = true;
     }
-    assert!(plan_deletion(&observed, true).is_empty(), "the finalizer stays until the pods are gone");
+    assert!(plan_deletion("kv", &observed, true).is_empty(), "the finalizer stays until the pods are gone");
     observed.machines.get_mut("m2").unwrap().ready = false;
-    let force_deleted = plan_deletion(&observed, true).to_string();
+    let force_deleted = plan_deletion("kv", &observed, true).to_string();
     observed.claims.clear();
     observed.pods.clear();
-    let end = plan_deletion(&observed, true).to_string();
+    let end = plan_deletion("kv", &observed, true).to_string();
     assert_snapshot!(format!("retain\n{kept}delete\n{sets}{claims}a machine is gone\n{force_deleted}{end}"));
 }
 
 #[test]
 fn the_cluster_version_goes_up_once_every_node_is_there_and_supports_it() {
     let mut world = World::settled(3);
-    for name in ["kv-a-0", "kv-a-1"] {
+    for name in ["kv-a-0-0", "kv-a-1-0"] {
         world.node_mut(name).supports_version = 3;
     }
     assert!(world.plan().is_empty(), "one node does not support it");
-    world.node_mut("kv-a-2").supports_version = 2;
-    world.node_mut("kv-a-2").alive = false;
+    world.node_mut("kv-a-2-0").supports_version = 2;
+    world.node_mut("kv-a-2-0").alive = false;
     assert!(world.plan().is_empty(), "one node is unreachable, and may return with another release");
-    world.node_mut("kv-a-2").alive = true;
+    world.node_mut("kv-a-2-0").alive = true;
     world.intent.raises_version = false;
     assert!(world.plan().is_empty(), "a downgrade must stay possible");
     world.intent.raises_version = true;

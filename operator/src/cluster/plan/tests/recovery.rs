@@ -1,257 +1,185 @@
-//! Searches the states that faults and changes can produce together. The first one happens in a healthy
-//! cluster, and the next one after each plan of the recovery from it. From every such state:
+//! Searches for exceptions to the rule of the planner, in the states that faults and changes produce together.
 //!
-//! 1. The operator comes to rest. Then the cluster is `Ready`, or its status names the cause.
-//! 2. After a person has removed the causes, the cluster is `Ready`, unless most volumes are lost.
+//! The first fault happens in a healthy cluster, and each further one during or after the recovery. Then:
 //!
-//! `PLANNER_FAULTS=3` searches sequences of three instead of two, which takes minutes.
+//! 1. The operator comes to rest, and no step has violated an invariant.
+//! 2. If each group has a majority and there is room, the cluster has full replication and spread ([`goals`]).
+//! 3. Otherwise the status has an advice, and following only that leads there too ([`advice`]).
+//!
+//! All sequences of two faults are tried, each with a random moment for the second one. For a longer search:
+//!
+//! - `PLANNER_FAULTS=3` tries all sequences of three.
+//! - `PLANNER_MOMENTS=all` tries each further fault after every plan.
+//! - `E2E_SEED` selects other moments.
 
+mod advice;
+mod faults;
+mod goals;
+mod state;
+
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crds::cluster::Pool;
-use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason};
-use crds::{KVCluster, KVClusterSpec};
+use super::world::Volumes;
+use faults::{FAULTS, Fault};
+use state::{Layout, State};
 
-use super::world::World;
-use crate::cluster::apply::Outcome;
-use crate::cluster::observe::ClusterState;
-use crate::cluster::status::{Facts, findings};
-use crate::cluster::validate::{ValidCluster, validate};
+/// Faults, each with the number of rounds before it.
+type Sequence = Vec<(usize, Fault)>;
 
-/// Longer than `repair.delay`, and half of `updates.timeout`.
-const WAIT_SECONDS: u64 = 310;
-/// The number of such waits without a change after which no timeout is left.
-const QUIET_WAITS: usize = 3;
-const MAX_ROUNDS: usize = 300;
-
-/// The reasons whose messages name a machine, a pod or a field of the spec that needs a person.
-const CAUSES: [Reason; 8] = [
-    Reason::Blocked,
-    Reason::NodesNotReady,
-    Reason::ObjectRejected,
-    Reason::PodFailing,
-    Reason::RolledBack,
-    Reason::SeveralFailures,
-    Reason::SharedMachine,
-    Reason::VolumesMissing,
-];
-
-#[derive(Debug, Clone, Copy)]
-enum Fault {
-    /// All pods with the current template run out of memory again and again.
-    OutOfMemory,
-    MissingImage,
-    Update,
-    ScaleTo(u32),
-    Hibernation,
-    LostMachine(&'static str),
-    MachinesReturn,
-    LostVolume(&'static str),
-    /// A pod is evicted while only the machines of other pods have room.
-    SharedMachine,
-    /// The spec is changed to pods that a policy rejects.
-    ForbiddenUpdate,
-    /// The same, but a dry run does not show the rejection.
-    UpdateForbiddenLater,
-    /// A policy rejects pods with the current template, and one of them is evicted.
-    NewPolicy,
-    /// A quota leaves no room for a further pod.
-    FullQuota,
+struct Search {
+    layout: Layout,
+    max_faults: usize,
+    tries_all_moments: bool,
+    seed: String,
 }
 
-const FAULTS: [Fault; 16] = [
-    Fault::OutOfMemory,
-    Fault::MissingImage,
-    Fault::Update,
-    Fault::ScaleTo(4),
-    Fault::ScaleTo(3),
-    Fault::Hibernation,
-    Fault::LostMachine("m2"),
-    Fault::LostMachine("m3"),
-    Fault::MachinesReturn,
-    Fault::LostVolume("kv-a-1"),
-    Fault::LostVolume("kv-a-2"),
-    Fault::SharedMachine,
-    Fault::ForbiddenUpdate,
-    Fault::UpdateForbiddenLater,
-    Fault::NewPolicy,
-    Fault::FullQuota,
-];
-
-/// A state of the search. The transcript of the world says how it came about.
-#[derive(Clone)]
-struct State<'a> {
-    cluster: &'a ValidCluster,
-    world: World,
-    lost_volumes: usize,
-    quiet_waits: usize,
-}
-
-impl State<'_> {
-    fn inject(&mut self, fault: Fault) {
-        let world = &mut self.world;
-        world.note(&format!("{fault:?}"));
-        let pool = &mut world.intent.pools[0];
-        match fault {
-            Fault::OutOfMemory => world.crashing.push(world.observed.sets["a"].inputs.clone()),
-            Fault::MissingImage => {
-                pool.inputs.push_str("-bad");
-                world.broken.push(pool.inputs.clone());
-            }
-            Fault::Update => pool.inputs.push_str("-next"),
-            Fault::ScaleTo(nodes) => pool.replicas = nodes,
-            Fault::Hibernation => {
-                world.intent.hibernate = true;
-                world.advance();
-                world.intent.hibernate = false;
-            }
-            Fault::LostMachine(name) => world.lose_machine(name),
-            Fault::MachinesReturn => {
-                world.observed.machines.values_mut().for_each(|machine| machine.ready = true);
-            }
-            Fault::LostVolume(pod) => {
-                self.lost_volumes += 1;
-                world.replace_volume(pod);
-            }
-            Fault::SharedMachine => {
-                world.observed.pods.retain(|pod| pod.name != "kv-a-2");
-                world.full = world.observed.machines.keys().filter(|name| *name != "m1").cloned().collect();
-            }
-            Fault::ForbiddenUpdate => {
-                pool.inputs.push_str("-forbidden");
-                world.forbidden.push(pool.inputs.clone());
-            }
-            Fault::UpdateForbiddenLater => {
-                pool.inputs.push_str("-forbidden");
-                world.forbidden_later.push(pool.inputs.clone());
-            }
-            Fault::NewPolicy => {
-                world.forbidden.push(world.observed.sets["a"].inputs.clone());
-                world.observed.pods.retain(|pod| pod.name != "kv-a-0");
-            }
-            Fault::FullQuota => world.quota = Some(world.used_memory()),
-        }
-        world.settle();
-        world.full.clear();
-        self.quiet_waits = 0;
-    }
-
-    /// Executes one plan, or waits for a timeout. Returns false once the operator has come to rest.
-    fn advance(&mut self) -> bool {
-        if self.world.advance() {
-            self.quiet_waits = 0;
-        } else {
-            self.world.wait(WAIT_SECONDS);
-            self.quiet_waits += 1;
-        }
-        self.quiet_waits <= QUIET_WAITS
-    }
-
-    /// Runs until the operator has come to rest. Returns the condition `Ready`, or its cause.
-    fn rest(&mut self) -> Finding {
-        self.quiet_waits = 0;
-        let rests = (0..MAX_ROUNDS).any(|_| !self.advance());
-        assert!(rests, "the operator never comes to rest");
-        let (plan, observed) = self.world.plan_with_dry_runs();
-        let found = ClusterState { observed, ..ClusterState::default() };
-        let report = findings(Facts {
-            cluster: self.cluster,
-            intent: &self.world.intent,
-            found: &found,
-            plan: &plan,
-            outcome: &Outcome::default(),
-            api_error: None,
-        });
-        let condition = |type_| report.findings.iter().find(|finding| finding.type_ == type_);
-        let degraded = condition(ConditionType::Degraded).filter(|it| it.status == ConditionStatus::True);
-        let rejected = condition(ConditionType::Progressing).filter(|it| it.reason == Reason::ObjectRejected);
-        let status = degraded.or(rejected).or(condition(ConditionType::Ready)).expect("a condition").clone();
-        self.world.note(&format!("{}: {}", status.reason, status.message));
-        let is_complete = self.world.observed.missing_pod("a").is_none();
-        assert!(is_complete || rejected.is_some(), "the status does not say why a pod is missing");
-        status
-    }
-
-    fn check(&mut self) {
-        let is_ready = |it: &Finding| it.type_ == ConditionType::Ready && it.status == ConditionStatus::True;
-        let status = self.rest();
-        if is_ready(&status) {
-            return;
-        }
-        assert!(CAUSES.contains(&status.reason), "the status names no cause");
-
-        self.world.quota = None;
-        self.inject(Fault::MachinesReturn);
-        self.inject(Fault::Update);
-        let mut status = self.rest();
-        if status.reason == Reason::SharedMachine && status.message.contains("replace it") {
-            self.world.replace_volume(status.message.split(' ').next().expect("a pod"));
-            status = self.rest();
-        }
-        let is_lost = status.reason == Reason::VolumesMissing && self.lost_volumes > 1;
-        assert!(is_ready(&status) || is_lost, "there is no way out");
-        if !is_lost {
-            let pool = &self.world.intent.pools[0];
-            assert!(self.world.observed.pods.iter().all(|pod| pod.ready && pod.inputs == pool.inputs));
-            assert_eq!(self.world.view().nodes.len(), pool.replicas as usize);
-        }
-    }
-
-    /// Checks all sequences of up to this many further faults. Returns their number.
-    fn search(&self, faults: u32) -> usize {
+impl Search {
+    /// Checks all sequences that continue this one. Each moment is a state after it, with its round. Returns
+    /// the number of sequences.
+    fn continue_from(&self, sequence: &Sequence, moments: &[(usize, State)]) -> usize {
         let mut checked = 0;
         for fault in FAULTS {
-            let mut state = self.clone();
-            state.inject(fault);
-            let mut end = state.clone();
-            // The world panics if a step violates an invariant.
-            let is_correct = catch_unwind(AssertUnwindSafe(|| end.check())).is_ok();
-            assert!(is_correct, "{}", end.world.transcript);
-            checked += 1;
-            let mut continues = faults > 1;
-            while continues {
-                // More time without a change makes no new state.
-                if state.quiet_waits == 0 {
-                    checked += state.search(faults - 1);
+            for (round, state) in self.choose(moments, sequence, fault) {
+                let longer = [sequence.as_slice(), &[(*round, fault)]].concat();
+                let mut state = state.clone();
+                let mut later = Vec::new();
+                let is_last = longer.len() == self.max_faults;
+                // The world panics if a step violates an invariant.
+                let result = catch_unwind(AssertUnwindSafe(|| {
+                    if fault.inject(&mut state) {
+                        state.rest(|round, state| later.extend((!is_last).then(|| (round, state.clone()))));
+                        advice::follow_until_healthy(&mut state);
+                        checked += 1;
+                    }
+                }));
+                assert!(result.is_ok(), "{longer:?} in {:?}:\n{}", self.layout, replay(self.layout, &longer));
+                if !later.is_empty() {
+                    checked += self.continue_from(&longer, &later);
                 }
-                continues = state.advance();
             }
         }
         checked
     }
-}
 
-fn search(machines: usize, local_volumes: bool) {
-    let mut resource = KVCluster::new("kv", KVClusterSpec::of_pools(vec![Pool::new("a", 3)]));
-    resource.metadata.namespace = Some("shop".to_owned());
-    resource.metadata.uid = Some(uuid::Uuid::from_u128(0xc1).to_string());
-    let cluster = validate(&resource, "trilith-node:1", None).unwrap();
-    let mut world = World::on_machines(machines);
-    world.skips_timeouts = false;
-    if local_volumes {
-        world.bind_volumes();
+    /// The moments at which a fault is tried. The first and the last one are the most common in practice.
+    fn choose<'a, T>(&self, moments: &'a [T], sequence: &Sequence, fault: Fault) -> &'a [T] {
+        if self.tries_all_moments {
+            return moments;
+        }
+        let mut hasher = DefaultHasher::new();
+        (&self.seed, format!("{:?}", self.layout), sequence, fault).hash(&mut hasher);
+        let random = hasher.finish() as usize;
+        let index = match random % 4 {
+            0 => 0,
+            1 => moments.len() - 1,
+            _ => random / 4 % moments.len(),
+        };
+        &moments[index..=index]
     }
-    let faults = std::env::var("PLANNER_FAULTS").map_or(2, |faults| faults.parse().unwrap());
-    let checked = State { cluster: &cluster, world, lost_volumes: 0, quiet_waits: 0 }.search(faults);
-    eprintln!("{checked} sequences of faults were checked");
+}
+
+/// The transcript of a sequence that has failed.
+fn replay(layout: Layout, sequence: &Sequence) -> String {
+    let mut state = State::new(layout);
+    state.world.records_plans = true;
+    let _ = catch_unwind(AssertUnwindSafe(|| {
+        for (rounds, fault) in sequence {
+            for _ in 0..*rounds {
+                state.advance();
+            }
+            fault.inject(&mut state);
+        }
+        state.rest(|_, _| {});
+        advice::follow_until_healthy(&mut state);
+    }));
+    state.world.transcript
+}
+
+fn search(layout: Layout) {
+    let search = Search {
+        layout,
+        max_faults: std::env::var("PLANNER_FAULTS").map_or(2, |faults| faults.parse().unwrap()),
+        tries_all_moments: std::env::var("PLANNER_MOMENTS").is_ok_and(|moments| moments == "all"),
+        seed: std::env::var("E2E_SEED").unwrap_or_else(|_| "1".to_owned()),
+    };
+    let checked = search.continue_from(&Vec::new(), &[(0, State::new(layout))]);
+    eprintln!("{checked} sequences of faults were checked in {layout:?}");
+}
+
+/// Checks faults that each happen once the operator has come to rest. The cluster must recover by itself.
+fn recovers_after(layout: Layout, faults: &[Fault]) {
+    let mut state = State::new(layout);
+    state.world.records_plans = true;
+    for fault in faults {
+        assert!(fault.inject(&mut state), "{fault:?} is impossible");
+        state.rest(|_, _| {});
+    }
+    let world = &state.world;
+    assert!(goals::is_fully_replicated(world), "{}", world.transcript);
+    let unmet = goals::unmet(world);
+    assert!(unmet.iter().all(|goal| !goal.is_reachable), "{unmet:?}\n{}", world.transcript);
+}
+
+const THREE_NODES: Layout =
+    Layout { pools: &[3], machines: 3, volumes: Volumes::Local, has_autoscaler: false, keeps_claims: false };
+const FREE_MACHINES: Layout = Layout { machines: 5, keeps_claims: true, ..THREE_NODES };
+const FIVE_NODES: Layout = Layout { pools: &[5], machines: 5, ..THREE_NODES };
+
+#[test]
+fn the_rule_holds_without_a_free_machine() {
+    search(THREE_NODES);
 }
 
 #[test]
-fn every_state_has_a_way_out_without_a_free_machine() {
-    search(3, false);
+fn the_rule_holds_with_free_machines_and_kept_claims() {
+    search(FREE_MACHINES);
 }
 
 #[test]
-fn every_state_has_a_way_out_with_a_free_machine() {
-    search(4, false);
+fn the_rule_holds_with_five_nodes() {
+    search(FIVE_NODES);
 }
 
 #[test]
-fn every_state_has_a_way_out_with_local_volumes_and_no_free_machine() {
-    search(3, true);
+fn the_rule_holds_with_network_volumes() {
+    search(Layout { machines: 4, volumes: Volumes::Network, ..THREE_NODES });
 }
 
 #[test]
-fn every_state_has_a_way_out_with_local_volumes_and_a_free_machine() {
-    search(4, true);
+fn the_rule_holds_with_zonal_volumes_and_an_autoscaler() {
+    search(Layout { volumes: Volumes::Zonal, has_autoscaler: true, ..THREE_NODES });
+}
+
+#[test]
+fn the_rule_holds_with_a_pool_for_each_zone() {
+    search(Layout { pools: &[1, 1, 1], machines: 5, volumes: Volumes::Zonal, ..THREE_NODES });
+}
+
+#[test]
+fn a_kept_claim_on_a_cordoned_machine_prevents_no_repair() {
+    recovers_after(
+        FREE_MACHINES,
+        &[Fault::ScaleUp, Fault::Revert, Fault::Cordon("m4"), Fault::LostMachine("m1")],
+    );
+}
+
+#[test]
+fn machines_with_local_volumes_are_drained_one_after_the_other() {
+    recovers_after(FREE_MACHINES, &[Fault::Drain("m1"), Fault::Drain("m2")]);
+}
+
+#[test]
+fn a_lost_zone_is_repaired_and_prevents_no_growth() {
+    recovers_after(FIVE_NODES, &[Fault::LostZone("z1"), Fault::ScaleUp]);
+}
+
+#[test]
+fn an_invalid_spec_prevents_no_repair() {
+    recovers_after(FREE_MACHINES, &[Fault::InvalidSpec, Fault::LostMachine("m1")]);
+}
+
+#[test]
+fn a_rejected_claim_prevents_neither_other_nodes_nor_an_update() {
+    recovers_after(FREE_MACHINES, &[Fault::ClaimQuota, Fault::ScaleUp, Fault::Update]);
 }

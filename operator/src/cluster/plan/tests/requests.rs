@@ -1,6 +1,6 @@
 //! What a person requests: restarts, maintenance windows and fenced nodes.
 
-use super::world::World;
+use super::world::{World, seat};
 use crate::cluster::plan::Operation;
 use crate::cluster::validate::Fence;
 use crate::cluster::windows::{Window, Windows};
@@ -23,7 +23,9 @@ fn every_request_restarts_all_pods_once() {
     let steps = world.run(80);
     assert_eq!(restarts(&steps), 3, "{steps}");
     // `kubectl rollout restart` changes the template.
-    world.observed.sets.get_mut("a").unwrap().restarts.kubectl = Some("tuesday".to_owned());
+    for set in world.observed.sets.values_mut() {
+        set.restarted_at = Some("tuesday".to_owned());
+    }
     let steps = world.run(80);
     assert_eq!(restarts(&steps), 3, "{steps}");
     world.intent.restarted_at = None;
@@ -31,13 +33,21 @@ fn every_request_restarts_all_pods_once() {
 }
 
 #[test]
+fn the_restart_of_one_stateful_set_restarts_only_its_node() {
+    let mut world = World::settled(3);
+    world.set_mut(&seat("a", 0)).restarted_at = Some("monday".to_owned());
+    let steps = world.run(80);
+    assert!(steps.contains("restart kv-a-0-0") && restarts(&steps) == 1, "{steps}");
+}
+
+#[test]
 fn a_pod_that_does_not_work_is_restarted_first() {
     let mut world = World::settled(3);
-    world.pod_mut("kv-a-2").ready = false;
+    world.pod_mut("kv-a-2-0").ready = false;
     assert!(world.plan().is_empty(), "{}", world.plan());
     world.intent.restarted_at = Some("monday".to_owned());
     let plan = world.plan().to_string();
-    assert!(plan.contains("restart kv-a-2") && restarts(&plan) == 1, "{plan}");
+    assert!(plan.contains("restart kv-a-2-0") && restarts(&plan) == 1, "{plan}");
 }
 
 #[test]
@@ -54,12 +64,12 @@ fn pods_that_work_are_restarted_only_in_a_maintenance_window() {
     assert_eq!(plan.postponed.as_deref(), Some(postponed));
     assert_eq!(plan.requeue, Some((opens - world.observed.now).unsigned_abs()));
 
-    world.pod_mut("kv-a-1").ready = false;
+    world.pod_mut("kv-a-1-0").ready = false;
     assert!(world.plan().is_empty(), "it was just recreated: {}", world.plan());
-    world.pod_mut("kv-a-1").created = 0;
+    world.pod_mut("kv-a-1-0").created = 0;
     let plan = world.plan().to_string();
-    assert!(plan.contains("restart kv-a-1"), "a pod that does not work may need the change: {plan}");
-    world.pod_mut("kv-a-1").ready = true;
+    assert!(plan.contains("restart kv-a-1-0"), "a pod that does not work may need the change: {plan}");
+    world.pod_mut("kv-a-1-0").ready = true;
 
     world.observed.now = opens;
     world.run(80);
@@ -70,12 +80,12 @@ fn pods_that_work_are_restarted_only_in_a_maintenance_window() {
 #[test]
 fn a_fenced_node_is_left_alone_until_the_fence_is_removed() {
     let mut world = World::settled(3);
-    world.intent.fence = Fence::from("kv-a-1");
+    world.intent.fence = Fence::from("kv-a-1-0");
     let fenced = world.run(80);
-    let stop = "stop the process of kv-a-1: once it has no leaders and a restart is safe";
-    assert!(fenced.contains(stop) && fenced.contains("Fenced: kv-a-1 is fenced"), "{fenced}");
+    let stop = "stop the process of kv-a-1-0: once it has no leaders and a restart is safe";
+    assert!(fenced.contains(stop) && fenced.contains("Fenced: kv-a-1-0 is fenced"), "{fenced}");
 
-    world.node_mut("kv-a-1").unreachable_seconds = 10_000;
+    world.node_mut("kv-a-1-0").unreachable_seconds = 10_000;
     world.observed.now += 10_000;
     let declared = world.intent.clone();
     world.intent.pools[0].inputs = "two".to_owned();
@@ -97,7 +107,7 @@ fn partitions_lose_their_quorum_only_if_the_fence_is_forced() {
     let mut world = World::settled(3);
     world.intent.fence = Fence::from("all");
     let end = world.run(80);
-    let refusal = "kv-a-1 cannot be fenced: partitions would lose their quorum";
+    let refusal = "kv-a-1-0 cannot be fenced: partitions would lose their quorum";
     assert!(fenced(&world) == 1 && end.contains(refusal), "{end}");
 
     world.intent.fence = Fence::from("all, force");
@@ -105,7 +115,10 @@ fn partitions_lose_their_quorum_only_if_the_fence_is_forced() {
     assert_eq!(fenced(&world), 3);
     world.lose_quorum();
     let plan = world.plan();
-    assert!(plan.is_empty() && plan.to_string().contains("Fenced: kv-a-0, kv-a-1, kv-a-2 are"), "{plan}");
+    assert!(
+        plan.is_empty() && plan.to_string().contains("Fenced: kv-a-0-0, kv-a-1-0, kv-a-2-0 are"),
+        "{plan}"
+    );
 
     world.intent.fence = Fence::default();
     world.run(80);
@@ -119,17 +132,17 @@ fn a_crashing_node_is_fenced_without_a_majority() {
     world.crashing = vec!["one".to_owned()];
     world.run(50);
     assert_eq!(world.observed.data, DataPlane::Unknown);
-    world.intent.fence = Fence::from("kv-a-1");
+    world.intent.fence = Fence::from("kv-a-1-0");
     let plan = world.plan().to_string();
-    assert!(plan.contains("stop the process of kv-a-1: it is in a crash loop"), "{plan}");
+    assert!(plan.contains("stop the process of kv-a-1-0: it is in a crash loop"), "{plan}");
 }
 
 #[test]
 fn a_wrong_name_in_the_fence_is_reported_and_stops_nothing() {
     let mut world = World::settled(3);
-    world.intent.fence = Fence::from("kv-a-7");
+    world.intent.fence = Fence::from("kv-a-7-0");
     world.intent.pools[0].inputs = "two".to_owned();
     let plan = world.plan();
-    assert!(plan.to_string().contains("names kv-a-7, but there is no such node"), "{plan}");
+    assert!(plan.to_string().contains("names kv-a-7-0, but there is no such node"), "{plan}");
     assert_eq!(plan.operation, Some(Operation::Roll));
 }

@@ -55,8 +55,8 @@ fn a_cluster_that_started_secure_stays_so_until_its_spec_changes() {
 #[test]
 fn security_is_required_once_all_nodes_have_certificates() {
     let mut world = prepared();
-    world.node_mut("kv-a-1").certificate_expires = 0;
+    world.node_mut("kv-a-1-0").certificate_expires = 0;
     assert!(modes(&mut world, Required).is_empty());
-    world.node_mut("kv-a-1").certificate_expires = 2_000_000;
+    world.node_mut("kv-a-1-0").certificate_expires = 2_000_000;
     assert_eq!(modes(&mut world, Required), [Offered, Required]);
 }

@@ -7,9 +7,10 @@ use super::*;
 use crate::cluster::apply::BlockedStep;
 use crate::cluster::intent::Intent;
 use crate::cluster::observe::ClusterState;
-use crate::cluster::observed::{Identity, Machine, Observed, Seat};
+use crate::cluster::observed::{Identity, Machine, Observed, Seat, Set};
 use crate::cluster::validate::{ValidCluster, validate};
 use crate::dataplane::{DataPlane, SettingView};
+use crate::fixtures::node_view;
 
 const NOW: i64 = 1_000_000;
 
@@ -30,7 +31,7 @@ impl Case {
         let cluster = validate(&resource, "trilith-node:1", None).unwrap();
         let id = |ordinal: u32| NodeId(Uuid::from_u128(u128::from(ordinal) + 1));
         let pods = (0..3).map(|ordinal| Pod {
-            name: format!("kv-a-{ordinal}"),
+            name: format!("kv-a-{ordinal}-0"),
             seat: Seat { pool: "a".to_owned(), ordinal },
             machine: Some(format!("node{ordinal}")),
             ready: true,
@@ -39,7 +40,7 @@ impl Case {
         });
         let machines =
             (0..3).map(|ordinal| (format!("node{ordinal}"), Machine { ready: true, ..Machine::default() }));
-        let nodes = (0..3).map(|ordinal| (id(ordinal), node(id(ordinal), ordinal)));
+        let nodes = (0..3).map(|ordinal| (id(ordinal), node_view(ordinal)));
         let view = ClusterView {
             meta_leader: Some(id(0)),
             nodes: nodes.collect(),
@@ -50,6 +51,7 @@ impl Case {
         let observed = Observed {
             now: NOW,
             pods: pods.collect(),
+            sets: Seat::of_pool("a", 3).map(|seat| (seat, Set { replicas: 1, ..Set::default() })).collect(),
             machines: machines.collect(),
             data: DataPlane::Known(Box::new(view)),
             ..Observed::default()
@@ -70,7 +72,7 @@ impl Case {
         let mut case = Self::healthy();
         case.found.observed.pods[1].ready = false;
         case.plan.operation = Some(Operation::Roll);
-        case.plan.waiting_for = Some("kv-a-1 is not ready yet".to_owned());
+        case.plan.waiting_for = Some("kv-a-1-0 is not ready yet".to_owned());
         case
     }
 
@@ -92,32 +94,9 @@ impl Case {
             found: &self.found,
             plan: &self.plan,
             outcome: &self.outcome,
+            invalid: None,
             api_error: None,
         })
-    }
-}
-
-fn node(id: NodeId, ordinal: u32) -> NodeView {
-    NodeView {
-        id,
-        name: format!("kv-a-{ordinal}"),
-        program: String::new(),
-        supports_version: 1,
-        state: NodeState::Serving,
-        alive: true,
-        unreachable_seconds: 0,
-        zone: String::new(),
-        host: String::new(),
-        leaders: 2,
-        replicas: 8,
-        has_meta_replica: true,
-        disk_used: 0,
-        disk_total: 0,
-        disk_room: None,
-        disk_failing: false,
-        certificate_expires: 0,
-        peers_checksum: 0,
-        requires_security: false,
     }
 }
 
@@ -168,7 +147,7 @@ fn the_balance_is_unknown_until_a_new_node_has_reported() {
     assert_eq!(condition(&case.report(), ConditionType::Balanced).0, ConditionStatus::True);
     let DataPlane::Known(view) = &mut case.found.observed.data else { panic!("no view") };
     let id = NodeId(Uuid::from_u128(4));
-    view.nodes.insert(id, NodeView { alive: false, leaders: 0, replicas: 0, ..node(id, 3) });
+    view.nodes.insert(id, NodeView { alive: false, leaders: 0, replicas: 0, ..node_view(3) });
     assert_eq!(condition(&case.report(), ConditionType::Balanced).0, ConditionStatus::Unknown);
 }
 
@@ -230,16 +209,16 @@ fn only_damage_of_the_newest_backup_changes_a_condition() {
 fn a_lost_machine_is_named_during_an_update() {
     let mut case = Case::rolling().with_problem(Kind::NodeUnreachable, Severity::Info);
     let report = case.report();
-    assert_eq!(report.summary, "Rolling: kv-a-1 is not ready yet");
+    assert_eq!(report.summary, "Rolling: kv-a-1-0 is not ready yet");
     assert_eq!(condition(&report, ConditionType::Degraded).0, ConditionStatus::False, "a restart is normal");
 
     case.found.observed.machines.get_mut("node0").unwrap().ready = false;
-    assert_eq!(case.report().summary, "Rolling: kv-a-1 is not ready yet", "only the kubelet is silent");
+    assert_eq!(case.report().summary, "Rolling: kv-a-1-0 is not ready yet", "only the kubelet is silent");
 
     let DataPlane::Known(view) = &mut case.found.observed.data else { panic!("no view") };
-    view.nodes.values_mut().find(|node| node.name == "kv-a-0").unwrap().alive = false;
+    view.nodes.values_mut().find(|node| node.name == "kv-a-0-0").unwrap().alive = false;
     let report = case.report();
-    assert_eq!(report.summary, "NodesNotReady: node0 is unreachable; kv-a-0 runs on it");
+    assert_eq!(report.summary, "NodesNotReady: node0 is unreachable; kv-a-0-0 runs on it");
     let progressing = condition(&report, ConditionType::Progressing);
     assert_eq!(progressing, (ConditionStatus::True, Reason::Rolling));
 
@@ -252,11 +231,12 @@ fn a_lost_machine_is_named_during_an_update() {
 fn a_rejected_object_is_the_reason_why_a_new_cluster_is_not_created() {
     let mut case = Case::new_cluster();
     assert_eq!(case.report().summary, "Bootstrapping: create");
-    let step = Step::ScaleStatefulSet { pool: "a".to_owned(), from: None, to: 3 };
+    let seat = Seat { pool: "a".to_owned(), ordinal: 0 };
+    let step = Step::CreateStatefulSet { seat, name: "kv-a-0".to_owned(), placement: None };
     let why = "exceeded quota".to_owned();
     case.outcome.blocked = Some(BlockedStep { step, why, by: BlockedBy::ApiServer });
     let report = case.report();
-    assert_eq!(report.summary, "ObjectRejected: blocked: start pool a with 3 pods: exceeded quota");
+    assert_eq!(report.summary, "ObjectRejected: blocked: create StatefulSet kv-a-0: exceeded quota");
     assert_eq!(condition(&report, ConditionType::Ready).1, Reason::ObjectRejected);
     assert_eq!(condition(&report, ConditionType::Available).1, Reason::Bootstrapping);
 }
@@ -265,7 +245,7 @@ fn a_rejected_object_is_the_reason_why_a_new_cluster_is_not_created() {
 fn a_bad_change_is_the_reason_why_a_pod_fails() {
     let mut case = Case::rolling();
     case.found.observed.pods[1].problem = "ImagePullBackOff: not found".to_owned();
-    assert_eq!(case.report().summary, "PodFailing: kv-a-1: ImagePullBackOff: not found");
+    assert_eq!(case.report().summary, "PodFailing: kv-a-1-0: ImagePullBackOff: not found");
     let message = "the change of pool a was rolled back".to_owned();
     case.plan =
         Plan { problems: vec![PlanProblem { reason: Reason::RolledBack, message }], ..Plan::default() };
@@ -310,9 +290,9 @@ fn a_restart_that_waits_for_its_window_is_shown_although_the_cluster_is_ready() 
 #[test]
 fn a_fenced_node_is_the_reason_why_a_cluster_is_degraded() {
     let mut case = Case::rolling().with_problem(Kind::NodeUnreachable, Severity::Warning);
-    let message = "kv-a-1 is fenced".to_owned();
+    let message = "kv-a-1-0 is fenced".to_owned();
     case.plan = Plan { problems: vec![PlanProblem { reason: Reason::Fenced, message }], ..Plan::default() };
     let report = case.report();
-    assert_eq!(report.summary, "Fenced: kv-a-1 is fenced");
+    assert_eq!(report.summary, "Fenced: kv-a-1-0 is fenced");
     assert_eq!(condition(&report, ConditionType::Ready).1, Reason::Fenced);
 }

@@ -1,0 +1,170 @@
+//! Adds the nodes that pools lack, and withdraws candidates that are no longer needed.
+//!
+//! The scheduler decides whether there is room. A pod without room stays pending, which is the signal for
+//! an autoscaler.
+
+use super::candidate::{Progress, is_unusable, progress};
+use super::roster::{Member, Roster};
+use super::{Changes, clean_up, spread};
+use crate::cluster::intent::PoolIntent;
+use crate::cluster::observed::{Identity, Placement, Seat};
+use crate::cluster::plan::create::start_node;
+use crate::cluster::plan::{Operation, Problem, admission};
+
+/// A request for further nodes in a pool.
+struct Request<'a> {
+    pool: &'a PoolIntent,
+    nodes: usize,
+    placement: Option<Placement>,
+    operation: Operation,
+}
+
+/// What has become of a request.
+#[derive(Default)]
+struct Response {
+    /// The number of nodes that are expected to join.
+    expected: usize,
+    /// Why the others are not.
+    obstacle: Option<Problem>,
+}
+
+/// Plans the next step of each new node. Returns whether a node that the cluster lacks is expected to join.
+pub fn add_nodes(roster: &Roster<'_>, changes: &mut Changes) -> bool {
+    let mut unused: Vec<&Seat> = roster.candidates.iter().collect();
+    // The candidates that have come furthest are used first.
+    unused.sort_by_key(|seat| roster.observed.pod(seat).is_none_or(|pod| pod.machine.is_none()));
+    let expected = match repeated_failures(roster) {
+        Some(problem) => {
+            changes.problems.push(problem);
+            0
+        }
+        None => add_missing_nodes(roster, &mut unused, changes),
+    };
+    if expected == 0 {
+        add_nodes_for_spread(roster, &mut unused, changes);
+    }
+    for seat in unused {
+        changes.steps.extend(clean_up::delete_objects(roster, seat));
+    }
+    expected > 0
+}
+
+/// Returns the number of nodes that are expected to join.
+fn add_missing_nodes(roster: &Roster<'_>, unused: &mut Vec<&Seat>, changes: &mut Changes) -> usize {
+    let replaced = roster.members.iter().find(|member| member.is_replaced());
+    let operation = if replaced.is_some() { Operation::Repair } else { Operation::ScaleUp };
+    let mut request = |pool, nodes| {
+        let request = Request { pool, nodes, placement: spread::placement_of_replacement(roster), operation };
+        let response = fulfil(roster, &request, unused, changes);
+        changes.problems.extend(response.obstacle.map(|problem| with_purpose(problem, replaced)));
+        response.expected
+    };
+    let mut expected = 0;
+    let mut complete = Vec::new();
+    for pool in &roster.intent.pools {
+        match (pool.replicas as usize).saturating_sub(roster.staying_in(&pool.name)) {
+            0 => complete.push(pool),
+            missing => expected += request(pool, missing),
+        }
+    }
+    // A pool may have lost its only zone. Other pools then get the nodes that full replication needs.
+    let lost = roster.members.iter().filter(|member| !member.stays() && !member.node.alive).count();
+    let shortfall = roster.needed_nodes().saturating_sub(roster.members.len() - lost).min(lost);
+    for pool in complete.into_iter().filter(|pool| pool.replicas > 0) {
+        if shortfall > expected {
+            expected += request(pool, shortfall - expected);
+        }
+    }
+    expected
+}
+
+fn add_nodes_for_spread(roster: &Roster<'_>, unused: &mut Vec<&Seat>, changes: &mut Changes) {
+    for pool in &roster.intent.pools {
+        let Some(improvement) = spread::improvement(roster, pool) else { continue };
+        let obstacle = spread::obstacle(roster).or_else(|| {
+            // The scheduler does not count the pod of a node while it restarts.
+            let may_begin = roster.members.iter().all(|member| member.node.alive);
+            let nodes = usize::from(may_begin || unused.iter().any(|seat| seat.pool == pool.name));
+            let placement = Some(improvement.placement);
+            let request = Request { pool, nodes, placement, operation: Operation::Rebalance };
+            Some(fulfil(roster, &request, unused, changes).obstacle?.message)
+        });
+        if let Some(obstacle) = obstacle {
+            changes.spread_obstacle.get_or_insert(format!("{}: {obstacle}", improvement.cause));
+        }
+    }
+}
+
+/// Takes candidates from the unused ones, and starts at most one further node. Its dry runs must see the
+/// previous one in the quotas.
+fn fulfil(
+    roster: &Roster<'_>,
+    request: &Request<'_>,
+    unused: &mut Vec<&Seat>,
+    changes: &mut Changes,
+) -> Response {
+    let Roster { intent, observed, .. } = *roster;
+    let pool = &request.pool.name;
+    let is_usable =
+        |seat: &mut &Seat| seat.pool == *pool && !is_unusable(roster, seat, request.placement.as_ref());
+    let taken = unused.extract_if(.., is_usable).take(request.nodes);
+    let (started, unstarted): (Vec<&Seat>, Vec<&Seat>) =
+        taken.partition(|seat| observed.sets.contains_key(seat));
+    let mut response = Response::default();
+    for seat in &started {
+        changes.steps.extend(start_node(intent, observed, seat, None));
+        let empty = observed.pod(seat).filter(|pod| pod.identity == Identity::NoCluster && !pod.deleting);
+        changes.joins.extend(empty.map(|pod| pod.name.clone()));
+        match progress(roster, seat) {
+            Progress::Expected(why) => {
+                response.expected += 1;
+                changes.wait(request.operation, why);
+            }
+            Progress::Stuck(problem) => response.obstacle = response.obstacle.or(Some(problem)),
+        }
+    }
+    if started.len() < request.nodes {
+        let seat = unstarted.first().map_or_else(|| roster.next_seat(pool), |seat| (*seat).clone());
+        match start(roster, request, &seat, changes) {
+            Ok(()) => response.expected += request.nodes - started.len(),
+            Err(problem) => response.obstacle = response.obstacle.or(Some(problem)),
+        }
+    }
+    response
+}
+
+fn start(
+    roster: &Roster<'_>,
+    request: &Request<'_>,
+    seat: &Seat,
+    changes: &mut Changes,
+) -> Result<(), Problem> {
+    let Roster { intent, observed, .. } = *roster;
+    if let Some(problem) = admission::rejected_pod(intent, observed, &seat.pool) {
+        return Err(problem);
+    }
+    if let Some(missing) = observed.missing_pod(&seat.pool) {
+        changes.wait(request.operation, format!("{} does not exist yet", intent.pod_name(&missing.seat)));
+        return Ok(());
+    }
+    let switch = admission::admit_node(intent, observed, request.pool, seat)?;
+    let steps = start_node(intent, observed, seat, request.placement.as_ref());
+    changes.act(request.operation, switch.into_iter().chain(steps));
+    Ok(())
+}
+
+/// Bounds the number of nodes if replacements fail as well.
+fn repeated_failures(roster: &Roster<'_>) -> Option<Problem> {
+    let failed = roster.members.iter().filter(|member| member.is_replaced()).count();
+    let limit = 2 * roster.needed_nodes().max(roster.intent.nodes() as usize);
+    (failed > limit).then(|| {
+        Problem::blocked(format!(
+            "{failed} nodes wait for their replacement, so no more are added: recover some of them"
+        ))
+    })
+}
+
+fn with_purpose(problem: Problem, replaced: Option<&Member<'_>>) -> Problem {
+    let Some(member) = replaced else { return problem };
+    Problem { message: format!("{} cannot be replaced: {}", member.node.name, problem.message), ..problem }
+}

@@ -1,0 +1,125 @@
+//! Moves the replicas off the nodes that leave, and then removes these nodes from the cluster.
+//!
+//! The replicas of an unreachable node are rebuilt as soon as enough other nodes can hold them. A node that
+//! works waits for its replacement, and serves again if the others become too few.
+
+use std::collections::BTreeSet;
+
+use placement::{NodeId, NodeState};
+use units::counted;
+
+use super::Changes;
+use super::defect::{is_down, is_expected_back};
+use super::roster::{Member, Roster};
+use crate::cluster::plan::{DrainReason, Operation, Problem, Step};
+use crate::dataplane::{ClusterView, NodeView};
+
+/// Plans the next step of each node that leaves. `is_adding` is whether further nodes are about to join.
+pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) {
+    let view = roster.view;
+    let mut serving = roster.members.iter().filter(|member| member.node.alive).count();
+    // A node that restarts or has just joined will take replicas soon.
+    let awaited: Vec<&Member<'_>> = roster.staying().filter(|member| !member.node.alive).collect();
+    let mut members: Vec<&Member<'_>> = roster.members.iter().rev().collect();
+    members.sort_by_key(|member| (!member.node.alive, !member.node.is_leaving(), !member.node.disk_failing));
+    for member in members {
+        let node = member.node;
+        let others = serving - usize::from(node.alive);
+        let drains = match member.leaves {
+            // The cluster drains a failing disk by itself.
+            _ if node.is_leaving() && (node.disk_failing || !node.alive) => true,
+            None => false,
+            Some(DrainReason::IdentityLost) => true,
+            Some(_) if node.is_leaving() => others + awaited.len() >= roster.needed_nodes(),
+            Some(_) if others < roster.needed_nodes() => false,
+            Some(_) if !node.alive => true,
+            Some(_) if is_adding || !awaited.is_empty() => false,
+            Some(DrainReason::DiskFailing) => true,
+            Some(_) => others >= roster.intent.nodes() as usize,
+        };
+        if drains {
+            serving = others;
+        } else if node.is_leaving() {
+            changes.act(Operation::Rebalance, [Step::Undrain { node: node.id, name: node.name.clone() }]);
+        }
+        let Some(why) = member.leaves else { continue };
+        let new = awaited.iter().find(|member| !is_down(member.node));
+        if drains {
+            drain(roster, node, why, changes);
+        } else if let Some(new) = new {
+            changes.wait(operation(why), format!("{} has not reported yet", new.node.name));
+        }
+        changes.delays_evictions |=
+            why == DrainReason::Cordoned && node.alive && (drains || is_adding || new.is_some());
+    }
+    // A node without a seat has given its name to a new node.
+    let former = view.nodes.values().filter(|node| node.is_leaving() && !node.alive);
+    for node in former.filter(|node| roster.intent.seat_of(&node.name).is_none()) {
+        drain(roster, node, DrainReason::IdentityLost, changes);
+    }
+    changes.problems.extend(too_few_declared(roster));
+}
+
+/// Names the nodes without which partitions have no majority. No replacement helps them.
+pub fn lost_majority(roster: &Roster<'_>) -> Option<Problem> {
+    let Roster { intent, observed, view, .. } = *roster;
+    let is_restarting = |node: &NodeView| {
+        let seat = intent.seat_of(&node.name).filter(|seat| observed.sets.contains_key(seat));
+        seat.is_some_and(|seat| is_expected_back(intent, observed, &seat, node))
+    };
+    let voters = view.voter_sets.iter().filter(|voters| !has_majority(view, voters)).flatten();
+    let down = voters.filter_map(|voter| view.nodes.get(voter)).filter(|node| is_down(node));
+    Problem::lost_majority(down.filter(|node| !is_restarting(node)).map(|node| node.name.as_str()))
+}
+
+fn drain(roster: &Roster<'_>, node: &NodeView, why: DrainReason, changes: &mut Changes) {
+    let view = roster.view;
+    let name = node.name.clone();
+    match node.state {
+        NodeState::Serving => changes.act(operation(why), [Step::Drain { node: node.id, name, why }]),
+        NodeState::Drained => changes.act(operation(why), [Step::Remove { node: node.id, name }]),
+        NodeState::Removed => {}
+        NodeState::Draining => {
+            let held = || view.voter_sets.iter().filter(|voters| voters.contains(&node.id));
+            // In these cases, another problem names the cause.
+            let lacks_nodes = view.serving_alive().count() < roster.needed_nodes();
+            if lacks_nodes || held().any(|voters| !has_majority(view, voters)) {
+                return;
+            }
+            // A balanced cluster has no move left to make.
+            if held().next().is_some() && view.balanced {
+                changes.problems.push(Problem::blocked(format!(
+                    "the other nodes have no room for the replicas of {name}: raise storage.size, their memory, \
+                     or the replicas of a pool"
+                )));
+            } else {
+                changes.wait(
+                    operation(why),
+                    format!("{} on {name} must be moved", counted(node.replicas, "replica")),
+                );
+            }
+        }
+    }
+}
+
+fn operation(why: DrainReason) -> Operation {
+    if why == DrainReason::Surplus { Operation::ScaleDown } else { Operation::Repair }
+}
+
+fn has_majority(view: &ClusterView, voters: &BTreeSet<NodeId>) -> bool {
+    view.has_majority(voters, |node| node.alive)
+}
+
+fn too_few_declared(roster: &Roster<'_>) -> Option<Problem> {
+    let declared = roster.intent.nodes();
+    let table = roster.view.tables.iter().max_by_key(|table| table.replicas)?;
+    (roster.is_declared_too_small() && roster.members.len() > declared as usize).then(|| {
+        Problem::blocked(format!(
+            "no nodes are drained: {} would remain, but a table has {} replicas (table {}); reduce the table's \
+             replicas first, or keep more nodes",
+            counted(declared, "node"),
+            table.replicas,
+            table.name
+        ))
+    })
+}

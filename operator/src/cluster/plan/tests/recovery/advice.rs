@@ -1,0 +1,88 @@
+//! A person who reads only the status, and does what it says.
+
+use crds::Switch;
+use crds::annotations::PAUSED;
+use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason};
+use kube::ResourceExt;
+
+use super::goals;
+use super::state::State;
+use crate::cluster::status::survives;
+
+/// Three faults and their consequences need no more advice than this.
+const MAX_ADVICE: usize = 10;
+/// The conditions that the person reads, in this order.
+const CONDITIONS: [ConditionType; 4] =
+    [ConditionType::Progressing, ConditionType::Degraded, ConditionType::FaultTolerant, ConditionType::Ready];
+
+/// Checks a cluster at rest, and follows the advice of its status until it has reached all goals.
+pub fn follow_until_healthy(state: &mut State) {
+    for _ in 0..=MAX_ADVICE {
+        let conditions = state.conditions();
+        let shown = CONDITIONS
+            .map(|type_| conditions.iter().find(|found| found.type_ == type_).expect("a condition"));
+        for condition in shown {
+            state.world.note(&format!("{} {}: {}", condition.type_, condition.reason, condition.message));
+        }
+        let world = &state.world;
+        let unmet = goals::unmet(world);
+        if let Some(goal) = unmet.iter().find(|goal| goal.is_reachable) {
+            panic!("the cluster lacks {}, although there is room", goal.name);
+        }
+        assert!(survives(&world.observed).is_none_or(|shown| shown == goals::survives(world)));
+        let [progressing, .., ready] = shown;
+        if unmet.is_empty() && ready.status == ConditionStatus::True {
+            return;
+        }
+        let advises_recovery = progressing.reason == Reason::VolumesMissing
+            || progressing.message.contains("trilith cluster recover");
+        if advises_recovery && goals::has_lost_data(world) {
+            return;
+        }
+        // No other change of the spec has an effect before this one.
+        if ready.reason == Reason::Invalid {
+            state.edit(|resource| resource.spec.engine.memory = None);
+        } else {
+            assert!(
+                shown.iter().any(|condition| follow(state, condition)),
+                "the status has no advice for {unmet:?}"
+            );
+        }
+        state.world.settle();
+        state.rest(|_, _| {});
+    }
+    panic!("the advice does not help");
+}
+
+/// Returns false if the condition has no advice.
+fn follow(state: &mut State, condition: &Finding) -> bool {
+    let says = |text: &str| condition.message.contains(text);
+    let word_after = |text: &str| condition.message.split_once(text)?.1.split([' ', ',']).next();
+    let world = &mut state.world;
+    if says("kv.trilith.dev/paused: remove it") {
+        state.edit(|resource| drop(resource.annotations_mut().remove(PAUSED)));
+    } else if says("set repair.mode to Enabled") {
+        state.edit(|resource| resource.spec.repair.mode = Switch::Enabled);
+    } else if says("keep more nodes") {
+        state.edit(|resource| resource.spec.pools[0].replicas = Some(3));
+    } else if ["correct the spec", "OOMKilled", "ImagePullBackOff", "a policy forbids", "a webhook denied"]
+        .into_iter()
+        .any(says)
+    {
+        state.update();
+    } else if says("exceeded quota for claims") {
+        world.claim_quota = None;
+    } else if says("exceeded quota") {
+        world.quota = None;
+    } else if let Some(pod) = word_after("add a machine with room for ") {
+        let zone = world.zone_for(&world.intent.seat_of(pod).expect("a pod"), ["z1", "z2", "z3"].into_iter());
+        world.add_machine(&zone.expect("a machine that helps"));
+    } else if says("uncordon") {
+        world.restore_machines();
+    } else if let Some(machine) = word_after("cordon machine ") {
+        world.cordon(machine);
+    } else {
+        return false;
+    }
+    true
+}
