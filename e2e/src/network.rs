@@ -2,7 +2,7 @@
 //! namespaces, running nodes can be disconnected from each other.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
 use self::loss::Loss;
 use crate::programs::run_blocking;
@@ -41,6 +41,8 @@ pub struct NodeAddresses {
 pub enum Network {
     /// The loopback interface of this machine.
     Loopback,
+    /// An IPv6 address of this machine.
+    Ipv6(Ipv6Addr),
     /// A bridge with one network namespace per node.
     Namespaces(Bridge),
 }
@@ -53,6 +55,21 @@ pub struct Bridge {
     interface_prefix: String,
     subnet: u8,
     nodes: usize,
+}
+
+impl NodeAddresses {
+    fn with_free_ports(host: IpAddr) -> anyhow::Result<Self> {
+        let free = || Ok::<_, anyhow::Error>(SocketAddr::from((host, free_port()?)));
+        Ok(Self {
+            grpc: free()?,
+            peer: free()?,
+            http: free()?,
+            redis: free()?,
+            redis_cluster: free()?,
+            text: free()?,
+            command_prefix: Vec::new(),
+        })
+    }
 }
 
 impl Network {
@@ -70,18 +87,8 @@ impl Network {
     /// Addresses for one more node.
     pub fn allocate_addresses(&mut self) -> anyhow::Result<NodeAddresses> {
         match self {
-            Self::Loopback => {
-                let free = || Ok::<_, anyhow::Error>(SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?)));
-                Ok(NodeAddresses {
-                    grpc: free()?,
-                    peer: free()?,
-                    http: free()?,
-                    redis: free()?,
-                    redis_cluster: free()?,
-                    text: free()?,
-                    command_prefix: Vec::new(),
-                })
-            }
+            Self::Loopback => NodeAddresses::with_free_ports(Ipv4Addr::LOCALHOST.into()),
+            Self::Ipv6(host) => NodeAddresses::with_free_ports((*host).into()),
             Self::Namespaces(bridge) => bridge.allocate_addresses(),
         }
     }
@@ -127,7 +134,7 @@ impl Network {
 
     fn bridge(&self) -> anyhow::Result<&Bridge> {
         match self {
-            Self::Loopback => anyhow::bail!("network faults need network namespaces"),
+            Self::Loopback | Self::Ipv6(_) => anyhow::bail!("network faults need network namespaces"),
             Self::Namespaces(bridge) => Ok(bridge),
         }
     }

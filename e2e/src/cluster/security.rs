@@ -68,7 +68,7 @@ impl Certificates {
         self.issued += 1;
         let new = self.folder.path().join(format!("issued-{}", self.issued));
         let (folder, out) = (self.authority(issuer).display().to_string(), new.display().to_string());
-        let arguments = ["cert", "node", &folder, "127.0.0.1", "localhost", "--out", &out];
+        let arguments = ["cert", "node", &folder, "127.0.0.1", "::1", "localhost", "--out", &out];
         run("trilith", &arguments, &[]).await?.exited_with(0)?;
         for kind in ["clients", "peers"] {
             let to = self.nodes().join(kind);

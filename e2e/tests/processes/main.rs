@@ -17,6 +17,7 @@ mod examples;
 mod faults;
 mod first_node;
 mod health;
+mod ipv6;
 mod json;
 mod kafka;
 mod kills;
