@@ -1,7 +1,8 @@
 # Scales the cluster of smallest.yaml by the processor time of its nodes. This needs the metrics server.
 # The manifest of the cluster must not contain `replicas`, or each apply would undo the scaling.
+# The table `default` stays in one partition, so new nodes only help other tables.
 #
-#   kubectl apply -f examples/smallest.yaml -f examples/autoscaler.yaml
+#   kubectl apply -f examples/smallest.yaml -f examples/partitioned-table.yaml -f examples/autoscaler.yaml
 #   kubectl get hpa orders
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler

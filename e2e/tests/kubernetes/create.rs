@@ -1,4 +1,5 @@
-//! Scenario 1. From `helm install` and two resources to the first write, with default values.
+//! Scenario 1. From `helm install` and two resources to the first write, with default values. Then the
+//! commands of the README scale the cluster out.
 
 use anyhow::{Context as _, ensure};
 use crds::{KVCluster, KVTable};
@@ -9,6 +10,7 @@ use e2e::workload_checker::checker::unix_millis;
 use serde_json::json;
 
 const SAMPLE: &str = include_str!("../../../examples/smallest.yaml");
+const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md");
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     chart::uninstall(&stage.kube).await?;
@@ -38,6 +40,7 @@ pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     history(stage).await?;
     settings(stage).await?;
     inherited_labels(stage).await?;
+    scale_out(stage).await?;
     let verdict = checker.finish_without_failures().await?;
     ensure!(verdict.report.reads > 0, "there were no reads");
     stage.record("writes", verdict.report.acknowledged);
@@ -107,6 +110,22 @@ async fn inherited_labels(stage: &Stage) -> anyhow::Result<()> {
     ensure!(stage.pod_uids("orders").await? == before, "a node was restarted for a label");
     stage.log("a label was added to all objects, and removed again");
     Ok(())
+}
+
+/// Runs the commands of the README. The last one shows partitions on the new nodes.
+async fn scale_out(stage: &Stage) -> anyhow::Result<()> {
+    let readme = std::fs::read_to_string(README)?;
+    let section = readme.lines().skip_while(|line| *line != "### Scale out").skip(1);
+    let section = section.take_while(|line| !line.starts_with('#'));
+    let mut output = String::new();
+    for arguments in section.filter_map(|line| line.strip_prefix("    kubectl ")) {
+        output = stage.kubectl(&arguments.replace('\'', "")).await?;
+        stage.log(format_args!("kubectl {arguments}\n{output}"));
+    }
+    for node in ["orders-main-3-0", "orders-main-4-0"] {
+        ensure!(output.contains(node), "no partition has moved to {node}:\n{output}");
+    }
+    stage.await_settled("orders").await
 }
 
 fn seconds(millis: u64) -> String {
