@@ -22,7 +22,6 @@ spec:
     timeout: 2m
     allowUnavailable: SingleReplica
   claimRetention:
-    whenScaled: Delete
     whenDeleted: Delete
 ---
 apiVersion: kv.trilith.dev/v1alpha1

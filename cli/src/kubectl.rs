@@ -41,7 +41,7 @@ const POD_READINESS: &str = r#"jsonpath={range .items[*]}{.metadata.name}{" "}{.
 const EXAMPLES: &str = "\
 Examples:
   kubectl trilith status
-  kubectl trilith -n shop drain orders-main-2 --wait
+  kubectl trilith -n shop drain orders-main-2-0 --wait
   kubectl trilith console                  # forwards a port and prints the address
   kubectl trilith scan user:               # any other command of `trilith`
   kubectl trilith report                   # collects diagnostics, without data or secrets";
