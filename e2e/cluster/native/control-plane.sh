@@ -20,13 +20,13 @@ start_control_plane() {
         --kubelet-client-certificate=pki/admin.crt --kubelet-client-key=pki/admin.key \
         --kubelet-preferred-address-types=InternalIP --feature-gates=PodTopologyLabelsAdmission=true
     await 240 native_kubectl get --raw /readyz
-    # Machines are reported as NotReady after 20 s, because scenarios wait for that.
+    # Machines are reported as NotReady after 40 s, so that the operator acts first.
     spawn control-plane controller-manager "$bin/kube-controller-manager" \
         --kubeconfig=kube-controller-manager.kubeconfig --authentication-kubeconfig=kube-controller-manager.kubeconfig \
         --authorization-kubeconfig=kube-controller-manager.kubeconfig --use-service-account-credentials=true \
         --service-account-private-key-file=pki/accounts.key --root-ca-file=pki/ca.crt \
         --cluster-signing-cert-file=pki/ca.crt --cluster-signing-key-file=pki/ca.key \
-        --service-cluster-ip-range=$services --leader-elect=false --node-monitor-grace-period=20s
+        --service-cluster-ip-range=$services --leader-elect=false --node-monitor-grace-period=40s
     spawn control-plane scheduler "$bin/kube-scheduler" --kubeconfig=kube-scheduler.kubeconfig \
         --authentication-kubeconfig=kube-scheduler.kubeconfig --authorization-kubeconfig=kube-scheduler.kubeconfig \
         --leader-elect=false

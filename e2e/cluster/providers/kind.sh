@@ -3,6 +3,8 @@
 # The name depends on the folder, so that several clusters can run.
 kind_name=$(basename "$run")
 readonly kind_name kubeconfig=$run/kind.kubeconfig
+# All machines mount the same folder of the host here.
+readonly network_volumes=/mnt/volumes
 PATH=$bin:$PATH
 
 cluster_build() {
@@ -18,22 +20,43 @@ cluster_up() {
         say "the cluster is already running"
         return
     fi
-    mkdir -p "$run"
+    mkdir -p "$run/volumes"
     {
         cat "$here/kind.yaml"
         for i in $(seq "$machines"); do
             printf -- '- role: worker\n  labels:\n    topology.kubernetes.io/zone: zone-%d\n' $(((i - 1) % 3 + 1))
+            printf '  extraMounts: [{hostPath: "%s", containerPath: %s}]\n' "$run/volumes" "$network_volumes"
         done
+        echo "networking: {ipFamily: ${TRILITH_CLUSTER_IP_FAMILY:-ipv4}}"
     } >"$run/kind.yaml"
     kind create cluster --name "$kind_name" --config "$run/kind.yaml" --kubeconfig "$kubeconfig" --wait 120s
     # kind waits only for the control plane.
     kind_kubectl wait --for=condition=Ready nodes --all --timeout=240s >/dev/null
+    add_network_class
     keep_on_control_plane kube-system coredns
     keep_on_control_plane local-path-storage local-path-provisioner
     say "kind is running with $machines machines: eval \"\$($0 env)\""
 }
 
 kind_kubectl() { kubectl --kubeconfig "$kubeconfig" "$@"; }
+
+# The volumes of this storage class can be used on every machine, like network disks.
+add_network_class() {
+    kind_kubectl --namespace local-path-storage patch configmap local-path-config --patch-file /dev/stdin >/dev/null <<YAML
+data:
+  config.json: |
+    {"storageClassConfigs": {
+      "standard": {"nodePathMap": [{"node": "DEFAULT_PATH_FOR_NON_LISTED_NODES", "paths": ["/var/local-path-provisioner"]}]},
+      "network": {"sharedFileSystemPath": "$network_volumes"}}}
+YAML
+    kind_kubectl create --filename - >/dev/null <<YAML
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: network}
+provisioner: rancher.io/local-path
+volumeBindingMode: Immediate
+YAML
+}
 
 # keep_on_control_plane NAMESPACE DEPLOYMENT: a killed machine must not take DNS or the provisioner with it.
 keep_on_control_plane() {
@@ -49,19 +72,32 @@ cluster_machines() { kind get nodes --name "$kind_name" | grep -- '-worker' | so
 cluster_load() {
     local archive
     for archive in "$@"; do
-        kind load image-archive "$archive" --name "$kind_name"
+        kind load image-archive "$archive" --name "$kind_name" --nodes "$(cluster_machines | paste -sd ,)"
     done
 }
 
 require_machine() { cluster_machines | grep -qx -- "$1" || fail "$1 is not a machine of this cluster; the machines are: $(cluster_machines | paste -sd ' ')"; }
 
+node_image() { docker inspect --format '{{.Image}}' "$kind_name-control-plane"; }
+
+# The machine is disconnected first. Otherwise the kernel would close its connections, which does not
+# happen when a machine loses power.
+#
+# Docker gives a starting container the lowest free address, so two killed machines could swap theirs. A
+# placeholder takes the address until the machine starts.
 cluster_kill() {
     require_machine "$1"
+    docker exec "$1" ip link set eth0 down
     docker kill "$1" >/dev/null
+    docker run --detach --name "$1-placeholder" --network kind --cap-add NET_ADMIN --entrypoint sh "$(node_image)" \
+        -c 'ip link set eth0 down && exec sleep infinity' >/dev/null
 }
+
+remove_placeholder() { docker rm --force "$1-placeholder" >/dev/null 2>&1 || true; }
 
 cluster_start() {
     require_machine "$1"
+    remove_placeholder "$1"
     docker start "$1" >/dev/null
 }
 
@@ -83,7 +119,14 @@ cluster_join() {
 cluster_logs() { kind export logs "$1" --name "$kind_name" >/dev/null; }
 
 cluster_down() {
+    local machine image
     kind get clusters 2>/dev/null | grep -qx "$kind_name" || return 0
+    image=$(node_image)
+    for machine in $(cluster_machines); do
+        remove_placeholder "$machine"
+    done
     kind delete cluster --name "$kind_name" --kubeconfig "$kubeconfig"
+    # The files belong to the users of the pods, and this program need not run as root.
+    docker run --rm --network none --volume "$run/volumes:/volumes" --entrypoint find "$image" /volumes -mindepth 1 -delete
     rm -rf "$run"
 }
