@@ -4,6 +4,7 @@
 """
 
 import os
+import socket
 import ssl
 import sys
 from pathlib import Path
@@ -21,9 +22,20 @@ app.conf.update(
     broker_use_ssl=tls,
     redis_backend_use_ssl=tls,
     # A lost machine does not close its connections. Without timeouts, Celery keeps waiting for it.
-    broker_transport_options={"socket_timeout": 10, "socket_connect_timeout": 10},
     redis_socket_timeout=10,
     redis_socket_connect_timeout=10,
+    redis_retry_on_timeout=True,
+    broker_transport_options={
+        "socket_timeout": 10,
+        "socket_connect_timeout": 10,
+        # These timeouts do not apply while a worker waits for jobs, so Linux must detect the loss.
+        "socket_keepalive": True,
+        "socket_keepalive_options": {
+            socket.TCP_KEEPIDLE: 5,
+            socket.TCP_KEEPINTVL: 1,
+            socket.TCP_USER_TIMEOUT: 10_000,
+        },
+    },
 )
 
 
