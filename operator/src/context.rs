@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crds::KVTable;
 use crds::cluster::Certificates;
+use crds::{KVCluster, KVTable};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Namespace, Secret};
 use k8s_openapi::jiff::Timestamp;
+use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Client};
 use parking_lot::Mutex;
 
+use crate::cluster::last_valid;
 use crate::dataplane::{Connections, NamespacedName, PeerTls, TableView};
 use crate::faults::Fault;
 use crate::runtime::caches::{self, Caches, TableSelector};
@@ -91,6 +93,12 @@ pub struct CertificateSecrets {
 }
 
 impl Context {
+    /// A cluster with the spec that is in effect: the last valid one.
+    pub fn cluster(&self, key: &NamespacedName) -> Option<Box<KVCluster>> {
+        let declared = self.caches.clusters.get(&ObjectRef::new(&key.name).within(&key.namespace))?;
+        Some(Box::new(last_valid::effective(&declared, &self.node_image).0))
+    }
+
     /// Triggers a reconcile for the tables of a cluster that were dropped or restored by hand. No Kubernetes
     /// object changes with that.
     pub fn queue_outdated_tables(&self, cluster: &NamespacedName, present: &[TableView]) {
@@ -113,7 +121,7 @@ impl Context {
     /// resource delete its table, user or backup: the next cluster restores them. Kubernetes deletes the
     /// resources of a namespace in any order.
     pub async fn cluster_remains(&self, key: &NamespacedName) -> Result<bool, kube::Error> {
-        if self.caches.cluster(key).is_none_or(|cluster| cluster.metadata.deletion_timestamp.is_some()) {
+        if self.cluster(key).is_none_or(|cluster| cluster.metadata.deletion_timestamp.is_some()) {
             return Ok(false);
         }
         let namespace = Api::<Namespace>::all(self.client.clone()).get_opt(&key.namespace).await?;

@@ -50,7 +50,7 @@ impl Reconciled for KVBackup {
             objects::patch_status(&context.client, self, &before, after).await?;
             return Ok(Next::Done);
         }
-        let progress = match context.caches.cluster(key) {
+        let progress = match context.cluster(key) {
             None => Ok((Reason::ClusterNotFound, format!("there is no KVCluster {:?}", key.name))),
             Some(cluster) if is_being_restored(&cluster) => {
                 Ok((Reason::ClusterNotReady, "the cluster is being restored from a backup".to_owned()))

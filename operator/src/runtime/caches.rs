@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::storage::v1::StorageClass;
-use kube::runtime::reflector::{self, ObjectRef, Store};
+use kube::runtime::reflector::{self, Store};
 use kube::runtime::watcher;
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
@@ -225,10 +225,6 @@ impl Caches {
         self.machines.wait_until_ready().await?;
         self.volumes.wait_until_ready().await?;
         self.classes.wait_until_ready().await
-    }
-
-    pub fn cluster(&self, key: &NamespacedName) -> Option<std::sync::Arc<KVCluster>> {
-        self.clusters.get(&ObjectRef::new(&key.name).within(&key.namespace))
     }
 }
 

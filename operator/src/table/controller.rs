@@ -35,7 +35,7 @@ impl Reconciled for KVTable {
 
     /// A missing cluster cannot drop the table.
     fn needs_finalizer(&self, pass: &Pass<'_>) -> bool {
-        let cluster = pass.context.caches.cluster(&pass.cluster);
+        let cluster = pass.context.cluster(&pass.cluster);
         cluster.is_some_and(|cluster| cluster.metadata.deletion_timestamp.is_none())
             && for_deletion(self).is_some_and(|table| table.drop_on_delete)
     }

@@ -92,7 +92,7 @@ pub async fn observe(pass: &Pass<'_>, table: &KVTable) -> Option<Observed> {
         used_restore: table.status.as_ref().and_then(|status| status.observed_restore.clone()),
         ..Observed::default()
     };
-    let Some(cluster) = context.caches.cluster(&key) else { return Some(observed) };
+    let Some(cluster) = context.cluster(&key) else { return Some(observed) };
     if cluster.metadata.deletion_timestamp.is_some() {
         observed.cluster = Cluster::Deleting;
         return Some(observed);

@@ -53,7 +53,7 @@ impl Reconciled for KVUser {
         let (context, key) = (pass.context, &pass.cluster);
         let before = self.status.clone().unwrap_or_default();
         let mut after = before.clone();
-        let result = match context.caches.cluster(key) {
+        let result = match context.cluster(key) {
             _ if pass.is_deleted && !context.cluster_remains(key).await? => Ok(()),
             _ if pass.is_deleted => drop_user(self, context, key).await,
             Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => {

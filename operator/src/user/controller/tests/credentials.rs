@@ -133,3 +133,16 @@ async fn only_users_whose_resource_is_gone_are_dropped() {
     server.terminate_namespace("shop");
     assert_eq!(dropped(&cluster).await, (true, String::new()));
 }
+
+#[tokio::test]
+async fn users_follow_the_last_valid_spec_of_their_cluster() {
+    let (server, mut context, admin) = with_ready_user().await;
+    let mut cluster = KVCluster::clone(&clusters().state()[0]);
+    cluster.status.get_or_insert_default().last_valid_spec = crate::cluster::last_valid::record(&cluster);
+    cluster.spec.pools.clear();
+    cluster.spec.hibernate = crds::Switch::Enabled;
+    context.caches.clusters = store(vec![cluster]);
+    server.change(PATH, &json!({ "spec": { "grants": [] } }));
+    reconcile(&server, &context, 1).await;
+    assert_eq!(admin.script.lock().users.last().unwrap().grants, Some(v1::Grants::default()));
+}
