@@ -35,7 +35,7 @@ use serde_json::json;
 
 use super::objects::inheritance::inherit;
 use super::objects::{labels, names};
-use super::validate::security;
+use super::validate::{declared_certificates, security};
 use crate::context::{CertificateSecrets, Context, Data, ReadSecret};
 use crate::dataplane::{BadCertificate, ClusterView, PeerTls};
 use crate::reconciler::Pass;
@@ -190,6 +190,9 @@ async fn read(context: &Context, cluster: &KVCluster, name: String, is_declared:
             name,
             source: Box::new(error),
         })
+    } else if declared_certificates(&cluster.spec).iter().any(|(_, declared)| *declared == name) {
+        // Certificates are also maintained for an invalid spec.
+        return Err(format!("Secret {name} is declared in the spec, so the operator does not write it"));
     } else {
         objects::get_ours(&context.client, &empty_secret(cluster, name)).await
     };

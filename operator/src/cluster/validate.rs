@@ -23,6 +23,8 @@ use kube::Resource;
 use placement::ClusterId;
 use proto::settings::{Scope, scope_of};
 
+use super::certificates::Purpose;
+use super::objects::names;
 use super::windows::{Window, Windows};
 use crate::reconciler::is_paused;
 
@@ -231,6 +233,7 @@ pub fn validate(
     let spec = &cluster.spec;
     let name = cluster.metadata.name.clone().unwrap_or_default();
     problems.cluster_name(&name);
+    problems.certificates(&name, spec);
     let pools = problems.pools(&name, cluster);
     let config = problems.settings(&spec.config);
     let config = problems.alternative_names(&spec.listeners.alternative_names, config);
@@ -359,6 +362,14 @@ pub fn security(cluster: &KVCluster) -> Option<Security> {
     cluster.spec.security.clone().or_else(created)
 }
 
+/// The fields of `spec.security.certificates` that are set, with the names of their Secrets.
+pub fn declared_certificates(spec: &KVClusterSpec) -> Vec<(&'static str, &str)> {
+    let Some(security) = &spec.security else { return Vec::new() };
+    let Certificates { clients, peers, users } = &security.certificates;
+    let fields = [("clients", clients), ("peers", peers), ("users", users)];
+    fields.into_iter().filter_map(|(field, secret)| Some((field, secret.as_deref()?))).collect()
+}
+
 /// How long clients have to load a changed Secret, in whole seconds.
 pub fn rotation_grace_period(cluster: &KVCluster) -> Duration {
     let declared =
@@ -417,6 +428,19 @@ impl Problems {
         }
         if name.ends_with(NODES_SUFFIX) {
             self.add(field, format!("{name:?} must not end with {NODES_SUFFIX}, which is reserved"));
+        }
+    }
+
+    fn certificates(&mut self, cluster: &str, spec: &KVClusterSpec) {
+        let reserved = Purpose::ALL
+            .map(|purpose| [names::certificate(cluster, purpose), names::authority(cluster, purpose)]);
+        for (field, secret) in declared_certificates(spec) {
+            if reserved.iter().flatten().any(|name| name == secret) {
+                self.add(
+                    format!("spec.security.certificates.{field}"),
+                    format!("the operator needs the name {secret:?}: give your Secret another name"),
+                );
+            }
         }
     }
 

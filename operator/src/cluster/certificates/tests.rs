@@ -172,3 +172,13 @@ async fn a_request_replaces_the_ca_between_nodes_once() {
     let renewed = setup.files("kv-peers-tls");
     assert!(renewed[AUTHORITIES] == new[AUTHORITIES] && renewed[CERTIFICATE] != new[CERTIFICATE]);
 }
+
+#[tokio::test]
+async fn a_declared_secret_is_never_written() {
+    let mut setup = Setup::new().await;
+    let path = format!("{SECRETS}/kv-peers-tls");
+    setup.server.remove(&path);
+    setup.declare(Some("kv-peers-tls"));
+    assert!(setup.reconcile().await.contains("does not write it"));
+    assert_eq!(setup.server.object(&path), None);
+}

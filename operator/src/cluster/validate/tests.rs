@@ -344,3 +344,17 @@ fn the_store_of_a_restore_can_name_a_cluster() {
     assert_eq!(source.cluster, valid.uid.to_bytes().to_vec());
     assert!(problems(&of("s3://company/backups#orders"))[0].contains("is not the UUID of a cluster"));
 }
+
+#[test]
+fn declared_certificates_cannot_have_the_names_of_generated_ones() {
+    for field in ["clients", "peers", "users"] {
+        let problems_of = |secret: &str| {
+            let security = json!({ "mode": "Required", "certificates": { field: secret } });
+            problems(&cluster(json!({ "pools": [{ "name": "a" }], "security": security }))).concat()
+        };
+        assert_eq!(problems_of("orders-tls"), "");
+        for secret in ["orders-clients-tls", "orders-clients-ca", "orders-peers-tls", "orders-peers-ca"] {
+            assert!(problems_of(secret).starts_with(&format!("spec.security.certificates.{field}: ")));
+        }
+    }
+}
