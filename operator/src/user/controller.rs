@@ -25,6 +25,8 @@ use crate::runtime::objects;
 
 /// The delay while the cluster is not ready for the user.
 const WAIT_DELAY: Duration = Duration::from_secs(2);
+/// The delay during a restore, which can take hours.
+const RESTORE_DELAY: Duration = Duration::from_secs(10);
 
 /// Why a user is not ready.
 struct Obstacle {
@@ -53,7 +55,9 @@ impl Reconciled for KVUser {
         let (context, key) = (pass.context, &pass.cluster);
         let before = self.status.clone().unwrap_or_default();
         let mut after = before.clone();
-        let result = match context.cluster(key) {
+        let cluster = context.cluster(key);
+        let is_restoring = cluster.as_deref().is_some_and(is_being_restored);
+        let result = match cluster {
             _ if pass.is_deleted && !context.cluster_remains(key).await? => Ok(()),
             _ if pass.is_deleted => drop_user(self, context, key).await,
             Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => {
@@ -62,8 +66,10 @@ impl Reconciled for KVUser {
             Some(cluster) if cluster.spec.hibernate.is_enabled() => {
                 Err(obstacle(Reason::Hibernated, format!("KVCluster {} is hibernated", key.name)))
             }
-            Some(cluster) if is_being_restored(&cluster) => {
-                Err(obstacle(Reason::ClusterNotReady, "the cluster is being restored from a backup"))
+            Some(cluster) if is_restoring => {
+                let waiting =
+                    obstacle(Reason::ClusterNotReady, "the cluster is being restored from a backup");
+                put_existing_user(self, &cluster, pass, &mut after).await.and(Err(waiting))
             }
             Some(cluster) => put_user(self, &cluster, pass, &mut after).await,
             None => Err(obstacle(Reason::ClusterNotFound, format!("there is no KVCluster {:?}", key.name))),
@@ -76,12 +82,30 @@ impl Reconciled for KVUser {
             }
             // The end of a hibernation triggers a reconcile.
             Err(Obstacle { reason: Reason::Hibernated, .. }) => Next::After(RESYNC_INTERVAL),
-            Err(Obstacle { reason: Reason::ClusterNotReady, .. }) => Next::Retry(WAIT_DELAY),
+            Err(Obstacle { reason: Reason::ClusterNotReady, .. }) => {
+                Next::Retry(if is_restoring { RESTORE_DELAY } else { WAIT_DELAY })
+            }
             Err(_) => Next::FAILED,
         };
         objects::patch_status(&context.client, self, &before, status(after, self, result, pass.now)).await?;
         Ok(next)
     }
+}
+
+/// A restore brings back passwords and grants that have ended since the backup. Missing users are not
+/// created, because they may be in the backup.
+async fn put_existing_user(
+    user: &KVUser,
+    cluster: &KVCluster,
+    pass: &Pass<'_>,
+    status: &mut KVUserStatus,
+) -> Result<(), Obstacle> {
+    let users = member(pass.context, &pass.cluster).await?.users().await;
+    let users = users.map_err(|error| obstacle(Reason::ClusterNotReady, stable_message(&error)))?;
+    if users.iter().any(|existing| existing.name == user.name_any()) {
+        put_user(user, cluster, pass, status).await?;
+    }
+    Ok(())
 }
 
 /// The grants are applied even if the Secret cannot be stored, because they may have been reduced.

@@ -146,3 +146,15 @@ async fn users_follow_the_last_valid_spec_of_their_cluster() {
     reconcile(&server, &context, 1).await;
     assert_eq!(admin.script.lock().users.last().unwrap().grants, Some(v1::Grants::default()));
 }
+
+#[tokio::test]
+async fn a_restored_password_ends_before_the_restore_does() {
+    let (server, mut context, admin) = with_ready_user().await;
+    let mut cluster = KVCluster::clone(&clusters().state()[0]);
+    cluster.spec.restore = serde_json::from_value(json!({ "store": "s3://company/backups" })).unwrap();
+    context.caches.clusters = store(vec![cluster]);
+    admin.script.lock().users[0].credential = Some(token_credential("ended"));
+    admin.script.lock().listed_users = vec![v1::User { name: "ann".into(), ..v1::User::default() }];
+    assert_eq!(reconcile(&server, &context, 1).await, Action::requeue(RESTORE_DELAY));
+    assert_eq!(accepted(&admin), [in_secret(&server)]);
+}
