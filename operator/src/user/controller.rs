@@ -29,6 +29,7 @@ const WAIT_DELAY: Duration = Duration::from_secs(2);
 const RESTORE_DELAY: Duration = Duration::from_secs(10);
 
 /// Why a user is not ready.
+#[derive(Clone)]
 struct Obstacle {
     reason: Reason,
     message: String,
@@ -40,6 +41,8 @@ struct StoredSecret {
     /// The hash of the password, if the user has one.
     credential: Option<v1::Credential>,
     previous_expires_at: Option<Timestamp>,
+    /// Why the declared password is unknown. Then the Secret and the cluster keep their passwords.
+    password_error: Option<Obstacle>,
 }
 
 impl Reconciled for KVUser {
@@ -118,32 +121,40 @@ async fn put_user(
     let Pass { context, cluster: key, .. } = pass;
     let member = member(context, key).await?;
     let stored = put_secret(user, cluster, pass, &member).await;
+    let current = stored.as_ref().ok().filter(|stored| stored.password_error.is_none());
     let authentication = &user.spec.authentication;
     let has_no_password = !authentication.is_default() && authentication.password_secret.is_none();
     let request = v1::PutUserRequest {
         name: user.name_any(),
         grants: Some(v1::Grants { grants: user.spec.grants.iter().map(grant).collect() }),
-        credential: stored.as_ref().ok().and_then(|stored| stored.credential.clone()),
+        credential: current.and_then(|stored| stored.credential.clone()),
         max_rate: Some(user.spec.max_rate.map_or(0, i32::unsigned_abs)),
-        revoke: has_no_password || stored.as_ref().is_ok_and(|stored| stored.previous_expires_at.is_none()),
+        revoke: has_no_password || current.is_some_and(|stored| stored.previous_expires_at.is_none()),
         identities: Some(v1::Identities { identities: identities(authentication, &key.namespace) }),
         owner: user.uid().unwrap_or_default(),
     };
     member.put_user(request).await.map_err(data_plane)?;
-    if let Ok(stored) = &stored {
+    if let Some(stored) = current {
         status.secret = Some(user.secret_name());
         status.previous_password_expires_at = stored.previous_expires_at.map(Time);
     }
-    if !authentication.service_accounts.is_empty() {
-        let issuer = token_issuer::read(&context.client, key).await;
+    // The previous password expires in any case, so no other error may keep the next one from the copy.
+    let issuer_result = put_token_issuer(user, pass, &member).await;
+    let stored = stored?;
+    let copy_result = copy::update(&context.client, user, &stored.data).await.map_err(|error| match error {
+        copy::Error::NotAccepted { .. } => obstacle(Reason::CopyNotAccepted, error.to_string()),
+        copy::Error::Rejected(_) => obstacle(Reason::ObjectRejected, error.to_string()),
+    });
+    stored.password_error.map_or(issuer_result.and(copy_result), Err)
+}
+
+async fn put_token_issuer(user: &KVUser, pass: &Pass<'_>, member: &Member) -> Result<(), Obstacle> {
+    if !user.spec.authentication.service_accounts.is_empty() {
+        let issuer = token_issuer::read(&pass.context.client, &pass.cluster).await;
         let issuer = issuer.map_err(|error| obstacle(Reason::ObjectRejected, error.to_string()))?;
         member.put_token_issuer(issuer).await.map_err(data_plane)?;
     }
-    let data = stored?.data;
-    copy::update(&context.client, user, &data).await.map_err(|error| match error {
-        copy::Error::NotAccepted { .. } => obstacle(Reason::CopyNotAccepted, error.to_string()),
-        copy::Error::Rejected(_) => obstacle(Reason::ObjectRejected, error.to_string()),
-    })
+    Ok(())
 }
 
 async fn put_secret(
@@ -165,9 +176,16 @@ async fn put_secret(
     let named = secret(user, cluster, None, None);
     let present = objects::get_ours(&context.client, &named).await.map_err(rejected)?;
     let password = Password::of(&context.client, user, present.as_ref()).await;
-    let password = password.map_err(|error| obstacle(Reason::Invalid, error.to_string()))?;
-    let mut declared =
-        secret(user, cluster, password.as_ref().map(|password| password.text.as_str()), authorities);
+    let password = password.map_err(|error| obstacle(Reason::Invalid, error.to_string()));
+    let text = match (&password, &present) {
+        (Ok(password), _) => password.as_ref().map(|password| password.text.clone()),
+        // Clients still need new CAs.
+        (Err(_), Some(present)) => secret::password(present),
+        (Err(error), None) => return Err(error.clone()),
+    };
+    let password_error = password.as_ref().err().cloned();
+    let password = password.unwrap_or_default();
+    let mut declared = secret(user, cluster, text.as_deref(), authorities);
     let previous_expires_at =
         rotation::record(user, present.as_ref(), &mut declared, rotation_grace_period(cluster), pass.now);
     if let Some((present, next)) = present.as_ref().zip(password.as_ref()) {
@@ -175,7 +193,12 @@ async fn put_secret(
     }
     objects::apply_secret(&context.client, present.as_ref(), &declared).await.map_err(rejected)?;
     let credential = password.map(|password| password.credential);
-    Ok(StoredSecret { data: declared.data.unwrap_or_default(), credential, previous_expires_at })
+    Ok(StoredSecret {
+        data: declared.data.unwrap_or_default(),
+        credential,
+        previous_expires_at,
+        password_error,
+    })
 }
 
 /// Lets the cluster accept a new password before clients can read it in the Secret.

@@ -158,3 +158,36 @@ async fn a_restored_password_ends_before_the_restore_does() {
     assert_eq!(reconcile(&server, &context, 1).await, Action::requeue(RESTORE_DELAY));
     assert_eq!(accepted(&admin), [in_secret(&server)]);
 }
+
+#[tokio::test]
+async fn a_user_whose_declared_password_is_missing_still_gets_new_cas() {
+    let (server, context, admin) = with_ready_user().await;
+    let before = in_secret(&server);
+    let mut cluster = KVCluster::clone(&clusters().state()[0]);
+    cluster.spec.security = serde_json::from_value(json!({ "mode": "Required" })).unwrap();
+    let key = crate::runtime::caches::namespaced_name(&cluster);
+    let pass = Pass { context: &context, now: START, cluster: key, is_paused: false, is_deleted: false };
+    crate::cluster::certificates::reconcile(&pass, &cluster, None).await;
+    server.seed(COPY, &accepting("shop/ann"));
+    let mut user = copied_user();
+    user.spec.authentication.password_secret = Some("missing".to_owned());
+    assert!(ready(&user, &server, &context).await.contains("Secret missing cannot be used"));
+    for path in [SECRET, COPY] {
+        assert!(server.object(path).unwrap()["data"]["ca.crt"].is_string(), "{path}");
+    }
+    assert_eq!(in_secret(&server), before);
+    assert_eq!(accepted(&admin), [before]);
+}
+
+#[tokio::test]
+async fn the_copy_gets_a_new_password_although_the_token_issuer_is_unknown() {
+    let (server, context, _admin) = with_ready_user().await;
+    let next = json!(ByteString("next".into()));
+    server.change("/api/v1/namespaces/shop/secrets/own", &json!({ "data": { "password": next } }));
+    server.seed(COPY, &accepting("shop/ann"));
+    let mut user = copied_user();
+    user.spec.authentication.password_secret = Some("own".to_owned());
+    user.spec.authentication.service_accounts = vec!["web".to_owned()];
+    assert!(ready(&user, &server, &context).await.starts_with("ObjectRejected"));
+    assert_eq!(server.object(COPY).unwrap()["data"]["password"], next);
+}
