@@ -52,7 +52,7 @@ mod rollover;
 mod tests;
 
 use authority::Authority;
-use clients::{DISTRIBUTED_AT, Gate};
+use clients::{DISTRIBUTED_AT, Gate, PUBLISHED_AT};
 use plan::{Inputs, Plan, ROLLOVER_INTERVAL_SECONDS, Step};
 
 /// The key of the trusted CAs in a Secret.
@@ -160,7 +160,11 @@ pub async fn reconcile(pass: &Pass<'_>, cluster: &KVCluster, mut view: Option<&C
             }
         }
         if let Some(why) = closed_gate {
-            last.wait(Purpose::Clients, &why, ROLLOVER_INTERVAL_SECONDS);
+            let seconds = match plan::is_suspended(cluster, is_paused) {
+                true => READ_INTERVAL_SECONDS.unsigned_abs(),
+                false => ROLLOVER_INTERVAL_SECONDS,
+            };
+            last.wait(Purpose::Clients, &why, seconds);
         }
         if (has_changed || last.problem.is_some())
             && let Some(known) = pass.context.certificates.lock().get_mut(&pass.cluster)
@@ -224,9 +228,9 @@ async fn apply(
         }
         Step::Serve(_, next) => {
             let mut secret = empty_secret(cluster, names::certificate(name, Purpose::Clients));
-            secret
-                .annotations_mut()
-                .extend(next.distributed_at.map(|at| (DISTRIBUTED_AT.to_owned(), at.to_string())));
+            for (key, time) in [(PUBLISHED_AT, next.published_at), (DISTRIBUTED_AT, next.distributed_at)] {
+                secret.annotations_mut().extend(time.map(|time| (key.to_owned(), time.to_string())));
+            }
             store(pass, &secrets.clients, secret, next.data.clone()).await?;
             if data_of(&secrets.clients).and_then(|data| data.get(CERTIFICATE)) == next.data.get(CERTIFICATE)
             {

@@ -16,13 +16,18 @@ use super::authority::validity;
 use super::rollover::{authorities, trusting_both};
 use super::{AUTHORITIES, CERTIFICATE, Data, READ_INTERVAL_SECONDS, bytes};
 
-/// On the Secret that the nodes load: since when all users have its CAs.
+/// How long a rotation waits for a Secret that cannot be updated. The old CA may have leaked.
+const DISTRIBUTION_TIMEOUT_SECONDS: i64 = 3_600;
+/// On the Secret that the nodes load: since when the rotation waits for the users.
+pub const PUBLISHED_AT: &str = "kv.trilith.dev/published-at";
+/// On the same Secret: when that wait ended, and the grace period began.
 pub const DISTRIBUTED_AT: &str = "kv.trilith.dev/distributed-at";
 
 /// What the nodes serve, and what users get.
 #[derive(Clone, PartialEq)]
 pub struct Served {
     pub data: Data,
+    pub published_at: Option<Timestamp>,
     pub distributed_at: Option<Timestamp>,
 }
 
@@ -40,18 +45,28 @@ pub enum Gate {
 
 impl Served {
     pub fn read(secret: &Secret) -> Self {
-        let distributed_at = secret.annotations().get(DISTRIBUTED_AT).and_then(|at| at.parse().ok());
-        Self { data: secret.data.clone().unwrap_or_default(), distributed_at }
+        let time = |key: &str| secret.annotations().get(key).and_then(|at| at.parse().ok());
+        Self {
+            data: secret.data.clone().unwrap_or_default(),
+            published_at: time(PUBLISHED_AT),
+            distributed_at: time(DISTRIBUTED_AT),
+        }
     }
 
     /// The state without a rotation.
     pub fn settled(data: Data) -> Self {
-        Self { data, distributed_at: None }
+        Self { data, published_at: None, distributed_at: None }
+    }
+
+    /// Whether the rotation has waited long enough for the Secrets of the users.
+    pub fn is_overdue(&self, now: i64) -> bool {
+        self.published_at.is_some_and(|at| now >= at.as_second() + DISTRIBUTION_TIMEOUT_SECONDS)
     }
 
     /// The next state on the way to the declared certificate.
     pub fn next(&self, declared: &Data, grace_seconds: i64, now: i64) -> (Gate, Self) {
         let current = &self.data;
+        let time = Timestamp::from_second(now).ok();
         let trusted = authorities(current).unwrap_or_default();
         let is_same = |key: &str| current.get(key) == declared.get(key);
         if trusted.is_empty() || is_same(AUTHORITIES) {
@@ -60,7 +75,7 @@ impl Served {
         if authorities(declared).unwrap_or_default().iter().any(|needed| !trusted.contains(needed)) {
             let mut data = current.clone();
             data.insert(AUTHORITIES.to_owned(), trusting_both(declared, current));
-            return (Gate::Open, Self::settled(data));
+            return (Gate::Open, Self { published_at: time, ..Self::settled(data) });
         }
         if is_same(CERTIFICATE) {
             return (Gate::NodesServe, Self::settled(declared.clone()));
@@ -69,13 +84,15 @@ impl Served {
         let deadline =
             validity(bytes(current, CERTIFICATE)).map_or(0, |(_, until)| until - READ_INTERVAL_SECONDS);
         if self.distributed_at.is_none() && now < deadline {
-            let distributed_at = Timestamp::from_second(now).ok();
-            return (Gate::UsersTrust, Self { data: current.clone(), distributed_at });
+            return match self.published_at {
+                Some(_) => (Gate::UsersTrust, Self { distributed_at: time, ..self.clone() }),
+                None => (Gate::Open, Self { published_at: time, ..self.clone() }),
+            };
         }
         let due = self.distributed_at.map_or(deadline, |at| deadline.min(at.as_second() + grace_seconds));
         let mut data = declared.clone();
         data.extend(current.get(AUTHORITIES).map(|both| (AUTHORITIES.to_owned(), both.clone())));
         let gate = if now < due { Gate::Time(due) } else { Gate::Open };
-        (gate, Self { data, distributed_at: self.distributed_at })
+        (gate, Self { data, ..*self })
     }
 }

@@ -172,13 +172,22 @@ fn plan_clients(inputs: &Inputs<'_>, declared: Option<Data>, plan: &mut Plan) {
     }
     // The nodes keep their certificate while the declared one is missing or invalid.
     let Some(declared) = declared.filter(|declared| *declared != current.data) else { return };
+    let are_users_reconciled = inputs.view.is_some() && !is_suspended(cluster, inputs.is_paused);
     match current.next(&declared, rotation_grace_period(cluster).as_secs() as i64, now) {
         (Gate::Time(due), _) => {
             let time = Timestamp::from_second(due).unwrap_or(Timestamp::MAX);
             plan.wait(Purpose::Clients, &format!("the nodes use it from {time}"), due.abs_diff(now));
         }
+        (Gate::UsersTrust, next) if current.is_overdue(now) && are_users_reconciled => {
+            plan.steps.push(Step::Serve(Gate::Open, next));
+        }
         (gate, next) => plan.steps.push(Step::Serve(gate, next)),
     }
+}
+
+/// Whether the Secrets of users stay as they are until the `KVCluster` changes.
+pub fn is_suspended(cluster: &KVCluster, is_paused: bool) -> bool {
+    is_paused || cluster.spec.hibernate.is_enabled()
 }
 
 fn has_metadata(secret: &Secret, &Inputs { cluster, is_paused, .. }: &Inputs<'_>) -> bool {

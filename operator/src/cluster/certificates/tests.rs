@@ -90,7 +90,7 @@ impl Setup {
         let old = self.files("kv-clients-tls");
         self.start_node(&old);
         for (secret, name) in [(USER_SECRET, "shop/ann-trilith"), (COPY, "team/ann-trilith")] {
-            self.now += DAY;
+            self.now += Duration::from_mins(30);
             assert!(self.reconcile().await.contains(name));
             let trusted = &self.files("kv-clients-tls")[AUTHORITIES];
             self.server.change(secret, &json!({ "data": { AUTHORITIES: trusted } }));
@@ -181,4 +181,31 @@ async fn a_declared_secret_is_never_written() {
     setup.declare(Some("kv-peers-tls"));
     assert!(setup.reconcile().await.contains("does not write it"));
     assert_eq!(setup.server.object(&path), None);
+}
+
+#[tokio::test]
+async fn an_outdated_user_delays_a_rotation_for_an_hour() {
+    let mut setup = Setup::new().await;
+    setup.request(ROTATE_CLIENTS_CA, "1");
+    for (seconds, waits_for) in [(0, "shop/ann-trilith"), (3_599, "shop/ann-trilith"), (1, "use it from")] {
+        setup.now += Duration::from_secs(seconds);
+        assert!(setup.reconcile().await.contains(waits_for));
+    }
+    setup.now += Duration::from_mins(10);
+    setup.reconcile().await;
+    assert_eq!(setup.files("kv-clients-tls"), setup.files("kv-clients-ca"));
+}
+
+#[tokio::test]
+async fn a_rotation_waits_for_the_end_of_a_hibernation() {
+    let mut setup = Setup::new().await;
+    setup.cluster.spec.hibernate = crds::Switch::Enabled;
+    setup.request(ROTATE_CLIENTS_CA, "1");
+    setup.reconcile().await;
+    let context = fixtures::context(&setup.server, fixtures::caches(&setup.server));
+    let cluster = caches::namespaced_name(&setup.cluster);
+    let pass = Pass { context: &context, now: setup.now + DAY, cluster, is_paused: false, is_deleted: false };
+    let plan = reconcile(&pass, &setup.cluster, Some(&ClusterView::default())).await;
+    assert!(plan.rotation.unwrap().contains("shop/ann-trilith"));
+    assert_eq!(plan.requeue, Some(600));
 }
