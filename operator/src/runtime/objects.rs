@@ -217,8 +217,7 @@ pub async fn apply_secret(
     declared: &Secret,
 ) -> Result<(), ObjectError> {
     let mut secret = declared.clone();
-    let hash = hash_of(&json!([declared.labels(), declared.annotations()]));
-    secret.annotations_mut().insert(DECLARED_HASH.to_owned(), hash);
+    secret.annotations_mut().insert(DECLARED_HASH.to_owned(), secret_hash(declared));
     let is_same = |present: &Secret| {
         present.data == secret.data
             && present.owner_references() == secret.owner_references()
@@ -231,6 +230,11 @@ pub async fn apply_secret(
     secret.metadata.uid = present.and_then(|present| present.metadata.uid.clone());
     secret.metadata.resource_version = present.and_then(|present| present.metadata.resource_version.clone());
     apply(client, declared, to_value(&secret)?).await.map(drop)
+}
+
+/// The value of [`DECLARED_HASH`] after this Secret was applied.
+pub fn secret_hash(declared: &Secret) -> String {
+    hash_of(&json!([declared.labels(), declared.annotations()]))
 }
 
 async fn apply<K: ManagedObject>(client: &Client, declared: &K, value: Value) -> Result<K, ObjectError> {

@@ -10,16 +10,17 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 
 use super::authority::{Authority, validity};
-use super::clients::{Gate, Served};
+use super::clients::{DISTRIBUTED_AT, Gate, PUBLISHED_AT, Served};
 use super::hosts::hosts;
 use super::{
-    AUTHORITIES, CERTIFICATE, PEERS_CHECKSUM, Purpose, READ_INTERVAL_SECONDS, bytes, data_of, for_nodes,
-    owner, peer_tls, rollover,
+    AUTHORITIES, CERTIFICATE, PEERS_CHECKSUM, Purpose, READ_INTERVAL_SECONDS, bytes, data_of, empty_secret,
+    for_nodes, owner, peer_tls, rollover,
 };
 use crate::cluster::objects::inheritance;
 use crate::cluster::validate::{rotation_grace_period, security};
 use crate::context::{CertificateSecrets, Data};
 use crate::dataplane::{ClusterView, verify_peer};
+use crate::runtime::objects::{DECLARED_HASH, secret_hash};
 
 /// How often the operator checks whether all nodes have loaded the certificates of a step, in seconds.
 pub const ROLLOVER_INTERVAL_SECONDS: u64 = 5;
@@ -55,7 +56,7 @@ pub enum Step {
     Rename { hosts: Vec<String> },
     /// Replaces the operator's CA on request.
     Rotate { purpose: Purpose, hosts: Vec<String> },
-    /// Gives the Secret of that CA the owner that the retention policy requires.
+    /// Gives the Secret of that CA the owner that the retention policy requires, and the inherited metadata.
     SetMetadata(Purpose),
     /// Gives the nodes these certificates for each other.
     RollOut(Data),
@@ -105,14 +106,16 @@ fn authority_step(inputs: &Inputs<'_>, purpose: Purpose) -> Option<Step> {
     let request = cluster.annotations().get(purpose.rotation_annotation());
     if authority.is_due(now) {
         Some(Step::Issue { purpose, hosts })
-    } else if !has_metadata(secret, inputs) {
+    } else if !has_owner(secret, cluster) {
         Some(Step::SetMetadata(purpose))
     } else if is_paused {
         None
     } else if request.is_some() && request != secret.annotations().get(purpose.rotation_annotation()) {
         Some(Step::Rotate { purpose, hosts })
+    } else if purpose == Purpose::Clients && !authority.is_for(&hosts) {
+        Some(Step::Rename { hosts })
     } else {
-        (purpose == Purpose::Clients && !authority.is_for(&hosts)).then_some(Step::Rename { hosts })
+        must_inherit(secret, inputs).then_some(Step::SetMetadata(purpose))
     }
 }
 
@@ -146,7 +149,8 @@ fn plan_peers(inputs: &Inputs<'_>, declared: Option<Data>, plan: &mut Plan) {
     // After the last step, a node trusts the previous CA until it has the files.
     let mut nodes = inputs.view.iter().flat_map(|view| view.nodes.values());
     let is_behind = nodes.any(|node| node.alive && ![0, checksum].contains(&node.peers_checksum));
-    let is_current = |stored: &Secret| stored.data.as_ref() == Some(&next) && has_metadata(stored, inputs);
+    let is_current =
+        |stored: &Secret| stored.data.as_ref() == Some(&next) && has_owner(stored, inputs.cluster);
     if !stored.as_ref().is_some_and(is_current) {
         plan.steps.push(Step::RollOut(next));
     } else if is_behind || declared.is_some_and(|declared| declared != next) {
@@ -155,6 +159,8 @@ fn plan_peers(inputs: &Inputs<'_>, declared: Option<Data>, plan: &mut Plan) {
             inputs.pods.iter().filter(|pod| pod.annotations().get(PEERS_CHECKSUM) != Some(&checksum));
         plan.steps.push(Step::UpdateFiles { pods: outdated.map(|pod| pod.name_any()).collect(), checksum });
         plan.requeue = Some(ROLLOVER_INTERVAL_SECONDS);
+    } else if stored.as_ref().is_some_and(|stored| must_inherit(stored, inputs)) {
+        plan.steps.push(Step::RollOut(next));
     }
 }
 
@@ -166,12 +172,15 @@ fn plan_clients(inputs: &Inputs<'_>, declared: Option<Data>, plan: &mut Plan) {
         return;
     };
     let current = Served::read(stored);
-    if !has_metadata(stored, inputs) {
+    if !has_owner(stored, cluster) {
         plan.steps.push(Step::Serve(Gate::Open, current));
         return;
     }
     // The nodes keep their certificate while the declared one is missing or invalid.
-    let Some(declared) = declared.filter(|declared| *declared != current.data) else { return };
+    let Some(declared) = declared.filter(|declared| *declared != current.data) else {
+        plan.steps.extend(must_inherit(stored, inputs).then_some(Step::Serve(Gate::Open, current)));
+        return;
+    };
     let are_users_reconciled = inputs.view.is_some() && !is_suspended(cluster, inputs.is_paused);
     match current.next(&declared, rotation_grace_period(cluster).as_secs() as i64, now) {
         (Gate::Time(due), _) => {
@@ -190,11 +199,24 @@ pub fn is_suspended(cluster: &KVCluster, is_paused: bool) -> bool {
     is_paused || cluster.spec.hibernate.is_enabled()
 }
 
-fn has_metadata(secret: &Secret, &Inputs { cluster, is_paused, .. }: &Inputs<'_>) -> bool {
-    let has_inherited = inheritance::patch(&cluster.spec.inherited_metadata, &secret.metadata).is_none();
+fn has_owner(secret: &Secret, cluster: &KVCluster) -> bool {
     // Other tools can add owners, which the operator cannot remove.
-    (has_inherited || is_paused)
-        && secret.owner_references().iter().filter(|owner| owner.kind == "KVCluster").eq(&owner(cluster))
+    secret.owner_references().iter().filter(|owner| owner.kind == "KVCluster").eq(&owner(cluster))
+}
+
+/// Whether the inherited metadata must be written. That happens once, because a policy may change each write.
+fn must_inherit(secret: &Secret, &Inputs { cluster, is_paused, .. }: &Inputs<'_>) -> bool {
+    if is_paused || inheritance::patch(&cluster.spec.inherited_metadata, &secret.metadata).is_none() {
+        return false;
+    }
+    let present = secret.annotations();
+    let mut declared = empty_secret(cluster, secret.name_any());
+    for key in
+        Purpose::ALL.map(Purpose::rotation_annotation).into_iter().chain([PUBLISHED_AT, DISTRIBUTED_AT])
+    {
+        declared.annotations_mut().extend(present.get(key).map(|value| (key.to_owned(), value.clone())));
+    }
+    present.get(DECLARED_HASH) != Some(&secret_hash(&declared))
 }
 
 /// The nodes keep their certificates while the declared ones are missing or invalid.

@@ -209,3 +209,22 @@ async fn a_rotation_waits_for_the_end_of_a_hibernation() {
     assert!(plan.rotation.unwrap().contains("shop/ann-trilith"));
     assert_eq!(plan.requeue, Some(600));
 }
+
+#[tokio::test]
+async fn a_label_that_a_policy_rewrites_is_written_once() {
+    let mut setup = Setup::new().await;
+    setup.request(ROTATE_CLIENTS_CA, "1");
+    setup.expect_rotation_to("kv-clients-ca").await;
+    for team in ["shop", "billing"] {
+        setup.cluster.spec.inherited_metadata.labels.insert("team".to_owned(), team.to_owned());
+        setup.reconcile().await;
+        for name in ["kv-clients-ca", "kv-clients-tls", "kv-peers-ca", "kv-peers-tls"] {
+            let path = format!("{SECRETS}/{name}");
+            assert_eq!(setup.server.object(&path).unwrap()["metadata"]["labels"]["team"], team);
+            setup.server.change(&path, &json!({ "metadata": { "labels": { "team": "rewritten" } } }));
+        }
+        setup.server.take_requests();
+        setup.reconcile().await;
+        assert!(!setup.server.take_requests().contains("PATCH"));
+    }
+}
