@@ -137,7 +137,7 @@ names! {
         VolumesMissing,
         /// Nodes are missing or not ready.
         NodesNotReady,
-        /// One machine has so many replicas of a partition that the others are no majority.
+        /// Replicas share a machine, and their partition has no majority without it.
         SharedMachine,
         /// A table or the meta group has fewer than three replicas.
         TooFewReplicas,

@@ -1,4 +1,4 @@
-//! Annotations of `StatefulSets` in which the operator stores its state across restarts.
+//! Annotations of `StatefulSets`, and a label of claims, in which the operator stores its state across restarts.
 
 /// The hash of the last inputs with which all pods of the pool were ready.
 pub const GOOD_INPUTS: &str = "kv.trilith.dev/good-inputs";
@@ -16,3 +16,5 @@ pub const PLACEMENT: &str = "kv.trilith.dev/placement";
 pub const POOL_CONSTRAINTS: &str = "kv.trilith.dev/pool-constraints";
 /// When the operator last made the `StatefulSet` retry the creation of pods, in seconds since 1970.
 pub const RETRIED_AT: &str = "kv.trilith.dev/retried-at";
+/// On a claim: the id of its node, once all replicas have moved off it.
+pub const DRAINED_NODE: &str = "kv.trilith.dev/drained-node";

@@ -20,6 +20,7 @@ use kube::{Api, Resource, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::json;
 
+use super::annotations::DRAINED_NODE;
 use super::objects::{claim, labels};
 use super::observe::ClusterState;
 use super::observed::{Identity, Seat, Set};
@@ -178,6 +179,9 @@ impl Executor<'_> {
             Step::CreateClaim { seat, size, first, .. } => self.create_claim(seat, *size, *first).await,
             Step::MarkClaim { claim } => self.label_claim(claim, FIRST_CLAIM, "true").await,
             Step::LabelClaim { claim, node } => self.label_claim(claim, NODE_ID, &node.to_string()).await,
+            Step::MarkDrained { claim, node } => {
+                self.label_claim(claim, DRAINED_NODE, &node.to_string()).await
+            }
             Step::MarkRemoved { claim, node } => {
                 self.label_claim(claim, REMOVED_NODE, &node.to_string()).await
             }

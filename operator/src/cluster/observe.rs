@@ -21,7 +21,7 @@ use placement::{ClusterId, NodeId};
 use proto::v1::BackupSource;
 
 use super::annotations::{
-    FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, PLACEMENT, RETRIED_AT,
+    DRAINED_NODE, FAILED_INPUTS, FAILED_PULL, GOOD_CLUSTER_VERSION, GOOD_INPUTS, PLACEMENT, RETRIED_AT,
 };
 use super::machines;
 use super::objects::{
@@ -568,6 +568,7 @@ fn claim_of(
         cluster: label(CLUSTER_ID).and_then(|id| id.parse().ok()),
         node: label(NODE_ID).and_then(|id| id.parse().ok()),
         removed_node: label(REMOVED_NODE).and_then(|id| id.parse().ok()),
+        drained_node: label(DRAINED_NODE).and_then(|id| id.parse().ok()),
         first: label(FIRST_CLAIM).is_some_and(|value| value == "true"),
         volume: match phase {
             Some("Pending") if is_restored(claim) => Volume::Restoring,

@@ -213,6 +213,8 @@ pub struct Claim {
     pub node: Option<NodeId>,
     /// The last node on this claim that was removed from the cluster, from the label.
     pub removed_node: Option<NodeId>,
+    /// The last node on this claim whose replicas have all moved, from the label.
+    pub drained_node: Option<NodeId>,
     /// The state of its volume.
     pub volume: Volume,
     /// The storage class.
@@ -334,6 +336,18 @@ impl Pod {
         matches!(self.identity, Identity::Node(_))
     }
 
+    /// Why the pod did not become ready. Kubernetes reports no problem for a machine whose network is broken.
+    pub fn failure(&self) -> String {
+        match self.machine.as_ref().filter(|_| self.problem.is_empty()) {
+            Some(machine) => {
+                format!(
+                    "it did not become ready in time; if its logs show no cause, cordon machine {machine}"
+                )
+            }
+            None => self.problem.clone(),
+        }
+    }
+
     /// Whether the scheduler has found no machine for the pod.
     pub fn is_unschedulable(&self) -> bool {
         self.machine.is_none() && !self.problem.is_empty()
@@ -416,6 +430,13 @@ impl Observed {
         (machine, self.machines.get(machine).map_or(&node.zone, |machine| &machine.zone))
     }
 
+    /// Whether a seat has a node of the cluster, according to its claim or the status.
+    pub fn has_member_data(&self, seat: &Seat) -> bool {
+        let is_recorded = |pod: &Pod| self.recorded.members.values().any(|name| *name == pod.name);
+        self.claim(seat).is_some_and(|claim| claim.member().is_some())
+            || self.pod(seat).is_some_and(is_recorded)
+    }
+
     /// The pod at a seat.
     pub fn pod(&self, seat: &Seat) -> Option<&Pod> {
         self.pods.iter().find(|pod| pod.seat == *seat)
@@ -486,11 +507,17 @@ impl Observed {
     }
 
     /// Whether the data of a node is still there: a pod runs the node, or a claim has its volume. A
-    /// restored volume may be created only when its pod starts.
+    /// restored volume may be created only when its pod starts. A node may fail before its claim gets the label.
     pub fn has_data_of(&self, node: NodeId) -> bool {
         let held = |claim: &Claim| {
-            let identity = self.pod(&claim.seat).map(|pod| pod.identity);
-            claim.node == Some(node) && claim.volume != Volume::Lost && identity != Some(Identity::NoCluster)
+            let pod = self.pod(&claim.seat);
+            let is_unlabelled = claim.node.is_none()
+                && claim.volume == Volume::Bound
+                && pod.is_some_and(|pod| {
+                    pod.identity == Identity::Unknown && self.recorded.members.get(&node) == Some(&pod.name)
+                });
+            let is_empty = pod.is_some_and(|pod| pod.identity == Identity::NoCluster);
+            is_unlabelled || (claim.node == Some(node) && claim.volume != Volume::Lost && !is_empty)
         };
         self.pods.iter().any(|pod| pod.identity == Identity::Node(node)) || self.claims.iter().any(held)
     }

@@ -48,7 +48,7 @@ pub use security::{current_mode, obstacle as security_obstacle};
 pub use step::{DrainReason, Gate, Step};
 
 use super::intent::Intent;
-use super::observed::Observed;
+use super::observed::{Observed, Pod};
 use crate::dataplane::DataPlane;
 
 /// The seconds until the next reconcile while an operation is in progress. Watches trigger most
@@ -188,6 +188,11 @@ pub fn plan(declared: &Intent, observed: &Observed) -> Plan {
     plan.problems
         .extend(intent.pools.iter().filter_map(|pool| admission::rejected_pod(intent, observed, &pool.name)));
     plan.add_operations(intent, observed);
+    let has_problem = |reason| plan.problems.iter().any(|problem| problem.reason == reason);
+    // The rejected template may only be in use because of the rollback.
+    if has_problem(Reason::ObjectRejected) && !has_problem(Reason::RolledBack) {
+        plan.problems.extend(rolled_back::rolled_back_problem(intent, observed));
+    }
     plan.problems.extend(claim_problems);
     if rolls_back {
         plan.set_operation(Operation::Roll, None);
@@ -350,13 +355,29 @@ impl Problem {
         Self { reason: Reason::Blocked, message }
     }
 
+    fn failing(pod: &Pod) -> Self {
+        Self {
+            reason: Reason::PodFailing,
+            message: format!("{} does not start: {}", pod.name, pod.failure()),
+        }
+    }
+
+    /// The problem of a node whose container fails. A corrected spec may restore a majority without any lost machine.
+    fn failing_member(observed: &Observed) -> Option<Self> {
+        let mut scheduled =
+            observed.pods.iter().filter(|pod| pod.machine.is_some() && !observed.is_on_lost_machine(pod));
+        scheduled
+            .find(|pod| !pod.problem.is_empty() && observed.has_member_data(&pod.seat))
+            .map(Self::failing)
+    }
+
     /// The problem of nodes without which groups have no majority. None: there are no such nodes.
     fn lost_majority<'a>(nodes: impl Iterator<Item = &'a str>) -> Option<Self> {
         let names: Vec<&str> = nodes.collect::<BTreeSet<_>>().into_iter().take(MAX_LISTED_NODES).collect();
         (!names.is_empty()).then(|| {
             Self::blocked(format!(
-                "partitions have no majority without {}: recover or uncordon their machines; if their data is \
-                 lost, see `trilith cluster recover`",
+                "partitions have no majority without {}: recover or uncordon their machines, or add one that can \
+                 mount their volumes; if their data is lost, see `trilith cluster recover`",
                 names.join(", ")
             ))
         })

@@ -346,7 +346,7 @@ fn rolled_back(before: &KVClusterStatus, facts: Facts<'_>) -> Option<RolledBack>
         observed.missing_pod(pool).filter(|missing| missing.inputs == *failed).and_then(|missing| {
             Some((facts.intent.pod_name(&missing.seat), observed.why_missing(&missing)?.to_owned()))
         });
-    let (pod, problem) = rejected.or_else(|| pod.map(|pod| (pod.name.clone(), pod.problem.clone()))).unzip();
+    let (pod, problem) = rejected.or_else(|| pod.map(|pod| (pod.name.clone(), pod.failure()))).unzip();
     let old = before.rolled_back.as_ref().filter(|old| old.inputs_hash == *failed);
     Some(RolledBack {
         generation: old.map_or(facts.cluster.generation, |old| old.generation),

@@ -14,9 +14,12 @@ use crate::cluster::observed::Placement;
 pub const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 const REQUIRED: &str = "DoNotSchedule";
 
-/// Adds a placement to the constraints of a pool. A required constraint of the pool has precedence, because a
-/// pod can have only one for each topology.
+/// Adds a placement to the constraints of a pool. A pod can have only one required constraint for each
+/// topology. For machines, that of the pool stays. For zones it does not, because it ignores other pools.
 pub fn restrict(constraints: &mut Vec<TopologySpreadConstraint>, cluster: &str, placement: &Placement) {
+    if placement.max_per_zone.is_some() {
+        constraints.retain(|other| other.topology_key != ZONE || other.when_unsatisfiable != REQUIRED);
+    }
     for (topology, max_pods) in [(HOST, placement.max_per_machine), (ZONE, placement.max_per_zone)] {
         let is_required = constraints
             .iter()

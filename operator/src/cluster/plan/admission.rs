@@ -98,16 +98,19 @@ pub(super) fn recover_missing_pods(intent: &Intent, observed: &Observed) -> Vec<
     steps.collect()
 }
 
-/// The missing pod of a pool, if it shows that the template has failed: a node cannot start with it, but
-/// could with the last good one.
+/// The missing pod of a pool, if it shows that the template has failed: a node or its replacement cannot
+/// start with it, but could with the last good one.
 pub(super) fn failed_pod(intent: &Intent, observed: &Observed, pool: &str) -> Option<MissingPod> {
     let (missing, template) = (observed.overdue_pod(pool)?, observed.templates.get(pool)?);
     // An Event may be about a cause that is gone, until the `StatefulSet` has tried again.
     let retries = missing.since..=observed.now - POD_CREATION_SECONDS;
     let is_rejected = observed.rejection(&missing.seat, &missing.inputs).is_some()
         || (template.create_error.is_some() && template.retried_at.is_some_and(|at| retries.contains(&at)));
+    let is_replacement = observed.sets.get(&missing.seat).is_some_and(|set| set.placement.is_some());
+    // A further pod that a dry run rejects is withdrawn instead.
+    let stays = observed.rejection(&missing.seat, &missing.inputs).is_none();
     let has_failed = is_rejected
-        && lacks_pod_of_node(intent, observed, pool)
+        && (stays || is_replacement || lacks_pod_of_node(intent, observed, pool))
         && observed.rejection(&missing.seat, template.good_inputs.as_ref()?).is_none()
         && !is_corrected(intent, observed, intent.pool(pool)?, &missing);
     has_failed.then_some(missing)

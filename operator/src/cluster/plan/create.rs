@@ -162,7 +162,21 @@ fn restart_nodes(intent: &Intent, observed: &Observed) -> Decision {
         return Decision::Block(problem);
     }
     let seats = seats_with_data(intent, observed);
-    let steps: Vec<Step> = seats.iter().flat_map(|seat| start_node(intent, observed, seat, None)).collect();
+    let mut steps: Vec<Step> =
+        seats.iter().flat_map(|seat| start_node(intent, observed, seat, None)).collect();
+    // A new pod may have taken the room of a node while that restarted, on its machine or in a quota.
+    let lacks_room = |seat: &Seat| match observed.pod(seat) {
+        Some(pod) => pod.is_unschedulable() && !observed.is_stranded(pod),
+        None => observed.overdue_pod(&seat.pool).is_some(),
+    };
+    if seats.iter().any(lacks_room) {
+        let others = observed.sets.iter().filter(|(seat, set)| set.replicas > 0 && !seats.contains(seat));
+        steps.extend(others.map(|(seat, _)| Step::ScaleStatefulSet {
+            seat: seat.clone(),
+            name: intent.set_name(seat),
+            to: 0,
+        }));
+    }
     if !steps.is_empty() {
         return Decision::Act(steps);
     }
@@ -174,13 +188,13 @@ fn restart_nodes(intent: &Intent, observed: &Observed) -> Decision {
     let is_lost = |pod: &&Pod| {
         let is_late =
             pod.is_overdue(observed.now, intent.update.timeout) && !pod.is_starting() && !pod.fenced;
-        let has_data = observed.claim(&pod.seat).is_some_and(|claim| claim.member().is_some());
         let is_silent = is_late && (pod.problem.is_empty() || pod.is_unschedulable());
-        has_data
+        observed.has_member_data(&pod.seat)
             && !pod.responds()
             && (observed.is_on_lost_machine(pod) || observed.is_stranded(pod) || is_silent)
     };
-    match Problem::lost_majority(observed.pods.iter().filter(is_lost).map(|pod| pod.name.as_str())) {
+    let lost = observed.pods.iter().filter(is_lost).map(|pod| pod.name.as_str());
+    match Problem::failing_member(observed).or_else(|| Problem::lost_majority(lost)) {
         Some(problem) => Decision::Block(Problem { message: problem.message + &hint, ..problem }),
         None => Decision::Wait(format!("no majority of the nodes responds yet{hint}")),
     }
@@ -263,6 +277,11 @@ fn seats_with_data(intent: &Intent, observed: &Observed) -> BTreeSet<Seat> {
         members.is_empty() && !claim.deleting && (claim.node.is_none() || claim.member().is_some())
     };
     let claimed = observed.claims.iter().filter(is_needed).map(|claim| &claim.seat);
+    let started = observed.sets.iter().filter(|(seat, set)| {
+        set.placement.is_none()
+            || observed.has_member_data(seat)
+            || observed.pod(seat).is_some_and(Pod::responds)
+    });
     let recorded = members.values().filter_map(|name| intent.seat_of(name));
-    claimed.chain(observed.sets.keys()).cloned().chain(recorded).collect()
+    claimed.chain(started.map(|(seat, _)| seat)).cloned().chain(recorded).collect()
 }

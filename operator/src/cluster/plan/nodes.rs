@@ -61,6 +61,11 @@ pub(super) fn plan(intent: &Intent, observed: &Observed) -> Changes {
 /// A kubelet that still runs overrules this.
 pub(super) fn mark_dead_pods(observed: &Observed) -> Vec<Step> {
     let Some(view) = observed.data.known() else { return Vec::new() };
+    // If most nodes are silent although the meta group works, they are probably only slow. The others must not
+    // get all their clients.
+    if view.nodes.values().filter(|node| !node.alive).count() * 2 > view.nodes.len() {
+        return Vec::new();
+    }
     let silent = observed.pods.iter().filter(|pod| pod.ready && !pod.deleting && !pod.responds());
     silent
         .filter(|pod| view.node_named(&pod.name).is_some_and(defect::is_down))
@@ -81,7 +86,10 @@ fn maintain_members(roster: &Roster<'_>, changes: &mut Changes) {
         // The data plane gives the name of a node to a new one, once the old one is leaving.
         if member.is_rejoining() && member.node.is_leaving() {
             let empty = observed.pod(seat).filter(|pod| pod.identity == Identity::NoCluster && !pod.deleting);
-            changes.joins.extend(empty.map(|pod| pod.name.clone()));
+            if let Some(pod) = empty {
+                changes.joins.push(pod.name.clone());
+                changes.act(Operation::Repair, []);
+            }
         }
     }
 }

@@ -45,9 +45,12 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
     if let Some(pod) = failed.filter(|_| !intent.update.paused) {
         return restart_with(None, pod);
     }
-    // A pod on a lost machine cannot terminate. If it runs no node, it is ignored.
-    let stuck = |pod: &&Pod| is_absent(intent, observed, view, pod) && observed.is_on_lost_machine(pod);
-    let mut due: Vec<&Pod> = due_pods(intent, observed).filter(|pod| !stuck(pod)).collect();
+    // A pod without a node that does not respond cannot be checked. It is withdrawn instead.
+    let is_silent = |pod: &Pod| {
+        is_absent(intent, observed, view, pod)
+            && (observed.is_on_lost_machine(pod) || restart_gate(intent, observed, view, pod).is_none())
+    };
+    let mut due: Vec<&Pod> = due_pods(intent, observed).filter(|pod| !is_silent(pod)).collect();
     if due.is_empty() {
         return wait_for_last_pod(intent, observed, view)
             .map_or_else(|| apply_declared_templates(intent, observed), Decision::Wait);
@@ -152,6 +155,10 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &Observed) -> Decisi
     if intent.update.paused {
         return Decision::Nothing;
     }
+    let failed = rolled_back_pods(intent, observed).find(|pod| pod.is_stuck(observed.now));
+    if let Some(pod) = failed.filter(|pod| !can_retry_pull(intent, pod)) {
+        return Decision::Act(vec![restart_stuck(pod)]);
+    }
     // A pod that is only starting, with a template that is known to be good, may be needed for a
     // quorum.
     let starts = |pod: &Pod| {
@@ -177,10 +184,6 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &Observed) -> Decisi
         if observed.was_created() {
             break;
         }
-    }
-    if steps.is_empty() {
-        let failed = rolled_back_pods(intent, observed).find(|pod| pod.is_stuck(observed.now));
-        steps.extend(failed.map(restart_stuck));
     }
     if steps.is_empty() { Decision::Nothing } else { Decision::Act(steps) }
 }
@@ -241,7 +244,7 @@ pub(super) fn can_retry_pull(intent: &Intent, pod: &Pod) -> bool {
 
 /// The pods that still have the template of a change that was rolled back.
 fn rolled_back_pods<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
-    updated(intent, observed).filter(move |pod| {
+    uncorrected(intent, observed).filter(move |pod| {
         let template = observed.templates.get(&pod.seat.pool);
         !pod.ready
             && !pod.deleting
@@ -302,13 +305,21 @@ fn updated<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item
     })
 }
 
+/// The pods for which the spec has no other template, or only one that would be rejected.
+fn uncorrected<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
+    let rejected = outdated(intent, observed).filter(|pod| {
+        intent.pool(&pod.seat.pool).is_some_and(|pool| observed.rejection(&pod.seat, &pool.inputs).is_some())
+    });
+    updated(intent, observed).chain(rejected)
+}
+
 /// Restores the last good template if a changed pod has failed or is rejected. This does not wait for
 /// other operations, because any pod that is recreated in the meantime would be broken too.
 pub(super) fn roll_back(intent: &Intent, observed: &Observed) -> Vec<Step> {
     let pools = observed.templates.iter().filter(|(_, template)| reads_data(observed, template));
     pools
         .filter_map(|(pool, template)| {
-            let mut pods = updated(intent, observed).filter(|pod| pod.seat.pool == *pool);
+            let mut pods = uncorrected(intent, observed).filter(|pod| pod.seat.pool == *pool);
             let timeout = intent.update.timeout.min(URGENT_ROLLBACK_SECONDS);
             let has_failed = pods
                 .any(|pod| pod.inputs == template.inputs && has_failed(intent, observed, pod))
@@ -328,7 +339,8 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     // A lost machine is not caused by the change. A pod without a node proves nothing, unless its
     // container fails on a machine. A node that opens its data may need hours, and would start from the
     // beginning.
-    let has_node = view.is_none_or(|view| view.node_named(&pod.name).is_some());
+    let has_node =
+        view.map_or(observed.has_member_data(&pod.seat), |view| view.node_named(&pod.name).is_some());
     let container_fails = pod.is_stuck(now) && pod.machine.is_some() && !pod.problem.is_empty();
     let is_evidence =
         (has_node || container_fails) && !observed.is_on_lost_machine(pod) && !observed.is_stranded(pod);
@@ -354,9 +366,10 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
             None => observed.pods.iter().filter_map(|other| Some(other.running?.since)).max().unwrap_or(0),
         };
     // The change may be the cause, unless its node is unreachable, or pods without it have the same problem.
-    let has_outage = view.and_then(|view| view.node_named(&pod.name)).is_some_and(|node| !node.alive)
-        || outdated(intent, observed).any(Pod::has_lost_readiness);
-    let is_cut_off = has_outage && pod.has_lost_readiness();
+    let is_unreachable = view.and_then(|view| view.node_named(&pod.name)).is_some_and(|node| !node.alive);
+    let has_outage = is_unreachable || outdated(intent, observed).any(Pod::has_lost_readiness);
+    let works_elsewhere = observed.pods.iter().any(|other| other.ready && other.inputs == pod.inputs);
+    let is_cut_off = (has_outage && pod.has_lost_readiness()) || (is_unreachable && works_elsewhere);
     view.is_some() && !is_cut_off && pod.is_overdue(now, timeout) && now - last_return >= timeout
 }
 

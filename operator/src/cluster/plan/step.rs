@@ -37,6 +37,12 @@ pub enum Step {
         claim: String,
         node: NodeId,
     },
+    /// Records on a claim that all replicas have moved off its node. Only such a claim is deleted later.
+    MarkDrained {
+        /// The name of the claim.
+        claim: String,
+        node: NodeId,
+    },
     /// Records on a claim that is kept that its node was removed.
     MarkRemoved {
         /// The name of the claim.
@@ -285,6 +291,7 @@ impl Step {
                 | Self::RollBackTemplate { pool, .. },
                 _,
             ) if self.pool_of_template() == Some(pool) => true,
+            (Self::MarkDrained { node, .. }, Self::Remove { node: own, .. }) => node == own,
             // It cannot be undone.
             (_, Self::RaiseVersion { .. }) => true,
             _ => false,
@@ -312,6 +319,7 @@ impl Step {
             Self::CreateClaim { .. } => "create-claim",
             Self::MarkClaim { .. } => "mark-claim",
             Self::LabelClaim { .. } => "label-claim",
+            Self::MarkDrained { .. } => "mark-drained",
             Self::MarkRemoved { .. } => "mark-removed",
             Self::GrowClaim { .. } => "grow-claim",
             Self::DeleteClaim { .. } => "delete-claim",
@@ -355,6 +363,7 @@ impl fmt::Display for Step {
             }
             Self::MarkClaim { claim } => write!(f, "mark claim {claim}, on which the cluster is created"),
             Self::LabelClaim { claim, node } => write!(f, "label claim {claim} with node {node}"),
+            Self::MarkDrained { claim, .. } => write!(f, "mark claim {claim} as drained"),
             Self::MarkRemoved { claim, node } => {
                 write!(f, "mark claim {claim} as that of the removed node {node}")
             }

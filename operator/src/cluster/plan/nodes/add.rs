@@ -3,6 +3,8 @@
 //! The scheduler decides whether there is room. A pod without room stays pending, which is the signal for
 //! an autoscaler.
 
+use crds::conditions::Reason;
+
 use super::candidate::{Progress, is_unusable, progress};
 use super::roster::{Member, Roster};
 use super::{Changes, clean_up, spread};
@@ -53,29 +55,42 @@ pub fn add_nodes(roster: &Roster<'_>, changes: &mut Changes) -> bool {
 fn add_missing_nodes(roster: &Roster<'_>, unused: &mut Vec<&Seat>, changes: &mut Changes) -> usize {
     let replaced = roster.members.iter().find(|member| member.is_replaced());
     let operation = if replaced.is_some() { Operation::Repair } else { Operation::ScaleUp };
-    let mut request = |pool, nodes| {
+    let missing = |pool: &PoolIntent| (pool.replicas as usize).saturating_sub(roster.staying_in(&pool.name));
+    let mut pools: Vec<&PoolIntent> = roster.intent.pools.iter().filter(|pool| pool.replicas > 0).collect();
+    // A pool may have lost its only zone. Other pools then get the nodes that full replication needs.
+    let shortfall = shortfall(roster);
+    let lacks_machine =
+        |pool: &PoolIntent| shortfall > 0 && roster.free_machines(&pool.name).next().is_none();
+    pools.sort_by_key(|pool| (lacks_machine(pool), missing(pool) == 0));
+    let mut expected = 0;
+    let mut needs_quota = false;
+    for pool in pools {
+        let nodes = match missing(pool) {
+            // A pod that would stay pending must not take the quota of one that can run.
+            _ if needs_quota && lacks_machine(pool) => 0,
+            0 => shortfall.saturating_sub(expected),
+            missing => missing,
+        };
+        if nodes == 0 {
+            continue;
+        }
         let request = Request { pool, nodes, placement: spread::placement_of_replacement(roster), operation };
         let response = fulfil(roster, &request, unused, changes);
+        let is_rejected =
+            response.obstacle.as_ref().is_some_and(|problem| problem.reason == Reason::ObjectRejected);
+        needs_quota |= !lacks_machine(pool) && (is_rejected || response.expected > 0);
+        expected += response.expected;
         changes.problems.extend(response.obstacle.map(|problem| with_purpose(problem, replaced)));
-        response.expected
-    };
-    let mut expected = 0;
-    let mut complete = Vec::new();
-    for pool in &roster.intent.pools {
-        match (pool.replicas as usize).saturating_sub(roster.staying_in(&pool.name)) {
-            0 => complete.push(pool),
-            missing => expected += request(pool, missing),
-        }
-    }
-    // A pool may have lost its only zone. Other pools then get the nodes that full replication needs.
-    let lost = roster.members.iter().filter(|member| !member.stays() && !member.node.alive).count();
-    let shortfall = roster.needed_nodes().saturating_sub(roster.members.len() - lost).min(lost);
-    for pool in complete.into_iter().filter(|pool| pool.replicas > 0) {
-        if shortfall > expected {
-            expected += request(pool, shortfall - expected);
-        }
     }
     expected
+}
+
+/// The number of nodes that full replication lacks, because nodes are lost or a recovery has removed them.
+fn shortfall(roster: &Roster<'_>) -> usize {
+    let lost = roster.members.iter().filter(|member| !member.stays() && !member.node.alive).count();
+    let lacking = roster.needed_nodes().saturating_sub(roster.members.len() - lost);
+    let lacks_replicas = roster.view.under_replicated > 0 && !roster.is_declared_too_small();
+    if lacks_replicas { lacking } else { lacking.min(lost) }
 }
 
 fn add_nodes_for_spread(roster: &Roster<'_>, unused: &mut Vec<&Seat>, changes: &mut Changes) {

@@ -1,10 +1,11 @@
 //! The progress of a node that has not joined yet.
 
-use crds::conditions::Reason;
-
 use super::roster::Roster;
-use crate::cluster::observed::{Placement, SCHEDULING_SECONDS, Seat, Volume};
+use crate::cluster::observed::{Placement, Pod, SCHEDULING_SECONDS, Seat, Volume};
 use crate::cluster::plan::{Problem, admission};
+
+/// After this many seconds, the provisioner of a volume is no longer waited for.
+const PROVISIONING_SECONDS: i64 = 120;
 
 pub enum Progress {
     /// The node is expected to join. The text says what it waits for.
@@ -26,16 +27,18 @@ pub fn progress(roster: &Roster<'_>, seat: &Seat) -> Progress {
         let message = format!("add a machine with room for {name}, because {}", pod.problem);
         return Progress::Stuck(Problem::blocked(message));
     }
-    let is_overdue = pod.is_overdue(observed.now, intent.update.timeout);
-    let (reason, message) = match (pod.problem.as_str(), &pod.machine) {
-        ("", Some(machine)) if is_overdue => (
-            Reason::NodesNotReady,
-            format!("{name} has not joined: check its logs, or cordon machine {machine}"),
-        ),
-        ("", _) => (Reason::NodesNotReady, format!("{name} has not joined yet")),
-        (problem, _) => (Reason::PodFailing, format!("{name} does not start: {problem}")),
-    };
-    if is_overdue { Progress::Stuck(Problem { reason, message }) } else { Progress::Expected(message) }
+    if pod.machine.is_none() && observed.now - pod.created >= PROVISIONING_SECONDS {
+        let message =
+            format!("{name} waits for its volume: see the Events of claim {}", intent.claim_name(seat));
+        return Progress::Stuck(Problem::blocked(message));
+    }
+    if pod.is_overdue(observed.now, intent.update.timeout) {
+        return Progress::Stuck(Problem::failing(pod));
+    }
+    Progress::Expected(match pod.problem.as_str() {
+        "" => format!("{name} has not joined yet"),
+        problem => format!("{name} does not start: {problem}"),
+    })
 }
 
 /// Whether a candidate is withdrawn, because a new one with this placement has better prospects. A pod that
@@ -53,8 +56,17 @@ pub fn is_unusable(roster: &Roster<'_>, seat: &Seat, placement: Option<&Placemen
         Volume::Bound | Volume::Restoring => observed.is_bound_to_cordoned_machine(seat),
     });
     let Some(set) = observed.sets.get(seat).filter(|_| !has_useless_claim) else { return has_useless_claim };
+    let overdue = pod.filter(|pod| pod.is_overdue(observed.now, intent.update.timeout));
+    let template = observed.templates.get(&seat.pool);
+    if overdue.zip(template).is_some_and(|(pod, template)| pod.inputs != template.inputs) {
+        return true;
+    }
     if let Some(name) = pod.and_then(|pod| pod.machine.as_ref()) {
-        return observed.machines.get(name).is_some_and(|machine| !machine.ready || machine.cordoned);
+        // The scheduler gives it the machine of a node whose pod is just restarting.
+        let neighbours = roster.staying().filter(|member| member.machine == name).count();
+        let max_pods = set.placement.as_ref().and_then(|placement| placement.max_per_machine);
+        return max_pods.is_some_and(|max| neighbours >= max)
+            || observed.machines.get(name).is_some_and(|machine| !machine.ready || machine.cordoned);
     }
     // In a quota, it would take the room of a node that restarts.
     let missing = observed.overdue_pod(&seat.pool);
@@ -62,7 +74,6 @@ pub fn is_unusable(roster: &Roster<'_>, seat: &Seat, placement: Option<&Placemen
         return true;
     }
     // Until the timeout, an autoscaler may still provide the machine that the pod asks for.
-    let is_restricted =
-        set.placement.as_ref() != placement || claim.is_some_and(|claim| claim.machines.is_some());
-    is_restricted && pod.is_some_and(|pod| pod.is_overdue(observed.now, intent.update.timeout))
+    let is_bound = claim.is_some_and(|claim| claim.volume == Volume::Bound && claim.machines.is_some());
+    (is_bound || set.placement.as_ref() != placement) && overdue.is_some_and(Pod::is_unschedulable)
 }

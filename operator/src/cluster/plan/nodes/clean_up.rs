@@ -57,11 +57,8 @@ fn delete_or_keep_claim(roster: &Roster<'_>, seat: &Seat) -> Option<Step> {
     let Roster { intent, observed, view, .. } = *roster;
     let claim =
         observed.claim(seat).filter(|claim| !claim.deleting && claim.cluster == Some(view.cluster))?;
-    // A recovery without a majority removes nodes before their replicas are rebuilt.
-    let is_kept = |node| {
-        intent.claims_when_scaled == Retention::Retain
-            || view.voter_sets.iter().any(|voters| voters.contains(&node))
-    };
+    // A recovery removes nodes without a drain. Their volumes may have the only copy of the lost writes.
+    let is_kept = |node| intent.claims_when_scaled == Retention::Retain || claim.drained_node != Some(node);
     if claim.node.is_some_and(is_kept) {
         // A `KVCluster` that is applied again has no status. Only this mark tells it that the claim needs no pod.
         return claim.member().map(|node| Step::MarkRemoved { claim: claim.name.clone(), node });

@@ -69,7 +69,9 @@ pub fn lost_majority(roster: &Roster<'_>) -> Option<Problem> {
     };
     let voters = view.voter_sets.iter().filter(|voters| !has_majority(view, voters)).flatten();
     let down = voters.filter_map(|voter| view.nodes.get(voter)).filter(|node| is_down(node));
-    Problem::lost_majority(down.filter(|node| !is_restarting(node)).map(|node| node.name.as_str()))
+    let problem =
+        Problem::lost_majority(down.filter(|node| !is_restarting(node)).map(|node| node.name.as_str()))?;
+    Some(Problem::failing_member(roster.observed).unwrap_or(problem))
 }
 
 fn drain(roster: &Roster<'_>, node: &NodeView, why: DrainReason, changes: &mut Changes) {
@@ -77,7 +79,10 @@ fn drain(roster: &Roster<'_>, node: &NodeView, why: DrainReason, changes: &mut C
     let name = node.name.clone();
     match node.state {
         NodeState::Serving => changes.act(operation(why), [Step::Drain { node: node.id, name, why }]),
-        NodeState::Drained => changes.act(operation(why), [Step::Remove { node: node.id, name }]),
+        NodeState::Drained => {
+            changes.steps.extend(mark_drained(roster, node, why));
+            changes.act(operation(why), [Step::Remove { node: node.id, name }]);
+        }
         NodeState::Removed => {}
         NodeState::Draining => {
             let held = || view.voter_sets.iter().filter(|voters| voters.contains(&node.id));
@@ -100,6 +105,15 @@ fn drain(roster: &Roster<'_>, node: &NodeView, why: DrainReason, changes: &mut C
             }
         }
     }
+}
+
+/// Records that the claim of a node has no data any more. The node may have failed before its claim got the label.
+fn mark_drained(roster: &Roster<'_>, node: &NodeView, why: DrainReason) -> Vec<Step> {
+    let seat = roster.intent.seat_of(&node.name).filter(|_| why != DrainReason::IdentityLost);
+    let Some(claim) = seat.and_then(|seat| roster.observed.claim(&seat)) else { return Vec::new() };
+    let label =
+        (claim.node != Some(node.id)).then(|| Step::LabelClaim { claim: claim.name.clone(), node: node.id });
+    label.into_iter().chain([Step::MarkDrained { claim: claim.name.clone(), node: node.id }]).collect()
 }
 
 fn operation(why: DrainReason) -> Operation {

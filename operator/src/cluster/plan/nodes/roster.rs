@@ -6,7 +6,7 @@ use placement::NodeId;
 
 use super::defect::defect;
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Identity, Observed, Seat};
+use crate::cluster::observed::{Identity, Machine, Observed, Seat};
 use crate::cluster::plan::DrainReason;
 use crate::dataplane::{ClusterView, NodeView};
 
@@ -96,6 +96,16 @@ impl<'a> Roster<'a> {
         }
     }
 
+    /// The machines without a node that could run one of a pool. Only the scheduler knows whether they are full.
+    pub fn free_machines(&self, pool: &str) -> impl Iterator<Item = &Machine> {
+        let free = self.observed.machines.iter().filter(move |(name, machine)| {
+            machine.ready
+                && machine.suits.contains(pool)
+                && self.members.iter().all(|member| member.machine != *name)
+        });
+        free.map(|(_, machine)| machine)
+    }
+
     /// The seat for a further node of a pool.
     pub fn next_seat(&self, pool: &str) -> Seat {
         let members = self.members.iter().map(|member| &member.seat);
@@ -144,18 +154,14 @@ impl<'a> Roster<'a> {
         loop {
             let eligible = self.members.iter().enumerate().filter(|(_, member)| {
                 let pool = &member.seat.pool;
-                member.stays() && self.staying_in(pool) > self.intent.replicas(pool) as usize
+                let sound =
+                    self.members.iter().filter(|other| other.seat.pool == *pool && other.leaves.is_none());
+                member.leaves.is_none() && sound.count() > self.intent.replicas(pool) as usize
             });
             let chosen = eligible.max_by_key(|(_, member)| {
                 let is_lost =
                     !member.node.alive && member.node.unreachable_seconds >= self.intent.repair.delay;
-                (
-                    member.is_rejoining(),
-                    member.node.is_leaving(),
-                    is_lost,
-                    self.crowding(member),
-                    &member.seat,
-                )
+                (member.node.is_leaving(), is_lost, self.crowding(member), &member.seat)
             });
             let Some((index, _)) = chosen else { return };
             self.members[index].leaves = Some(DrainReason::Surplus);

@@ -41,9 +41,7 @@ pub fn improvement(roster: &Roster<'_>, pool: &PoolIntent) -> Option<Improvement
     let Crowding { on_machine, in_zone } = roster.crowding(member);
     let machines = &roster.observed.machines;
     let occupied: BTreeSet<&str> = roster.staying().map(|member| member.machine).collect();
-    let mut free = machines.iter().filter(|(name, machine)| {
-        machine.ready && machine.suits.contains(&pool.name) && !occupied.contains(name.as_str())
-    });
+    let mut free = roster.free_machines(&pool.name);
     let improvement = |place: String, max_per_zone| Improvement {
         cause: format!("{} shares {place} with another node", member.node.name),
         placement: Placement { max_per_machine: Some(1), max_per_zone, ..without_leaving(roster) },
@@ -55,8 +53,8 @@ pub fn improvement(roster: &Roster<'_>, pool: &PoolIntent) -> Option<Improvement
         return is_wanted.then(|| improvement(format!("machine {}", member.machine), None));
     }
     let is_emptier = |zone: &str| roster.staying().filter(|other| other.zone == zone).count() + 1 < in_zone;
-    let is_wanted = !member.zone.is_empty()
-        && free.any(|(_, machine)| !machine.zone.is_empty() && is_emptier(&machine.zone));
+    let is_wanted =
+        !member.zone.is_empty() && free.any(|machine| !machine.zone.is_empty() && is_emptier(&machine.zone));
     is_wanted.then(|| improvement(format!("zone {}", member.zone), Some(in_zone - 1)))
 }
 
@@ -71,7 +69,8 @@ fn without_leaving(roster: &Roster<'_>) -> Placement {
     let observed = roster.observed;
     let leaving = || roster.members.iter().filter(|member| !member.stays());
     let silent = leaving().filter(|member| {
-        !member.node.alive && observed.pod(&member.seat).is_none_or(|pod| pod.crashed_after.is_none())
+        !member.node.alive
+            && observed.pod(&member.seat).is_none_or(|pod| pod.crashed_after.is_none() && !pod.never_ran)
     });
     Placement {
         replaces: leaving().map(|member| member.node.name.clone()).collect(),

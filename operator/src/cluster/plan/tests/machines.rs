@@ -293,3 +293,59 @@ fn a_failing_disk_that_cannot_be_drained_is_reported_with_the_cause() {
     let plan = world.plan().to_string();
     assert!(plan.contains("no room for the replicas of kv-a-1-0: raise storage.size"), "{plan}");
 }
+
+/// Its volume may have the only copy of writes.
+#[test]
+fn the_claim_of_a_node_that_a_recovery_has_removed_is_kept() {
+    let mut world = local(4);
+    world.lose("kv-a-2-0", 1);
+    world.view_mut().nodes.remove(&id(3));
+    world.view_mut().tombstones.insert(id(3));
+    // A recovery also takes the node out of its groups.
+    world.partitions.iter_mut().for_each(|voters| voters.retain(|voter| *voter != id(3)));
+    let steps = world.run_for_an_hour();
+    assert_eq!(world.view().serving_alive().count(), 3, "{steps}");
+    assert_eq!(world.claim_mut("data-kv-a-2-0").removed_node, Some(id(3)), "{steps}");
+}
+
+#[test]
+fn a_pending_replacement_does_not_join_on_the_machine_of_a_pod_that_restarts() {
+    let mut world = with_pending_replacement();
+    world.delete_pod("kv-a-1-0");
+    world.settle();
+    assert_eq!(world.pod_mut("kv-a-3-0").machine.as_deref(), Some("m2"));
+    let steps = world.run_for_an_hour();
+    assert!(steps.contains("delete StatefulSet kv-a-3") && !steps.contains("- join"), "{steps}");
+}
+
+#[test]
+fn a_pending_replacement_gives_up_the_room_that_a_majority_needs() {
+    let mut world = with_pending_replacement();
+    world.delete_pod("kv-a-1-0");
+    world.full.insert("m2".to_owned());
+    world.settle();
+    let steps = world.run(100);
+    assert!(steps.contains("scale StatefulSet kv-a-3 to 0 pods"), "{steps}");
+}
+
+#[test]
+fn a_volume_that_is_not_provisioned_is_named_and_stops_nothing() {
+    let mut world = with_pending_replacement();
+    world.pod_mut("kv-a-3-0").problem.clear();
+    world.wait(1_000);
+    let plan = world.plan();
+    assert_eq!(plan.operation, None, "{plan}");
+    assert!(plan.is_empty() && plan.to_string().contains("Events of claim data-kv-a-3-0"), "{plan}");
+}
+
+#[test]
+fn pods_stay_in_the_service_if_most_nodes_are_silent() {
+    let mut world = World::settled(5);
+    for (name, expected) in [("kv-a-4-0", 1), ("kv-a-3-0", 2), ("kv-a-2-0", 0)] {
+        world.lose(name, 10);
+        world.pod_mut(name).ready = true;
+        let plan = world.plan();
+        let marked = plan.steps.iter().filter(|step| matches!(step, Step::MarkUnready { .. }));
+        assert_eq!(marked.count(), expected, "{plan}");
+    }
+}

@@ -24,6 +24,8 @@ use super::world::Volumes;
 use faults::{FAULTS, Fault};
 use state::{Layout, State};
 
+const MAX_SHOWN_FAILURES: usize = 20;
+
 /// Faults, each with the number of rounds before it.
 type Sequence = Vec<(usize, Fault)>;
 
@@ -32,13 +34,15 @@ struct Search {
     max_faults: usize,
     tries_all_moments: bool,
     seed: String,
+    /// The number of sequences so far.
+    checked: usize,
+    /// The sequences that have failed. They are not continued.
+    failures: Vec<Sequence>,
 }
 
 impl Search {
-    /// Checks all sequences that continue this one. Each moment is a state after it, with its round. Returns
-    /// the number of sequences.
-    fn continue_from(&self, sequence: &Sequence, moments: &[(usize, State)]) -> usize {
-        let mut checked = 0;
+    /// Checks all sequences that continue this one. Each moment is a state after it, with its round.
+    fn continue_from(&mut self, sequence: &Sequence, moments: &[(usize, State)]) {
         for fault in FAULTS {
             for (round, state) in self.choose(moments, sequence, fault) {
                 let longer = [sequence.as_slice(), &[(*round, fault)]].concat();
@@ -50,16 +54,16 @@ impl Search {
                     if fault.inject(&mut state) {
                         state.rest(|round, state| later.extend((!is_last).then(|| (round, state.clone()))));
                         advice::follow_until_healthy(&mut state);
-                        checked += 1;
+                        self.checked += 1;
                     }
                 }));
-                assert!(result.is_ok(), "{longer:?} in {:?}:\n{}", self.layout, replay(self.layout, &longer));
-                if !later.is_empty() {
-                    checked += self.continue_from(&longer, &later);
+                if result.is_err() {
+                    self.failures.push(longer);
+                } else if !later.is_empty() {
+                    self.continue_from(&longer, &later);
                 }
             }
         }
-        checked
     }
 
     /// The moments at which a fault is tried. The first and the last one are the most common in practice.
@@ -83,7 +87,7 @@ impl Search {
 fn replay(layout: Layout, sequence: &Sequence) -> String {
     let mut state = State::new(layout);
     state.world.records_plans = true;
-    let _ = catch_unwind(AssertUnwindSafe(|| {
+    let result = catch_unwind(AssertUnwindSafe(|| {
         for (rounds, fault) in sequence {
             for _ in 0..*rounds {
                 state.advance();
@@ -93,18 +97,27 @@ fn replay(layout: Layout, sequence: &Sequence) -> String {
         state.rest(|_, _| {});
         advice::follow_until_healthy(&mut state);
     }));
-    state.world.transcript
+    let panic = result.expect_err("the same failure");
+    let why = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+    format!("=== {}: {sequence:?} in {layout:?}\n{}", why.unwrap_or_default(), state.world.transcript)
 }
 
 fn search(layout: Layout) {
-    let search = Search {
+    let mut search = Search {
         layout,
         max_faults: std::env::var("PLANNER_FAULTS").map_or(2, |faults| faults.parse().unwrap()),
         tries_all_moments: std::env::var("PLANNER_MOMENTS").is_ok_and(|moments| moments == "all"),
         seed: std::env::var("E2E_SEED").unwrap_or_else(|_| "1".to_owned()),
+        checked: 0,
+        failures: Vec::new(),
     };
-    let checked = search.continue_from(&Vec::new(), &[(0, State::new(layout))]);
-    eprintln!("{checked} sequences of faults were checked in {layout:?}");
+    search.continue_from(&Vec::new(), &[(0, State::new(layout))]);
+    let Search { checked, failures, .. } = search;
+    eprintln!("{checked} sequences of faults have passed in {layout:?}");
+    for sequence in failures.iter().step_by(failures.len() / MAX_SHOWN_FAILURES + 1) {
+        eprintln!("{}", replay(layout, sequence));
+    }
+    assert!(failures.is_empty(), "{} sequences have failed", failures.len());
 }
 
 /// Checks faults that each happen once the operator has come to rest. The cluster must recover by itself.

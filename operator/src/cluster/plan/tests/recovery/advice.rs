@@ -6,7 +6,7 @@ use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason};
 use kube::ResourceExt;
 
 use super::goals;
-use super::state::State;
+use super::state::{State, ZONES};
 use crate::cluster::status::survives;
 
 /// Three faults and their consequences need no more advice than this.
@@ -39,14 +39,17 @@ pub fn follow_until_healthy(state: &mut State) {
         if advises_recovery && goals::has_lost_data(world) {
             return;
         }
+        // The logs of a pod show whether its machine is broken.
+        let mut suspects = shown.iter().filter_map(|condition| word_after(condition, "cordon machine "));
+        let broken =
+            suspects.find(|name| world.cut_off.contains(*name) && !world.observed.machines[*name].cordoned);
         // No other change of the spec has an effect before this one.
         if ready.reason == Reason::Invalid {
             state.edit(|resource| resource.spec.engine.memory = None);
+        } else if let Some(machine) = broken {
+            state.world.cordon(machine);
         } else {
-            assert!(
-                shown.iter().any(|condition| follow(state, condition)),
-                "the status has no advice for {unmet:?}"
-            );
+            assert!(shown.iter().any(|condition| follow(state, condition)), "the status has no advice");
         }
         state.world.settle();
         state.rest(|_, _| {});
@@ -57,7 +60,6 @@ pub fn follow_until_healthy(state: &mut State) {
 /// Returns false if the condition has no advice.
 fn follow(state: &mut State, condition: &Finding) -> bool {
     let says = |text: &str| condition.message.contains(text);
-    let word_after = |text: &str| condition.message.split_once(text)?.1.split([' ', ',']).next();
     let world = &mut state.world;
     if says("kv.trilith.dev/paused: remove it") {
         state.edit(|resource| drop(resource.annotations_mut().remove(PAUSED)));
@@ -74,15 +76,26 @@ fn follow(state: &mut State, condition: &Finding) -> bool {
         world.claim_quota = None;
     } else if says("exceeded quota") {
         world.quota = None;
-    } else if let Some(pod) = word_after("add a machine with room for ") {
-        let zone = world.zone_for(&world.intent.seat_of(pod).expect("a pod"), ["z1", "z2", "z3"].into_iter());
+    } else if let Some(pod) = word_after(condition, "add a machine with room for ") {
+        let zone = world.zone_for(&world.intent.seat_of(pod).expect("a pod"), ZONES.into_iter());
         world.add_machine(&zone.expect("a machine that helps"));
     } else if says("uncordon") {
         world.restore_machines();
-    } else if let Some(machine) = word_after("cordon machine ") {
-        world.cordon(machine);
+        world.settle();
+        let named = world
+            .observed
+            .pods
+            .iter()
+            .find(|pod| pod.machine.is_none() && says(&pod.name) && says("or add one"));
+        if let Some(zone) = named.and_then(|pod| world.zone_for(&pod.seat, ZONES.into_iter())) {
+            world.add_machine(&zone);
+        }
     } else {
         return false;
     }
     true
+}
+
+fn word_after<'a>(condition: &'a Finding, text: &str) -> Option<&'a str> {
+    condition.message.split_once(text)?.1.split([' ', ',', ';']).next()
 }

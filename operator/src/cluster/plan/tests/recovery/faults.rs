@@ -189,7 +189,7 @@ impl Fault {
                 resource.annotations_mut().insert(PAUSED.to_owned(), "true".to_owned());
             }))?,
             Self::DisabledRepair => {
-                require(state.edit(|resource| resource.spec.repair.mode = Switch::Disabled))?
+                require(state.edit(|resource| resource.spec.repair.mode = Switch::Disabled))?;
             }
         }
         Some(())

@@ -9,7 +9,7 @@ use placement::NodeId;
 
 use super::super::world::{Volumes, World, memory};
 use crate::cluster::intent::PoolIntent;
-use crate::cluster::observed::Claim;
+use crate::cluster::observed::{Claim, Pod};
 use crate::dataplane::NodeView;
 
 /// The replicas of each group.
@@ -69,8 +69,8 @@ pub fn unmet(world: &World) -> Vec<Goal> {
     let is_spread = |voters: &BTreeSet<NodeId>| {
         let voters: Vec<&NodeView> =
             running.iter().copied().filter(|node| voters.contains(&node.id)).collect();
-        machines(&voters) == machines(&running).min(REPLICAS)
-            && zones(&voters) == zones(&running).min(REPLICAS)
+        machines(&voters) >= machines(&running).min(REPLICAS)
+            && zones(&voters) >= zones(&running).min(REPLICAS)
     };
     require("spread replicas", world.groups().iter().all(is_spread), true);
     let declared = &intent.pools[0].inputs;
@@ -86,7 +86,7 @@ pub fn unmet(world: &World) -> Vec<Goal> {
     let is_used = |claim: &Claim| {
         is_needed(world, claim)
             || (!world.nodes_by_claim.contains_key(&claim.name)
-                && world.observed.sets.contains_key(&claim.seat))
+                && (!is_complete || world.observed.sets.contains_key(&claim.seat)))
     };
     require("no unused claims", world.observed.claims.iter().all(is_used), true);
     goals
@@ -142,8 +142,19 @@ fn has_room(world: &World, pool: &PoolIntent) -> bool {
     let observed = &world.observed;
     let nodes = world.cluster().nodes.values().filter(|node| !node.name.contains('~')).count() as u32;
     let claims = observed.claims.iter().filter(|claim| is_needed(world, claim)).count();
-    let fits_quotas = world.quota.is_none_or(|quota| (nodes + 1) * memory(&pool.inputs) <= quota)
-        && world.claim_quota.is_none_or(|quota| claims < quota);
+    // A known limit: a pod of another pool that waits for a full machine keeps its part of a quota.
+    let waits = |pod: &&Pod| {
+        let suits =
+            |name| observed.machines.get(name).is_some_and(|machine| machine.suits.contains(&pod.seat.pool));
+        pod.machine.is_none()
+            && pod.seat.pool != pool.name
+            && world.cluster().node_named(&pod.name).is_none()
+            && world.full.iter().any(suits)
+    };
+    let waiting = observed.pods.iter().filter(waits).count();
+    let fits_quotas =
+        world.quota.is_none_or(|quota| (nodes + waiting as u32 + 1) * memory(&pool.inputs) <= quota)
+            && world.claim_quota.is_none_or(|quota| claims + waiting < quota);
     let good = observed.templates.get(&pool.name).and_then(|template| template.good_inputs.as_ref());
     let has_template = good.into_iter().chain([&pool.inputs]).any(|inputs| works(world, inputs));
     // The scheduler may choose a broken machine, as long as Kubernetes considers it well.
@@ -169,14 +180,19 @@ fn free_zones<'a>(world: &'a World, pool: &PoolIntent) -> BTreeSet<&'a str> {
 /// Whether a claim belongs to a node, or the policy keeps it.
 fn is_needed(world: &World, claim: &Claim) -> bool {
     world.cluster().node_named(&world.intent.pod_name(&claim.seat)).is_some()
-        || (world.intent.claims_when_scaled == Retention::Retain
-            && world.nodes_by_claim.contains_key(&claim.name))
+        || (world.intent.claims_when_scaled == Retention::Retain && claim.node.is_some())
 }
 
-/// Whether new pods with these inputs start.
+/// Whether new pods with these inputs start. A change that was first tried on a broken machine, or found only a
+/// full one, seems not to.
 fn works(world: &World, inputs: &String) -> bool {
     let lists = [&world.broken, &world.crashing, &world.forbidden, &world.forbidden_later];
+    let failed = world.observed.recorded.failed_change.as_ref().filter(|failed| failed.inputs == *inputs);
     lists.iter().all(|list| !list.contains(inputs))
+        && !failed.is_some_and(|failed| {
+            failed.problem.contains("cordon machine")
+                || (failed.problem.contains("scheduled") && !world.full.is_empty())
+        })
 }
 
 fn machines(nodes: &[&NodeView]) -> usize {

@@ -19,6 +19,7 @@ const WAIT_SECONDS: u64 = 610;
 /// The number of such waits without a change after which no timeout is left.
 const QUIET_WAITS: usize = 2;
 const MAX_ROUNDS: usize = 400;
+pub const ZONES: [&str; 3] = ["z1", "z2", "z3"];
 const FIRST_IMAGE: &str = "one";
 
 /// The healthy cluster with which a search begins.
@@ -59,7 +60,7 @@ impl Layout {
 impl State {
     pub fn new(layout: Layout) -> Self {
         let mut world = World::new(world::intent(0));
-        let zones = ["z1", "z2", "z3"].map(str::to_owned);
+        let zones = ZONES.map(str::to_owned);
         if layout.pools.len() > 1 {
             world.pool_zones = ["a", "b", "c"].map(str::to_owned).into_iter().zip(zones.clone()).collect();
         }

@@ -185,9 +185,13 @@ impl World {
         if view.nodes.values().any(NodeView::is_leaving) {
             view.balanced = !has_moved;
         }
-        if let Some((from, to)) = draining_move(view, &meta).or_else(|| separating_move(view, &meta)) {
+        if meta.len() > view.expected_meta_voters().max(3) {
+            let voters = meta.iter().map(|voter| &view.nodes[voter]);
+            let surplus = voters.max_by_key(|node| (!node.alive, node.is_leaving())).expect("a voter");
+            meta.remove(&surplus.id);
+        } else if let Some((from, to)) = draining_move(view, &meta).or_else(|| separating_move(view, &meta)) {
             move_voter(&mut meta, from, to);
-        } else if meta.len() < 3 {
+        } else if meta.len() < view.expected_meta_voters().max(3) {
             meta.extend(best_target(view, &meta, None));
         } else if self.intent.nodes() < 3 {
             meta.retain(|voter| !view.nodes[voter].is_leaving());

@@ -11,12 +11,26 @@ impl World {
             Step::DeleteClaim { claim, unchecked: false, .. } => self.check_unused(claim, step),
             Step::DeleteStatefulSet { seat, .. } => self.check_unused(&self.intent.claim_name(seat), step),
             Step::ForceDeletePod { pod, unchecked: false, .. } => {
-                self.check_unused(&format!("data-{pod}"), step)
+                self.check_unused(&format!("data-{pod}"), step);
             }
-            Step::ScaleStatefulSet { to: 0, .. } => assert!(self.intent.hibernate, "{step}"),
+            Step::ScaleStatefulSet { seat, to: 0, .. } if !self.intent.hibernate => {
+                self.check_unused(&self.intent.claim_name(seat), step);
+            }
             Step::Join { pod } => {
                 let held = self.nodes_by_claim.get(&format!("data-{pod}"));
                 assert_eq!(held, None, "{step}, but its volume has had a node");
+                let seat = self.intent.seat_of(pod).expect("a seat");
+                let Some(placement) = &self.observed.sets[&seat].placement else { return };
+                let machine = self.observed.pod(&seat).and_then(|pod| pod.machine.as_ref());
+                let staying = self
+                    .view()
+                    .serving_alive()
+                    .filter(|node| !node.disk_failing && !placement.replaces.contains(&node.name));
+                let neighbours = staying.filter(|node| Some(&node.host) == machine).count();
+                assert!(
+                    placement.max_per_machine.is_none_or(|max| neighbours < max),
+                    "{step}, but it shares a machine"
+                );
             }
             Step::Init { .. } => {
                 assert!(self.nodes_by_claim.is_empty(), "{step}, over existing data");

@@ -159,7 +159,7 @@ impl World {
         let is_drained = |pod: &&Pod| pod.machine.as_ref().is_some_and(|name| self.draining.contains(name));
         let drained: Vec<Pod> =
             self.observed.pods.iter().filter(is_ready).filter(is_drained).cloned().collect();
-        if drained.is_empty() {
+        if drained.is_empty() || self.intent.hibernate {
             return false;
         }
         let ready = self.observed.pods.iter().filter(is_ready).count();
@@ -179,11 +179,11 @@ impl World {
         let Observed { sets, templates, .. } = &mut self.observed;
         templates.retain(|pool, _| sets.keys().any(|seat| seat.pool == *pool));
         self.terminate_pods();
+        // A pending pod gets the machine of a deleted one before that is created again.
+        self.schedule_pods();
         self.create_pods();
+        self.schedule_pods();
         for index in 0..self.observed.pods.len() {
-            if self.observed.pods[index].machine.is_none() {
-                self.schedule(index);
-            }
             self.run_container(index);
         }
     }
@@ -273,6 +273,14 @@ impl World {
             ..Pod::default()
         });
         self.observed.pods.sort_by(|one, other| one.seat.cmp(&other.seat));
+    }
+
+    fn schedule_pods(&mut self) {
+        for index in 0..self.observed.pods.len() {
+            if self.observed.pods[index].machine.is_none() {
+                self.schedule(index);
+            }
+        }
     }
 
     /// Gives a pod the best machine. If there is none, the autoscaler may add one for the next round.

@@ -14,6 +14,7 @@ impl World {
             Step::CreateClaim { seat, size, first, .. } => self.create_claim(seat, *size, *first),
             Step::MarkClaim { claim } => self.claim_mut(claim).first = true,
             Step::LabelClaim { claim, node } => self.claim_mut(claim).node = Some(*node),
+            Step::MarkDrained { claim, node } => self.claim_mut(claim).drained_node = Some(*node),
             Step::MarkRemoved { claim, node } => self.claim_mut(claim).removed_node = Some(*node),
             Step::GrowClaim { claim, to, .. } => self.claim_mut(claim).requested = *to,
             Step::DeleteClaim { claim, .. } | Step::DeletePendingClaim { claim, .. } => {
@@ -51,11 +52,15 @@ impl World {
                 template.inputs.clone_from(back_to);
                 template.failed_inputs = Some(failed.clone());
                 template.failed_pull = Some(template.pull.clone());
-                let pod = self.observed.pods.iter().find(|pod| pod.inputs == *failed && !pod.ready);
+                let pod = self
+                    .observed
+                    .pods
+                    .iter()
+                    .find(|pod| pod.seat.pool == *pool && pod.inputs == *failed && !pod.ready);
                 self.observed.recorded.failed_change = rejected.or(pod.map(|pod| FailedChange {
                     inputs: failed.clone(),
                     pod: pod.name.clone(),
-                    problem: pod.problem.clone(),
+                    problem: pod.failure(),
                 }));
             }
             Step::RecordGoodTemplate { pool, inputs, cluster_version } => {
