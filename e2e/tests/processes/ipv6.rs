@@ -12,6 +12,7 @@ use e2e::{Cluster, ClusterOptions, Scenario, until};
 use trilith_client::Client;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn a_cluster_works_without_ipv4() -> anyhow::Result<()> {
     let scenario = Scenario::start("IPv6")?;
     let certificates = Certificates::create().await?;
@@ -46,6 +47,7 @@ async fn a_cluster_works_without_ipv4() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-faults"]
 async fn a_node_on_all_addresses_knows_clients_by_their_own_family() -> anyhow::Result<()> {
     let _scenario = Scenario::start("dual stack")?;
     let listeners = ["grpc", "peer", "http", "redis-cluster"];

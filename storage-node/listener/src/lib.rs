@@ -36,7 +36,9 @@ mod tests {
 
     use super::*;
 
+    // Containers often have no IPv6, which `make test` must not need.
     #[tokio::test]
+    #[ignore = "make test-faults"]
     async fn both_families_connect_although_sockets_default_to_ipv6_only() {
         let socket = TcpSocket::new_v6().unwrap();
         SockRef::from(&socket).set_only_v6(true).unwrap();
@@ -53,6 +55,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "make test-faults"]
     async fn a_port_that_is_taken_in_one_family_is_an_error() {
         let taken = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).await.unwrap();
         let port = taken.local_addr().unwrap().port();
