@@ -1,6 +1,7 @@
 //! The shared state of the reconcilers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crds::cluster::Certificates;
 use crds::{KVCluster, KVTable};
@@ -11,7 +12,6 @@ use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Client};
 use parking_lot::Mutex;
 
-use crate::cluster::last_valid;
 use crate::dataplane::{Connections, NamespacedName, PeerTls, TableView};
 use crate::faults::Fault;
 use crate::runtime::caches::{self, Caches, TableSelector};
@@ -93,10 +93,9 @@ pub struct CertificateSecrets {
 }
 
 impl Context {
-    /// A cluster with the spec that is in effect: the last valid one.
-    pub fn cluster(&self, key: &NamespacedName) -> Option<Box<KVCluster>> {
-        let declared = self.caches.clusters.get(&ObjectRef::new(&key.name).within(&key.namespace))?;
-        Some(Box::new(last_valid::effective(&declared, &self.node_image).0))
+    /// A cluster as it is declared. Its spec may be invalid: `cluster::last_valid` has the one in effect.
+    pub fn declared_cluster(&self, key: &NamespacedName) -> Option<Arc<KVCluster>> {
+        self.caches.clusters.get(&ObjectRef::new(&key.name).within(&key.namespace))
     }
 
     /// Triggers a reconcile for the tables of a cluster that were dropped or restored by hand. No Kubernetes
@@ -121,7 +120,7 @@ impl Context {
     /// resource delete its table, user or backup: the next cluster restores them. Kubernetes deletes the
     /// resources of a namespace in any order.
     pub async fn cluster_remains(&self, key: &NamespacedName) -> Result<bool, kube::Error> {
-        if self.cluster(key).is_none_or(|cluster| cluster.metadata.deletion_timestamp.is_some()) {
+        if self.declared_cluster(key).is_none_or(|cluster| cluster.metadata.deletion_timestamp.is_some()) {
             return Ok(false);
         }
         let namespace = Api::<Namespace>::all(self.client.clone()).get_opt(&key.namespace).await?;

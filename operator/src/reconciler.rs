@@ -105,7 +105,7 @@ pub async fn reconcile_at<K: Reconciled>(
         return Ok(forget::<K>(context, key));
     }
     let cluster = resource.cluster_name().map(|name| caches::in_namespace_of(resource, name));
-    let parent = cluster.as_ref().and_then(|cluster| context.cluster(cluster));
+    let parent = cluster.as_ref().and_then(|cluster| context.declared_cluster(cluster));
     let is_paused = is_paused(resource) || parent.is_some_and(|cluster| is_paused(&*cluster));
     if is_paused && !K::REPORTS_WHILE_PAUSED {
         return Ok(Action::requeue(RESYNC_INTERVAL));

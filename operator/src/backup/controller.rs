@@ -12,6 +12,7 @@ use kube::Resource;
 use proto::v1::BackupSummary;
 use trilith_client::Error as ClientError;
 
+use crate::cluster::last_valid;
 use crate::cluster::validate::is_being_restored;
 use crate::context::Context;
 use crate::dataplane::{Member, NamespacedName, percent, stable_message};
@@ -50,7 +51,7 @@ impl Reconciled for KVBackup {
             objects::patch_status(&context.client, self, &before, after).await?;
             return Ok(Next::Done);
         }
-        let progress = match context.cluster(key) {
+        let progress = match last_valid::cluster(context, key) {
             None => Ok((Reason::ClusterNotFound, format!("there is no KVCluster {:?}", key.name))),
             Some(cluster) if is_being_restored(&cluster) => {
                 Ok((Reason::ClusterNotReady, "the cluster is being restored from a backup".to_owned()))

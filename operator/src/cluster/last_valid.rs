@@ -3,6 +3,14 @@
 use crds::KVCluster;
 
 use super::validate::{Invalid, validate};
+use crate::context::Context;
+use crate::dataplane::NamespacedName;
+
+/// The cluster with this name, with the spec that is in effect.
+pub fn cluster(context: &Context, key: &NamespacedName) -> Option<Box<KVCluster>> {
+    let declared = context.declared_cluster(key)?;
+    Some(Box::new(effective(&declared, &context.node_image).0))
+}
 
 /// The resource that the operator works with. If its spec is invalid, this has the last valid one, if any,
 /// and the mistakes are returned too.

@@ -11,6 +11,7 @@ use super::observe::{Cluster, observe};
 use super::plan::{plan, plan_deletion};
 use super::status::{invalid_status, is_building, split_or_merge, status};
 use super::validate::{for_deletion, validate};
+use crate::cluster::last_valid;
 use crate::context::Context;
 use crate::reconciler::{Next, Pass, RESYNC_INTERVAL, Reconciled};
 use crate::runtime::objects;
@@ -35,7 +36,7 @@ impl Reconciled for KVTable {
 
     /// A missing cluster cannot drop the table.
     fn needs_finalizer(&self, pass: &Pass<'_>) -> bool {
-        let cluster = pass.context.cluster(&pass.cluster);
+        let cluster = last_valid::cluster(pass.context, &pass.cluster);
         cluster.is_some_and(|cluster| cluster.metadata.deletion_timestamp.is_none())
             && for_deletion(self).is_some_and(|table| table.drop_on_delete)
     }

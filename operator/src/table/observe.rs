@@ -9,6 +9,7 @@ use kube::ResourceExt;
 use placement::NodeId;
 use proto::v1::{IndexStatus, KeyCount, KeyCounting, PartitionStatus, RestoreProgress, TableRestore};
 
+use crate::cluster::last_valid;
 use crate::cluster::plan::RESTORE_RETRY_SECONDS;
 use crate::cluster::validate::is_being_restored;
 use crate::context::Context;
@@ -92,7 +93,7 @@ pub async fn observe(pass: &Pass<'_>, table: &KVTable) -> Option<Observed> {
         used_restore: table.status.as_ref().and_then(|status| status.observed_restore.clone()),
         ..Observed::default()
     };
-    let Some(cluster) = context.cluster(&key) else { return Some(observed) };
+    let Some(cluster) = last_valid::cluster(context, &key) else { return Some(observed) };
     if cluster.metadata.deletion_timestamp.is_some() {
         observed.cluster = Cluster::Deleting;
         return Some(observed);

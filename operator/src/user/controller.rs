@@ -17,6 +17,7 @@ use proto::v1::credential::Kind;
 use super::password::Password;
 use super::secret::{self, secret};
 use super::{copy, rotation, token_issuer};
+use crate::cluster::last_valid;
 use crate::cluster::validate::{is_being_restored, rotation_grace_period, security};
 use crate::context::{Context, Data};
 use crate::dataplane::{Member, NamespacedName, stable_message};
@@ -58,7 +59,7 @@ impl Reconciled for KVUser {
         let (context, key) = (pass.context, &pass.cluster);
         let before = self.status.clone().unwrap_or_default();
         let mut after = before.clone();
-        let cluster = context.cluster(key);
+        let cluster = last_valid::cluster(context, key);
         let is_restoring = cluster.as_deref().is_some_and(is_being_restored);
         let result = match cluster {
             _ if pass.is_deleted && !context.cluster_remains(key).await? => Ok(()),

@@ -330,7 +330,7 @@ async fn a_cluster_that_is_being_restored_gets_no_new_tables() {
     let (server, admin) = (ApiServer::default(), FakeAdmin::default());
     let mut context = context(&server, &admin, Some(Reason::AsDeclared)).await;
     let key = NamespacedName { namespace: "shop".to_owned(), name: "kv".to_owned() };
-    let mut cluster = KVCluster::clone(&context.cluster(&key).unwrap());
+    let mut cluster = KVCluster::clone(&context.declared_cluster(&key).unwrap());
     let backup = serde_json::json!({ "store": "s3://company/backups" });
     cluster.spec.backup = Some(serde_json::from_value(backup).unwrap());
     context.caches.clusters = store(vec![cluster]);
