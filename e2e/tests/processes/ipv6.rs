@@ -23,7 +23,7 @@ async fn a_cluster_works_without_ipv4() -> anyhow::Result<()> {
     trilith(&cluster.endpoint(1)?, &["put", "a", "1"]).await?.success()?;
     let url = format!("http://{}/api/v1/kv/a", cluster.http_address(2)?);
     let value = curl(&[&url]).await?.with_status(200)?.text();
-    ensure!(value == "1", "REST returns {value:?}");
+    ensure!(value.contains(r#""value":"1""#), "REST returns {value:?}");
 
     let partition = cluster.partition_of("default", b"a").await?;
     until("a follower redirects to the leader", async || {
@@ -38,7 +38,7 @@ async fn a_cluster_works_without_ipv4() -> anyhow::Result<()> {
     .await?;
     scenario.log("nodes join, serve and redirect");
 
-    let user = cluster.create_user("ann", &["--admin"]).await?;
+    let user = cluster.create_user("ann", &["--role", "admin"]).await?;
     cluster.set_security("required").await?;
     let client = Client::connect(vec![cluster.endpoint(2)?], user.options(&certificates.client_ca())).await?;
     client.table("default").get("a").await?.context("the item is missing")?;
