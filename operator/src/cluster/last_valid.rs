@@ -1,5 +1,7 @@
 //! Keeps the last valid spec in the status, so that a mistake in the spec stops neither repairs nor reports.
 
+use std::sync::Arc;
+
 use crds::KVCluster;
 
 use super::validate::{Invalid, validate};
@@ -7,21 +9,21 @@ use crate::context::Context;
 use crate::dataplane::NamespacedName;
 
 /// The cluster with this name, with the spec that is in effect.
-pub fn cluster(context: &Context, key: &NamespacedName) -> Option<Box<KVCluster>> {
+pub fn cluster(context: &Context, key: &NamespacedName) -> Option<Arc<KVCluster>> {
     let declared = context.declared_cluster(key)?;
-    Some(Box::new(effective(&declared, &context.node_image).0))
+    Some(match validate(&declared, &context.node_image, None) {
+        Ok(_) => declared,
+        Err(_) => Arc::new(with_recorded_spec(&declared)),
+    })
 }
 
 /// The resource that the operator works with. If its spec is invalid, this has the last valid one, if any,
 /// and the mistakes are returned too.
 pub fn effective(resource: &KVCluster, default_image: &str) -> (KVCluster, Option<Invalid>) {
-    let invalid = validate(resource, default_image, None).err();
-    let recorded = invalid.as_ref().and_then(|_| resource.status.as_ref()?.last_valid_spec.as_ref());
-    let mut effective = resource.clone();
-    if let Some(spec) = recorded.and_then(|json| serde_json::from_str(json).ok()) {
-        effective.spec = spec;
+    match validate(resource, default_image, None) {
+        Ok(_) => (resource.clone(), None),
+        Err(invalid) => (with_recorded_spec(resource), Some(invalid)),
     }
-    (effective, invalid)
 }
 
 /// The record of a valid spec. It names the size of each pool, which can also depend on an annotation.
@@ -32,4 +34,13 @@ pub fn record(resource: &KVCluster) -> Option<String> {
     }
     spec.replicas = resource.scaled_pool().map(|pool| resource.replicas_of(pool));
     serde_json::to_string(&spec).ok()
+}
+
+fn with_recorded_spec(resource: &KVCluster) -> KVCluster {
+    let recorded = resource.status.as_ref().and_then(|status| status.last_valid_spec.as_ref());
+    let mut effective = resource.clone();
+    if let Some(spec) = recorded.and_then(|json| serde_json::from_str(json).ok()) {
+        effective.spec = spec;
+    }
+    effective
 }

@@ -11,7 +11,6 @@ use super::observe::{Cluster, observe};
 use super::plan::{plan, plan_deletion};
 use super::status::{invalid_status, is_building, split_or_merge, status};
 use super::validate::{for_deletion, validate};
-use crate::cluster::last_valid;
 use crate::context::Context;
 use crate::reconciler::{Next, Pass, RESYNC_INTERVAL, Reconciled};
 use crate::runtime::objects;
@@ -36,7 +35,7 @@ impl Reconciled for KVTable {
 
     /// A missing cluster cannot drop the table.
     fn needs_finalizer(&self, pass: &Pass<'_>) -> bool {
-        let cluster = last_valid::cluster(pass.context, &pass.cluster);
+        let cluster = pass.context.declared_cluster(&pass.cluster);
         cluster.is_some_and(|cluster| cluster.metadata.deletion_timestamp.is_none())
             && for_deletion(self).is_some_and(|table| table.drop_on_delete)
     }
