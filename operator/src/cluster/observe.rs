@@ -164,8 +164,6 @@ pub async fn find_predecessor(
 
 /// What the previous status has recorded about the data plane.
 fn recorded(status: KVClusterStatus) -> Recorded {
-    let fenced = status.nodes.iter().filter(|node| node.state == NodeState::Fenced);
-    let fenced = fenced.map(|node| node.name.clone()).collect();
     let members = status.nodes.into_iter().filter(|node| node.state != NodeState::Removed);
     let available = find_condition(&status.conditions, ConditionType::Available);
     let unavailable = available.filter(|available| available.status != "True");
@@ -188,7 +186,6 @@ fn recorded(status: KVClusterStatus) -> Recorded {
         cluster_version: status.cluster_version.and_then(|version| u32::try_from(version).ok()),
         members: members.filter_map(|node| Some((node.id?.parse().ok()?, node.name))).collect(),
         unavailable_since,
-        fenced,
         failed_change: status.rolled_back.map(|failed| FailedChange {
             inputs: failed.inputs_hash,
             pod: failed.pod,

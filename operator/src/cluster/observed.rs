@@ -97,8 +97,6 @@ pub struct Recorded {
     pub unavailable_since: Option<i64>,
     /// The change that was rolled back.
     pub failed_change: Option<FailedChange>,
-    /// The names of the nodes that were fenced when their pods last existed.
-    pub fenced: BTreeSet<String>,
     /// The first missing pod of each pool.
     pub missing_pods: Vec<MissingPod>,
 }
@@ -334,6 +332,11 @@ impl Pod {
     /// Whether a node of this cluster responds in the pod.
     pub fn responds(&self) -> bool {
         matches!(self.identity, Identity::Node(_))
+    }
+
+    /// Whether the pod waits to join a cluster: it responds, has no data, and is not being deleted.
+    pub fn can_join(&self) -> bool {
+        self.identity == Identity::NoCluster && !self.deleting
     }
 
     /// Why the pod did not become ready. Kubernetes reports no problem for a machine whose network is broken.

@@ -209,7 +209,8 @@ fn nodes(before: &KVClusterStatus, found: &ClusterState, fresh: bool) -> Vec<Nod
     // Nodes without a pod. They are unreachable or being removed.
     for node in view.into_iter().flat_map(|view| view.nodes.values()) {
         if all.iter().all(|shown| shown.name != node.name) {
-            let was_fenced = observed.recorded.fenced.contains(&node.name);
+            let was_fenced =
+                before.nodes.iter().any(|old| old.name == node.name && old.state == NodeState::Fenced);
             all.push(NodeStatus {
                 name: node.name.clone(),
                 id: Some(node.id.to_string()),

@@ -257,9 +257,7 @@ fn await_first_nodes(intent: &Intent, observed: &Observed) -> Decision {
     let young = view.tables.is_empty() && view.nodes.values().all(|node| !node.is_leaving());
     let joined = view.nodes.len() as u32;
     let awaited = intent.nodes().min(observed.sets.values().map(|set| set.replicas).sum());
-    let joining = observed.pods.iter().any(|pod| {
-        pod.identity == Identity::NoCluster && !pod.deleting && view.node_named(&pod.name).is_none()
-    });
+    let joining = observed.pods.iter().any(|pod| pod.can_join() && view.node_named(&pod.name).is_none());
     if young && joining && joined < awaited {
         return Decision::Wait(format!("{joined} of {awaited} nodes have joined"));
     }

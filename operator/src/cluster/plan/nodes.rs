@@ -20,7 +20,7 @@ mod roster;
 mod spread;
 
 use crate::cluster::intent::Intent;
-use crate::cluster::observed::{Identity, Observed};
+use crate::cluster::observed::Observed;
 
 use super::create::start_node;
 use super::{Operation, Problem, Step};
@@ -85,7 +85,7 @@ fn maintain_members(roster: &Roster<'_>, changes: &mut Changes) {
         }
         // The data plane gives the name of a node to a new one, once the old one is leaving.
         if member.is_rejoining() && member.node.is_leaving() {
-            let empty = observed.pod(seat).filter(|pod| pod.identity == Identity::NoCluster && !pod.deleting);
+            let empty = observed.pod(seat).filter(|pod| pod.can_join());
             if let Some(pod) = empty {
                 changes.joins.push(pod.name.clone());
                 changes.act(Operation::Repair, []);

@@ -191,7 +191,7 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &Observed) -> Decisi
 /// Restarts the outdated pods of a cluster that does not exist yet. They may take the room of a missing one
 /// in a quota.
 pub(super) fn restart_unused_pods(intent: &Intent, observed: &Observed) -> Vec<Step> {
-    let unused = |pod: &&Pod| pod.identity == Identity::NoCluster && !pod.deleting && !intent.update.paused;
+    let unused = |pod: &&Pod| pod.can_join() && !intent.update.paused;
     let mut steps = Vec::new();
     for pod in outdated(intent, observed).filter(unused) {
         steps.extend(switch(intent, observed, pod).filter(|step| !steps.contains(step)));

@@ -9,7 +9,7 @@ use super::candidate::{Progress, is_unusable, progress};
 use super::roster::{Member, Roster};
 use super::{Changes, clean_up, spread};
 use crate::cluster::intent::PoolIntent;
-use crate::cluster::observed::{Identity, Placement, Seat};
+use crate::cluster::observed::{Placement, Seat};
 use crate::cluster::plan::create::start_node;
 use crate::cluster::plan::{Operation, Problem, admission};
 
@@ -128,7 +128,7 @@ fn fulfil(
     let mut response = Response::default();
     for seat in &started {
         changes.steps.extend(start_node(intent, observed, seat, None));
-        let empty = observed.pod(seat).filter(|pod| pod.identity == Identity::NoCluster && !pod.deleting);
+        let empty = observed.pod(seat).filter(|pod| pod.can_join());
         changes.joins.extend(empty.map(|pod| pod.name.clone()));
         match progress(roster, seat) {
             Progress::Expected(why) => {

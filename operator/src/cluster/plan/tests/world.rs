@@ -376,8 +376,6 @@ impl World {
     fn record_status(&mut self) {
         let Some(view) = self.observed.data.known() else { return };
         let members = view.nodes.values().map(|node| (node.id, node.name.clone())).collect();
-        let fenced = self.observed.pods.iter().filter(|pod| pod.fenced);
-        let fenced = fenced.map(|pod| pod.name.clone()).collect();
         let is_restored = matches!(
             restore_state(&self.intent, &self.observed),
             Some(Restore::Complete(_) | Restore::Recorded)
@@ -386,7 +384,6 @@ impl World {
             restore_hash: self.intent.restore.clone().filter(|_| is_restored).map(|sources| sources.hash),
             cluster_version: Some(view.cluster_version),
             members,
-            fenced,
             failed_change: self.observed.recorded.failed_change.take(),
             ..Recorded::default()
         };
