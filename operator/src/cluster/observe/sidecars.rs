@@ -3,7 +3,8 @@
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
-use super::{CONTAINER, last_crash};
+use super::container::last_crash;
+use crate::cluster::objects::pod::CONTAINER;
 
 /// The problem of a container that the spec has added. The text stays the same while the cause does.
 pub fn problem(pod: &Pod) -> Option<String> {
