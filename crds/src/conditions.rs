@@ -66,6 +66,8 @@ names! {
         Idle,
         /// The cluster is being bootstrapped, or its meta group does not have all its voters yet.
         Bootstrapping,
+        /// The cluster exists, but its nodes are starting or have no quorum.
+        AwaitingQuorum,
         /// Nodes are being added.
         ScalingUp,
         /// Nodes are being drained and removed.

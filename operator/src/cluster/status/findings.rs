@@ -312,7 +312,7 @@ fn progressing(facts: Facts<'_>) -> Finding {
     if let Some(operation) = facts.plan.operation {
         let step = facts.plan.steps.last().map(ToString::to_string);
         let message = facts.plan.waiting_for.clone().or(step).unwrap_or_else(|| operation.to_string());
-        return say(ConditionStatus::True, operation_reason(operation), message);
+        return say(ConditionStatus::True, operation_reason(facts, operation), message);
     }
     if let Some(problem) = facts.plan.problems.first() {
         return say(ConditionStatus::False, problem.reason, problem.message.clone());
@@ -345,9 +345,12 @@ fn progressing(facts: Facts<'_>) -> Finding {
     say(ConditionStatus::False, Reason::Idle, "no operation is in progress".to_owned())
 }
 
-fn operation_reason(operation: Operation) -> Reason {
+fn operation_reason(facts: Facts<'_>, operation: Operation) -> Reason {
     match operation {
         Operation::Fence => Reason::Fenced,
+        Operation::Create if view(&facts).is_none() && facts.found.observed.was_created() => {
+            Reason::AwaitingQuorum
+        }
         Operation::Create => Reason::Bootstrapping,
         Operation::Repair => Reason::Repairing,
         Operation::ScaleUp => Reason::ScalingUp,

@@ -242,6 +242,15 @@ fn a_rejected_object_is_the_reason_why_a_new_cluster_is_not_created() {
 }
 
 #[test]
+fn an_existing_cluster_without_a_quorum_is_not_reported_as_new() {
+    let mut case = Case::healthy();
+    case.found.observed.data = DataPlane::Unknown;
+    case.plan.operation = Some(Operation::Create);
+    case.plan.waiting_for = Some("no majority of the nodes responds yet".to_owned());
+    assert_eq!(case.report().summary, "AwaitingQuorum: no majority of the nodes responds yet");
+}
+
+#[test]
 fn a_bad_change_is_the_reason_why_a_pod_fails() {
     let mut case = Case::rolling();
     case.found.observed.pods[1].problem = "ImagePullBackOff: not found".to_owned();
