@@ -266,7 +266,7 @@ pub struct Set {
 pub struct Placement {
     /// The names of the pods that leave. The scheduler does not count them.
     pub replaces: BTreeSet<String>,
-    /// Those of them that still count on their machines, because the machines may be the cause.
+    /// The pods that count on their machines, because those may be broken, but not in their zones.
     pub avoids: BTreeSet<String>,
     /// The maximum number of the cluster's pods on its machine, including itself.
     pub max_per_machine: Option<usize>,
@@ -424,6 +424,17 @@ impl Observed {
             |name| self.machines.get(name).is_some_and(|machine| machine.ready && !machine.cordoned);
         let machines = self.claim(&pod.seat).and_then(|claim| claim.machines.as_ref());
         pod.machine.is_none() && machines.is_some_and(|machines| !machines.iter().any(is_usable))
+    }
+
+    /// The machine for which the volume of a seat is being created.
+    pub fn selected_machine(&self, seat: &Seat) -> Option<&str> {
+        let claim = self.claim(seat).filter(|claim| claim.volume == Volume::Pending)?;
+        claim.machines.as_ref()?.first().map(String::as_str)
+    }
+
+    /// Whether a pod with the same template is ready.
+    pub fn works_elsewhere(&self, pod: &Pod) -> bool {
+        self.pods.iter().any(|other| other.ready && other.inputs == pod.inputs)
     }
 
     /// The machine and the zone in which a node runs, or last ran.

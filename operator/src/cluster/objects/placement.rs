@@ -38,8 +38,10 @@ pub fn restrict(constraints: &mut Vec<TopologySpreadConstraint>, cluster: &str, 
         });
     }
     for constraint in constraints {
-        let mut ignored: Vec<String> = placement.replaces.iter().cloned().collect();
-        ignored.retain(|pod| constraint.topology_key != HOST || !placement.avoids.contains(pod));
+        let ignored: Vec<String> = match constraint.topology_key.as_str() {
+            HOST => placement.replaces.difference(&placement.avoids).cloned().collect(),
+            _ => placement.replaces.union(&placement.avoids).cloned().collect(),
+        };
         let Some(selector) = constraint.label_selector.as_mut().filter(|_| !ignored.is_empty()) else {
             continue;
         };

@@ -336,14 +336,22 @@ pub(super) fn roll_back(intent: &Intent, observed: &Observed) -> Vec<Step> {
 fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     let (now, timeout) = (observed.now, intent.update.timeout);
     let view = observed.data.known();
-    // A lost machine is not caused by the change. A pod without a node proves nothing, unless its
-    // container fails on a machine. A node that opens its data may need hours, and would start from the
-    // beginning.
+    let is_down = |node: &NodeView| !node.alive && node.name != pod.name;
+    let lacks_nodes = view.is_none_or(|view| view.nodes.values().any(is_down));
+    let works_elsewhere = observed.works_elsewhere(pod);
     let has_node =
         view.map_or(observed.has_member_data(&pod.seat), |view| view.node_named(&pod.name).is_some());
     let container_fails = pod.is_stuck(now) && pod.machine.is_some() && !pod.problem.is_empty();
-    let is_evidence =
-        (has_node || container_fails) && !observed.is_on_lost_machine(pod) && !observed.is_stranded(pod);
+    // A pod without a node may only have a broken machine. It counts if no node can try the change instead.
+    let mut in_pool = observed.started_seats(&pod.seat.pool);
+    let can_node_try = !lacks_nodes && in_pool.any(|seat| observed.has_member_data(seat));
+    let is_only_trial = container_fails && !can_node_try && !works_elsewhere;
+    // A lost machine is not caused by the change, and neither is a volume that cannot be created.
+    let has_other_cause = observed.is_on_lost_machine(pod)
+        || observed.is_stranded(pod)
+        || observed.selected_machine(&pod.seat).is_some();
+    let is_evidence = (has_node || is_only_trial) && !has_other_cause;
+    // A node that opens its data may need hours, and would start from the beginning.
     if pod.deleting || pod.is_starting() || !is_evidence {
         return false;
     }
@@ -351,8 +359,6 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     if !intent.update.paused && can_retry_pull(intent, pod) {
         return false;
     }
-    let is_down = |node: &NodeView| !node.alive && node.name != pod.name;
-    let lacks_nodes = view.is_none_or(|view| view.nodes.values().any(is_down));
     if pod.is_stuck(now) {
         let is_urgent = container_fails && lacks_nodes;
         let within = if is_urgent { timeout.min(URGENT_ROLLBACK_SECONDS) } else { timeout };
@@ -368,7 +374,6 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
     // The change may be the cause, unless its node is unreachable, or pods without it have the same problem.
     let is_unreachable = view.and_then(|view| view.node_named(&pod.name)).is_some_and(|node| !node.alive);
     let has_outage = is_unreachable || outdated(intent, observed).any(Pod::has_lost_readiness);
-    let works_elsewhere = observed.pods.iter().any(|other| other.ready && other.inputs == pod.inputs);
     let is_cut_off = (has_outage && pod.has_lost_readiness()) || (is_unreachable && works_elsewhere);
     view.is_some() && !is_cut_off && pod.is_overdue(now, timeout) && now - last_return >= timeout
 }

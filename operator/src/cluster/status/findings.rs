@@ -300,7 +300,10 @@ fn progressing(facts: Facts<'_>) -> Finding {
     // An operation that waits is usually waiting for the rejected pod.
     let acts = facts.plan.operation.is_some() && facts.plan.waiting_for.is_none();
     if let Some(problem) = planned(facts, &[Reason::ObjectRejected]).filter(|_| !acts) {
-        return say(ConditionStatus::False, problem.reason, problem.message.clone());
+        // The rejected template may only be in use because its correction was rolled back.
+        let causes = [problem].into_iter().chain(planned(facts, &[Reason::RolledBack]));
+        let messages: Vec<&str> = causes.map(|cause| cause.message.as_str()).collect();
+        return say(ConditionStatus::False, problem.reason, messages.join("; "));
     }
     // An update also waits for a lost node.
     let awaits_pod = facts.plan.operation == Some(Operation::Roll) && facts.plan.waiting_for.is_some();

@@ -5,13 +5,16 @@
 
 use crds::conditions::Reason;
 
-use super::candidate::{Progress, is_unusable, progress};
+use super::candidate::{Progress, failed_machine, is_unusable, progress};
 use super::roster::{Member, Roster};
 use super::{Changes, clean_up, spread};
 use crate::cluster::intent::PoolIntent;
 use crate::cluster::observed::{Placement, Seat};
 use crate::cluster::plan::create::start_node;
 use crate::cluster::plan::{Operation, Problem, admission};
+
+/// The number of candidates in a pool that may fail on their machines before no further machine is tried.
+const MAX_FAILED_CANDIDATES: usize = 2;
 
 /// A request for further nodes in a pool.
 struct Request<'a> {
@@ -75,7 +78,7 @@ fn add_missing_nodes(roster: &Roster<'_>, unused: &mut Vec<&Seat>, changes: &mut
             continue;
         }
         let request = Request { pool, nodes, placement: spread::placement_of_replacement(roster), operation };
-        let response = fulfil(roster, &request, unused, changes);
+        let response = fulfil(roster, request, unused, changes);
         let is_rejected =
             response.obstacle.as_ref().is_some_and(|problem| problem.reason == Reason::ObjectRejected);
         needs_quota |= !lacks_machine(pool) && (is_rejected || response.expected > 0);
@@ -102,7 +105,7 @@ fn add_nodes_for_spread(roster: &Roster<'_>, unused: &mut Vec<&Seat>, changes: &
             let nodes = usize::from(may_begin || unused.iter().any(|seat| seat.pool == pool.name));
             let placement = Some(improvement.placement);
             let request = Request { pool, nodes, placement, operation: Operation::Rebalance };
-            Some(fulfil(roster, &request, unused, changes).obstacle?.message)
+            Some(fulfil(roster, request, unused, changes).obstacle?.message)
         });
         if let Some(obstacle) = obstacle {
             changes.spread_obstacle.get_or_insert(format!("{}: {obstacle}", improvement.cause));
@@ -110,9 +113,32 @@ fn add_nodes_for_spread(roster: &Roster<'_>, unused: &mut Vec<&Seat>, changes: &
     }
 }
 
+/// Sets aside the candidates that have failed on their machines, so that others are tried on free machines.
+fn fulfil(
+    roster: &Roster<'_>,
+    request: Request<'_>,
+    unused: &mut Vec<&Seat>,
+    changes: &mut Changes,
+) -> Response {
+    let has_failed = |seat: &mut &Seat| {
+        seat.pool == request.pool.name
+            && request.nodes > 0
+            && failed_machine(roster, seat).is_some()
+            && !is_unusable(roster, seat, request.placement.as_ref())
+    };
+    let failed: Vec<&Seat> = unused.extract_if(.., has_failed).take(MAX_FAILED_CANDIDATES).collect();
+    if failed.is_empty() {
+        return advance_candidates(roster, &request, unused, changes);
+    }
+    let mut placement = request.placement.unwrap_or_default();
+    placement.max_per_machine = Some(1);
+    placement.avoids.extend(failed.into_iter().map(|seat| roster.intent.pod_name(seat)));
+    advance_candidates(roster, &Request { placement: Some(placement), ..request }, unused, changes)
+}
+
 /// Takes candidates from the unused ones, and starts at most one further node. Its dry runs must see the
 /// previous one in the quotas.
-fn fulfil(
+fn advance_candidates(
     roster: &Roster<'_>,
     request: &Request<'_>,
     unused: &mut Vec<&Seat>,

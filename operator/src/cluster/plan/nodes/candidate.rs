@@ -28,8 +28,12 @@ pub fn progress(roster: &Roster<'_>, seat: &Seat) -> Progress {
         return Progress::Stuck(Problem::blocked(message));
     }
     if pod.machine.is_none() && observed.now - pod.created >= PROVISIONING_SECONDS {
-        let message =
-            format!("{name} waits for its volume: see the Events of claim {}", intent.claim_name(seat));
+        let claim = intent.claim_name(seat);
+        let advice = observed
+            .selected_machine(seat)
+            .map(|machine| format!("; if its disk is the cause, cordon machine {machine}"));
+        let advice = advice.unwrap_or_default();
+        let message = format!("{name} waits for its volume: see the Events of claim {claim}{advice}");
         return Progress::Stuck(Problem::blocked(message));
     }
     if pod.is_overdue(observed.now, intent.update.timeout) {
@@ -41,8 +45,27 @@ pub fn progress(roster: &Roster<'_>, seat: &Seat) -> Progress {
     })
 }
 
-/// Whether a candidate is withdrawn, because a new one with this placement has better prospects. A pod that
-/// fails on its machine stays and shows the cause: the next one would fail too.
+/// The machine on which a candidate has failed, unless a new template is the likely cause. The disk or the network
+/// of that machine may be broken, which Kubernetes does not notice.
+pub fn failed_machine<'a>(roster: &Roster<'a>, seat: &Seat) -> Option<&'a str> {
+    let Roster { intent, observed, .. } = *roster;
+    let pod = observed.pod(seat)?;
+    let good = observed.templates.get(&seat.pool).and_then(|template| template.good_inputs.as_ref());
+    let is_proven = good == Some(&pod.inputs) || observed.works_elsewhere(pod);
+    match pod.machine.as_deref() {
+        Some(_) if !is_proven && !pod.problem.is_empty() => None,
+        Some(machine) => {
+            let is_silent = !pod.responds() && !pod.can_join();
+            (is_silent && pod.is_overdue(observed.now, intent.update.timeout)).then_some(machine)
+        }
+        None => {
+            observed.selected_machine(seat).filter(|_| observed.now - pod.created >= PROVISIONING_SECONDS)
+        }
+    }
+}
+
+/// Whether a candidate is withdrawn, because a new one with this placement has better prospects. One that has
+/// failed on its machine stays: it shows the cause, and keeps the next one off that machine.
 pub fn is_unusable(roster: &Roster<'_>, seat: &Seat, placement: Option<&Placement>) -> bool {
     let Roster { intent, observed, .. } = *roster;
     let claim = observed.claim(seat);
@@ -75,5 +98,7 @@ pub fn is_unusable(roster: &Roster<'_>, seat: &Seat, placement: Option<&Placemen
     }
     // Until the timeout, an autoscaler may still provide the machine that the pod asks for.
     let is_bound = claim.is_some_and(|claim| claim.volume == Volume::Bound && claim.machines.is_some());
-    (is_bound || set.placement.as_ref() != placement) && overdue.is_some_and(Pod::is_unschedulable)
+    (is_bound || set.placement.as_ref() != placement)
+        && overdue.is_some_and(Pod::is_unschedulable)
+        && failed_machine(roster, seat).is_none()
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use crds::cluster::RebalanceMode;
 
+use super::candidate::failed_machine;
 use super::roster::{Crowding, Member, Roster};
 use crate::cluster::intent::PoolIntent;
 use crate::cluster::observed::Placement;
@@ -63,18 +64,25 @@ pub fn obstacle(roster: &Roster<'_>) -> Option<String> {
     (roster.intent.rebalance.mode != RebalanceMode::Auto).then(|| "set rebalance.mode to Auto".to_owned())
 }
 
-/// The placement that only takes the leaving nodes into account. Kubernetes may still consider the machine of
-/// an unreachable node ready. It is a good place only if its kubelet reports another cause.
+/// The placement that only takes the leaving nodes into account.
 fn without_leaving(roster: &Roster<'_>) -> Placement {
-    let observed = roster.observed;
     let leaving = || roster.members.iter().filter(|member| !member.stays());
-    let silent = leaving().filter(|member| {
-        !member.node.alive
-            && observed.pod(&member.seat).is_none_or(|pod| pod.crashed_after.is_none() && !pod.never_ran)
-    });
+    let name = |member: &Member<'_>| member.node.name.clone();
     Placement {
-        replaces: leaving().map(|member| member.node.name.clone()).collect(),
-        avoids: silent.map(|member| member.node.name.clone()).collect(),
+        replaces: leaving().map(name).collect(),
+        avoids: leaving().filter(|member| is_machine_suspect(roster, member)).map(name).collect(),
         ..Placement::default()
     }
+}
+
+/// Whether the machine of a leaving node is a bad place for its replacement, although Kubernetes may consider
+/// it ready.
+fn is_machine_suspect(roster: &Roster<'_>, member: &Member<'_>) -> bool {
+    let observed = roster.observed;
+    let has_other_cause =
+        observed.pod(&member.seat).is_some_and(|pod| pod.crashed_after.is_some() || pod.never_ran);
+    let is_silent = !member.node.alive && !has_other_cause;
+    let has_failed_again =
+        roster.candidates.iter().any(|seat| failed_machine(roster, seat) == Some(member.machine));
+    is_silent || has_failed_again
 }

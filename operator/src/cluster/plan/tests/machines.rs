@@ -4,7 +4,7 @@
 use crds::cluster::Retention;
 use insta::assert_snapshot;
 
-use super::world::{GIB, World, id, intent, pool};
+use super::world::{BrokenDisk, GIB, World, id, intent, pool};
 use crate::cluster::objects::disruption_budget::min_available;
 use crate::cluster::plan::{Operation, Step};
 
@@ -222,6 +222,39 @@ fn a_replacement_avoids_a_silent_machine_that_kubernetes_considers_ready() {
     world.run_for_an_hour();
     assert_eq!(world.node_mut("kv-a-3-0").host, "m4");
     assert_eq!(world.view().under_replicated, 0);
+}
+
+/// The scheduler prefers that machine, because its zone has no other node.
+#[test]
+fn a_replacement_that_fails_on_a_broken_disk_is_tried_on_another_machine() {
+    for disk in [BrokenDisk::Provisions, BrokenDisk::CannotProvision] {
+        let mut world = local(4);
+        world.broken_disks.insert("m3".to_owned(), disk);
+        let steps = world.run_for_an_hour();
+        assert_eq!(world.view().under_replicated, 0, "{disk:?}\n{steps}");
+        assert_eq!(world.node_mut("kv-a-4-0").host, "m4");
+    }
+}
+
+/// After the repair, a pod for a better spread keeps failing on the broken disk.
+#[test]
+fn a_broken_disk_without_a_node_does_not_roll_back_an_update() {
+    let mut world = local(4);
+    world.broken_disks.insert("m3".to_owned(), BrokenDisk::Provisions);
+    world.run_for_an_hour();
+    "two".clone_into(&mut world.intent.pools[0].inputs);
+    let steps = world.run_for_an_hour();
+    let ready = world.observed.pods.iter().filter(|pod| pod.ready && pod.inputs == "two");
+    assert_eq!(ready.count(), 3, "{steps}");
+}
+
+#[test]
+fn only_three_machines_are_tried_if_new_pods_fail_everywhere() {
+    let mut world = local(9);
+    world.cut_off.extend((3..=9).map(|number| format!("m{number}")));
+    let steps = world.run_for_an_hour();
+    assert_eq!(steps.matches("create StatefulSet").count(), 3, "{steps}");
+    assert!(world.plan().to_string().contains("cordon machine"), "{steps}");
 }
 
 /// The scheduler does not choose again.

@@ -14,7 +14,7 @@ use crds::cluster::{RebalanceMode, Retention, SecurityMode};
 use placement::{ClusterId, Move, NodeId, PartitionId};
 use uuid::Uuid;
 
-pub use kubernetes::{Volumes, memory};
+pub use kubernetes::{BrokenDisk, DISK_ERROR, Volumes, memory};
 
 use crate::cluster::intent::{Intent, PoolIntent, RebalanceIntent, RepairIntent, UpdateIntent};
 use crate::cluster::observed::{Identity, Observed, Placement, Pod, Recorded, SCHEDULING_SECONDS, Seat};
@@ -111,6 +111,8 @@ pub struct World {
     pub autoscaled_zones: BTreeSet<String>,
     /// Machines whose pods reach nothing, although Kubernetes considers them ready.
     pub cut_off: BTreeSet<String>,
+    /// Machines whose local disk is broken, although Kubernetes considers them ready.
+    pub broken_disks: BTreeMap<String, BrokenDisk>,
     /// Machines whose pods `kubectl drain` evicts as soon as the budget allows it.
     pub draining: BTreeSet<String>,
     /// The zones of zonal volumes, by claim name.
@@ -155,6 +157,7 @@ impl World {
             pool_zones: BTreeMap::new(),
             autoscaled_zones: BTreeSet::new(),
             cut_off: BTreeSet::new(),
+            broken_disks: BTreeMap::new(),
             draining: BTreeSet::new(),
             volume_zones: BTreeMap::new(),
             placements: BTreeMap::new(),

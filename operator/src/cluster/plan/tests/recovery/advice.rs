@@ -5,6 +5,7 @@ use crds::annotations::PAUSED;
 use crds::conditions::{ConditionStatus, ConditionType, Finding, Reason};
 use kube::ResourceExt;
 
+use super::super::world::DISK_ERROR;
 use super::goals;
 use super::state::{State, ZONES};
 use crate::cluster::status::survives;
@@ -42,12 +43,15 @@ pub fn follow_until_healthy(state: &mut State) {
         // The logs of a pod show whether its machine is broken.
         let mut suspects = shown.iter().filter_map(|condition| word_after(condition, "cordon machine "));
         let broken =
-            suspects.find(|name| world.cut_off.contains(*name) && !world.observed.machines[*name].cordoned);
+            suspects.find(|name| goals::is_broken(world, name) && !world.observed.machines[*name].cordoned);
+        let names_disk = shown.iter().any(|condition| condition.message.contains(DISK_ERROR));
         // No other change of the spec has an effect before this one.
         if ready.reason == Reason::Invalid {
             state.edit(|resource| resource.spec.engine.memory = None);
         } else if let Some(machine) = broken {
             state.world.cordon(machine);
+        } else if names_disk && !world.broken_disks.is_empty() {
+            state.world.repair_disks();
         } else {
             assert!(shown.iter().any(|condition| follow(state, condition)), "the status has no advice");
         }
@@ -67,15 +71,15 @@ fn follow(state: &mut State, condition: &Finding) -> bool {
         state.edit(|resource| resource.spec.repair.mode = Switch::Enabled);
     } else if says("keep more nodes") {
         state.edit(|resource| resource.spec.pools[0].replicas = Some(3));
+    } else if says("exceeded quota for claims") && world.claim_quota.is_some() {
+        world.claim_quota = None;
+    } else if says("exceeded quota, requested") && world.quota.is_some() {
+        world.quota = None;
     } else if ["correct the spec", "OOMKilled", "ImagePullBackOff", "a policy forbids", "a webhook denied"]
         .into_iter()
         .any(says)
     {
         state.update();
-    } else if says("exceeded quota for claims") {
-        world.claim_quota = None;
-    } else if says("exceeded quota") {
-        world.quota = None;
     } else if let Some(pod) = word_after(condition, "add a machine with room for ") {
         let zone = world.zone_for(&world.intent.seat_of(pod).expect("a pod"), ZONES.into_iter());
         world.add_machine(&zone.expect("a machine that helps"));

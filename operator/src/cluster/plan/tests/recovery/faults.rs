@@ -4,7 +4,7 @@ use crds::annotations::PAUSED;
 use crds::{ByteQuantity, Switch};
 use kube::ResourceExt;
 
-use super::super::world::World;
+use super::super::world::{BrokenDisk, Volumes, World};
 use super::state::State;
 
 #[derive(Debug, Clone, Copy, Hash)]
@@ -15,6 +15,8 @@ pub enum Fault {
     DeletedMachine(&'static str),
     /// The pods of a machine reach nothing, but its kubelet works.
     CutOff(&'static str),
+    /// The local disk of a machine breaks, but its kubelet works.
+    BrokenDisk(&'static str, BrokenDisk),
     Cordon(&'static str),
     Drain(&'static str),
     /// Other pods leave no room on a free machine.
@@ -52,13 +54,15 @@ pub enum Fault {
     DisabledRepair,
 }
 
-pub const FAULTS: [Fault; 29] = [
+pub const FAULTS: [Fault; 31] = [
     Fault::LostMachine("m1"),
     Fault::LostMachine("m3"),
     Fault::LostMachine("m4"),
     Fault::LostZone("z1"),
     Fault::DeletedMachine("m1"),
     Fault::CutOff("m2"),
+    Fault::BrokenDisk("m1", BrokenDisk::Provisions),
+    Fault::BrokenDisk("m3", BrokenDisk::CannotProvision),
     Fault::Cordon("m3"),
     Fault::Drain("m1"),
     Fault::Drain("m2"),
@@ -117,6 +121,10 @@ impl Fault {
                 world.delete_machine(name);
             }
             Self::CutOff(name) => require(world.cut_off.insert(name.to_owned()))?,
+            Self::BrokenDisk(name, disk) => {
+                require(world.volumes == Volumes::Local && machines.contains_key(name))?;
+                require(world.broken_disks.insert(name.to_owned(), disk).is_none())?;
+            }
             Self::Cordon(name) => {
                 require(!machines.get(name)?.cordoned)?;
                 world.cordon(name);

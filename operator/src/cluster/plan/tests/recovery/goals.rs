@@ -7,7 +7,7 @@ use crds::cluster::Retention;
 use crds::cluster::status::Survives;
 use placement::NodeId;
 
-use super::super::world::{Volumes, World, memory};
+use super::super::world::{DISK_ERROR, Volumes, World, memory};
 use crate::cluster::intent::PoolIntent;
 use crate::cluster::observed::{Claim, Pod};
 use crate::dataplane::NodeView;
@@ -77,11 +77,12 @@ pub fn unmet(world: &World) -> Vec<Goal> {
     let is_updated = world.observed.pods.iter().all(|pod| !pod.ready || pod.inputs == *declared);
     let are_machines_well =
         world.observed.machines.values().all(|machine| machine.ready && !machine.cordoned);
+    let is_any_broken = world.observed.machines.keys().any(|name| is_broken(world, name));
     let fits = world.quota.is_none_or(|quota| world.used_memory() <= quota);
     require(
         "the declared template",
         is_updated,
-        works(world, declared) && are_machines_well && world.cut_off.is_empty() && fits,
+        works(world, declared) && are_machines_well && !is_any_broken && fits,
     );
     let is_used = |claim: &Claim| {
         is_needed(world, claim)
@@ -138,7 +139,7 @@ fn is_sound(world: &World, node: &NodeView) -> bool {
 }
 
 /// Whether a pool could get one more node, on a machine of its own.
-fn has_room(world: &World, pool: &PoolIntent) -> bool {
+fn has_room<'a>(world: &'a World, pool: &PoolIntent) -> bool {
     let observed = &world.observed;
     let nodes = world.cluster().nodes.values().filter(|node| !node.name.contains('~')).count() as u32;
     let claims = observed.claims.iter().filter(|claim| is_needed(world, claim)).count();
@@ -151,15 +152,21 @@ fn has_room(world: &World, pool: &PoolIntent) -> bool {
             && world.cluster().node_named(&pod.name).is_none()
             && world.full.iter().any(suits)
     };
-    let waiting = observed.pods.iter().filter(waits).count();
+    // So does a new pod that has failed on a broken machine.
+    let new_pods = observed.pods.iter().filter(|pod| world.cluster().node_named(&pod.name).is_none());
+    let machine_of =
+        |pod: &'a Pod| pod.machine.as_ref().or_else(|| observed.claim(&pod.seat)?.machines.as_ref()?.first());
+    let failed: Vec<&Pod> =
+        new_pods.filter(|pod| machine_of(pod).is_some_and(|name| is_broken(world, name))).collect();
+    let waiting = observed.pods.iter().filter(waits).count() + failed.len();
     let fits_quotas =
         world.quota.is_none_or(|quota| (nodes + waiting as u32 + 1) * memory(&pool.inputs) <= quota)
             && world.claim_quota.is_none_or(|quota| claims + waiting < quota);
     let good = observed.templates.get(&pool.name).and_then(|template| template.good_inputs.as_ref());
     let has_template = good.into_iter().chain([&pool.inputs]).any(|inputs| works(world, inputs));
-    // The scheduler may choose a broken machine, as long as Kubernetes considers it well.
-    let mut new_pods = observed.pods.iter().filter(|pod| world.cluster().node_named(&pod.name).is_none());
-    let is_misled = new_pods.any(|pod| pod.machine.as_ref().is_some_and(|name| world.cut_off.contains(name)));
+    // A known limit: only a pod that is on a machine can keep others off it.
+    let is_misled =
+        failed.iter().any(|pod| observed.pods.iter().all(|other| other.machine.as_ref() != machine_of(pod)));
     let has_machine = !free_zones(world, pool).is_empty() || !world.autoscaled_zones.is_empty();
     fits_quotas && has_template && has_machine && !is_misled
 }
@@ -170,11 +177,16 @@ fn free_zones<'a>(world: &'a World, pool: &PoolIntent) -> BTreeSet<&'a str> {
         machine.ready
             && !machine.cordoned
             && !world.full.contains(*name)
-            && !world.cut_off.contains(*name)
+            && !is_broken(world, name)
             && world.pool_zones.get(&pool.name).is_none_or(|zone| *zone == machine.zone)
             && world.cluster().nodes.values().all(|node| !node.alive || node.host != **name)
     });
     free.map(|(_, machine)| machine.zone.as_str()).collect()
+}
+
+/// Whether no pod works on a machine that Kubernetes may consider ready.
+pub fn is_broken(world: &World, machine: &str) -> bool {
+    world.cut_off.contains(machine) || world.broken_disks.contains_key(machine)
 }
 
 /// Whether a claim belongs to a node, or the policy keeps it.
@@ -191,6 +203,7 @@ fn works(world: &World, inputs: &String) -> bool {
     lists.iter().all(|list| !list.contains(inputs))
         && !failed.is_some_and(|failed| {
             failed.problem.contains("cordon machine")
+                || failed.problem == DISK_ERROR
                 || (failed.problem.contains("scheduled") && !world.full.is_empty())
         })
 }

@@ -18,6 +18,16 @@ pub enum Volumes {
     Local,
 }
 
+/// What happens to a new volume on a broken disk. All pods with a volume there crash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum BrokenDisk {
+    Provisions,
+    CannotProvision,
+}
+
+/// The problem of such a pod.
+pub const DISK_ERROR: &str = "CrashLoopBackOff: input/output error";
+
 /// The memory of a pod. The end of its inputs names the size.
 pub fn memory(inputs: &str) -> u32 {
     match inputs.rsplit('-').next() {
@@ -87,6 +97,21 @@ impl World {
         self.observed.machines = restored.collect();
         self.cut_off.clear();
         self.draining.clear();
+    }
+
+    /// Repairs the broken disks. Their pods start again, and their pending volumes are created.
+    pub fn repair_disks(&mut self) {
+        self.broken_disks.clear();
+        for claim in self.observed.claims.clone() {
+            if let Some(machine) = self.observed.selected_machine(&claim.seat).map(str::to_owned) {
+                self.provision(&claim.seat, &machine);
+            }
+        }
+        for pod in self.observed.pods.iter_mut().filter(|pod| pod.problem == DISK_ERROR) {
+            pod.running = Some(Running { since: self.observed.now, has_started: true });
+            pod.crashed_after = None;
+            pod.problem.clear();
+        }
     }
 
     /// Binds the volumes to the machines of their pods.
@@ -300,6 +325,13 @@ impl World {
             "it cannot be scheduled".clone_into(&mut self.observed.pods[index].problem);
             return;
         };
+        if claim.volume == Volume::Pending
+            && self.broken_disks.get(&machine) == Some(&BrokenDisk::CannotProvision)
+        {
+            self.claim_mut(&self.intent.claim_name(&seat)).machines = Some([machine].into());
+            self.observed.pods[index].problem.clear();
+            return;
+        }
         if claim.volume == Volume::Pending {
             self.provision(&seat, &machine);
         }
@@ -320,8 +352,10 @@ impl World {
         let placement = self.placements.get(seat)?;
         let pods = || self.observed.pods.iter().filter(|pod| !pod.deleting);
         let stays = |pod: &&Pod| !placement.replaces.contains(&pod.name);
-        let in_zone = pods().filter(stays).filter(|pod| self.observed.zone(pod) == machine.zone).count();
-        let counted = pods().filter(|pod| stays(pod) || placement.avoids.contains(&pod.name));
+        let is_avoided = |pod: &Pod| placement.avoids.contains(&pod.name);
+        let counted = pods().filter(|pod| stays(pod) && !is_avoided(pod));
+        let in_zone = counted.filter(|pod| self.observed.zone(pod) == machine.zone).count();
+        let counted = pods().filter(|pod| stays(pod) || is_avoided(pod));
         let on_machine = counted.filter(|pod| pod.machine.as_deref() == Some(name)).count();
         let fits = placement.max_per_zone.is_none_or(|max| in_zone < max)
             && placement.max_per_machine.is_none_or(|max| on_machine < max);
@@ -365,6 +399,10 @@ impl World {
             pod.running = None;
             pod.crashed_after = Some(CRASHED_AFTER);
             "OOMKilled".clone_into(&mut pod.problem);
+        } else if has_kubelet && self.broken_disks.contains_key(machine) {
+            pod.running = None;
+            pod.crashed_after = Some(0);
+            DISK_ERROR.clone_into(&mut pod.problem);
         } else if has_kubelet && is_connected && !pod.never_ran && !pod.is_starting() {
             // A removed node starts again with an empty folder.
             let held = self.nodes_by_claim.get(&format!("data-{}", pod.name));
