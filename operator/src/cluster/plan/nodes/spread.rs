@@ -84,5 +84,9 @@ fn is_machine_suspect(roster: &Roster<'_>, member: &Member<'_>) -> bool {
     let is_silent = !member.node.alive && !has_other_cause;
     let has_failed_again =
         roster.candidates.iter().any(|seat| failed_machine(roster, seat) == Some(member.machine));
-    is_silent || has_failed_again
+    // From another zone, the node would move back for a better spread.
+    let can_leave_disk = member.node.disk_failing
+        && observed.claim(&member.seat).is_some_and(|claim| claim.is_local)
+        && roster.free_machines(&member.seat.pool).any(|machine| machine.zone == member.zone);
+    is_silent || has_failed_again || can_leave_disk
 }

@@ -286,6 +286,14 @@ fn a_failing_disk_is_drained_before_its_volume_is_deleted() {
 }
 
 #[test]
+fn a_failing_local_disk_is_replaced_on_a_free_machine_of_its_zone() {
+    let mut world = local(4);
+    world.node_mut("kv-a-0-0").disk_failing = true;
+    world.run_for_an_hour();
+    world.assert_healthy_on(&["m2", "m3", "m4"]);
+}
+
+#[test]
 fn two_failing_disks_are_replaced() {
     let mut world = World::on_machines(4);
     for name in ["kv-a-1-0", "kv-a-2-0"] {
