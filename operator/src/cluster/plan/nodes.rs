@@ -75,12 +75,16 @@ pub(super) fn mark_dead_pods(observed: &Observed) -> Vec<Step> {
 
 /// Gives each member a pod that may run anywhere. Another client may have scaled or deleted its `StatefulSet`.
 fn maintain_members(roster: &Roster<'_>, changes: &mut Changes) {
-    let Roster { intent, observed, .. } = *roster;
+    let Roster { intent, observed, view, .. } = *roster;
     for member in &roster.members {
         let seat = &member.seat;
         changes.steps.extend(start_node(intent, observed, seat, None));
-        let is_placed = observed.sets.get(seat).is_some_and(|set| set.placement.is_some());
-        if is_placed && intent.pool(&seat.pool).is_some() {
+        let placement = observed.sets.get(seat).and_then(|set| set.placement.as_ref());
+        // Only the placement records that such a node is being replaced.
+        let awaits_drain =
+            |name: &String| view.node_named(name).is_some_and(|node| !node.alive && !node.is_leaving());
+        let is_done = placement.is_some_and(|placement| !placement.replaces.iter().any(awaits_drain));
+        if is_done && intent.pool(&seat.pool).is_some() {
             changes.steps.push(Step::ClearPlacement { seat: seat.clone(), name: intent.set_name(seat) });
         }
         // The data plane gives the name of a node to a new one, once the old one is leaving.

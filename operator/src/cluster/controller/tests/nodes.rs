@@ -42,7 +42,7 @@ async fn a_new_pod_is_not_marked_in_place_of_a_dead_one() {
 }
 
 #[tokio::test]
-async fn a_replacement_has_its_placement_until_it_has_joined() {
+async fn a_replacement_has_its_placement_until_the_old_node_is_drained() {
     let mut cluster = TestCluster::in_three_zones().await;
     let is_restricted =
         |cluster: &TestCluster, set| cluster.set(set).unwrap().to_string().contains("DoNotSchedule");
@@ -52,9 +52,11 @@ async fn a_replacement_has_its_placement_until_it_has_joined() {
         assert!(is_restricted(&cluster, "kv-a-3") && !is_restricted(&cluster, "kv-a-0"));
     }
     cluster.admin.script.lock().status.nodes.push(node_status(3));
+    cluster.reconcile().await;
+    assert_eq!(cluster.admin.script.lock().orders, [format!("drain {}", node(1))]);
+    cluster.admin.script.lock().status.nodes[1].entry.as_mut().unwrap().set_state(v1::NodeState::Draining);
     assert!(cluster.reconcile().await.contains("ClearPlacement"));
     assert!(!is_restricted(&cluster, "kv-a-3"));
-    assert_eq!(cluster.admin.script.lock().orders, [format!("drain {}", node(1))]);
     assert!(!cluster.reconcile().await.contains("ClearPlacement"));
 }
 

@@ -257,6 +257,18 @@ fn only_three_machines_are_tried_if_new_pods_fail_everywhere() {
     assert!(world.plan().to_string().contains("cordon machine"), "{steps}");
 }
 
+#[test]
+fn a_replacement_continues_if_its_first_report_is_late() {
+    let mut world = local(4);
+    world.lose("kv-a-2-0", 400);
+    world.run_until(100, |step| matches!(step, Step::Join { .. }));
+    // A new metadata leader counts from the beginning.
+    world.node_mut("kv-a-2-0").unreachable_seconds = 1;
+    world.node_mut("kv-a-3-0").alive = false;
+    world.run(100);
+    world.assert_healthy_on(&["m1", "m2", "m4"]);
+}
+
 /// The scheduler does not choose again.
 #[test]
 fn a_claim_that_waits_for_a_volume_on_a_lost_machine_is_given_up() {
