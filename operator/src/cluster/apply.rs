@@ -182,6 +182,9 @@ impl Executor<'_> {
             Step::MarkDrained { claim, node } => {
                 self.label_claim(claim, DRAINED_NODE, &node.to_string()).await
             }
+            Step::UnmarkDrained { claim, .. } => {
+                self.patch_claim(claim, &json!({ "metadata": { "labels": { DRAINED_NODE: null } } })).await
+            }
             Step::MarkRemoved { claim, node } => {
                 self.label_claim(claim, REMOVED_NODE, &node.to_string()).await
             }

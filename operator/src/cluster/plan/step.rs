@@ -43,6 +43,12 @@ pub enum Step {
         claim: String,
         node: NodeId,
     },
+    /// Removes that record, because the node may get replicas again.
+    UnmarkDrained {
+        /// The name of the claim.
+        claim: String,
+        node: NodeId,
+    },
     /// Records on a claim that is kept that its node was removed.
     MarkRemoved {
         /// The name of the claim.
@@ -291,7 +297,8 @@ impl Step {
                 | Self::RollBackTemplate { pool, .. },
                 _,
             ) if self.pool_of_template() == Some(pool) => true,
-            (Self::MarkDrained { node, .. }, Self::Remove { node: own, .. }) => node == own,
+            (Self::MarkDrained { node, .. }, Self::Remove { node: own, .. })
+            | (Self::UnmarkDrained { node, .. }, Self::Undrain { node: own, .. }) => node == own,
             // It cannot be undone.
             (_, Self::RaiseVersion { .. }) => true,
             _ => false,
@@ -320,6 +327,7 @@ impl Step {
             Self::MarkClaim { .. } => "mark-claim",
             Self::LabelClaim { .. } => "label-claim",
             Self::MarkDrained { .. } => "mark-drained",
+            Self::UnmarkDrained { .. } => "unmark-drained",
             Self::MarkRemoved { .. } => "mark-removed",
             Self::GrowClaim { .. } => "grow-claim",
             Self::DeleteClaim { .. } => "delete-claim",
@@ -364,6 +372,7 @@ impl fmt::Display for Step {
             Self::MarkClaim { claim } => write!(f, "mark claim {claim}, on which the cluster is created"),
             Self::LabelClaim { claim, node } => write!(f, "label claim {claim} with node {node}"),
             Self::MarkDrained { claim, .. } => write!(f, "mark claim {claim} as drained"),
+            Self::UnmarkDrained { claim, .. } => write!(f, "mark claim {claim} as in use"),
             Self::MarkRemoved { claim, node } => {
                 write!(f, "mark claim {claim} as that of the removed node {node}")
             }

@@ -37,6 +37,9 @@ pub fn drain_nodes(roster: &Roster<'_>, is_adding: bool, changes: &mut Changes) 
             Some(DrainReason::DiskFailing) => true,
             Some(_) => others >= roster.intent.nodes() as usize,
         };
+        if !drains || node.state != NodeState::Drained {
+            changes.steps.extend(unmark_drained(roster, member));
+        }
         if drains {
             serving = others;
         } else if node.is_leaving() {
@@ -114,6 +117,13 @@ fn mark_drained(roster: &Roster<'_>, node: &NodeView, why: DrainReason) -> Vec<S
     let label =
         (claim.node != Some(node.id)).then(|| Step::LabelClaim { claim: claim.name.clone(), node: node.id });
     label.into_iter().chain([Step::MarkDrained { claim: claim.name.clone(), node: node.id }]).collect()
+}
+
+/// With this mark, a later recovery would let the operator delete what may be the last copy of writes.
+fn unmark_drained(roster: &Roster<'_>, member: &Member<'_>) -> Option<Step> {
+    let node = member.node.id;
+    let claim = roster.observed.claim(&member.seat).filter(|claim| claim.drained_node == Some(node))?;
+    Some(Step::UnmarkDrained { claim: claim.name.clone(), node })
 }
 
 fn operation(why: DrainReason) -> Operation {

@@ -347,6 +347,17 @@ fn a_failing_disk_that_cannot_be_drained_is_reported_with_the_cause() {
     assert!(plan.contains("no room for the replicas of kv-a-1-0: raise storage.size"), "{plan}");
 }
 
+#[test]
+fn the_claim_of_a_node_that_serves_again_is_not_marked_as_drained() {
+    let mut world = World::settled(4);
+    world.intent.pools[0].replicas = 3;
+    world.run_until(100, |step| matches!(step, Step::MarkDrained { .. }));
+    world.intent.pools[0].replicas = 4;
+    let steps = world.run(100);
+    assert!(steps.contains("undrain"), "{steps}");
+    assert!(world.observed.claims.iter().all(|claim| claim.drained_node.is_none()), "{steps}");
+}
+
 /// Its volume may have the only copy of writes.
 #[test]
 fn the_claim_of_a_node_that_a_recovery_has_removed_is_kept() {

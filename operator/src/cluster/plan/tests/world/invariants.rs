@@ -32,6 +32,10 @@ impl World {
                     "{step}, but it shares a machine"
                 );
             }
+            Step::Undrain { node, .. } => {
+                let is_marked = self.observed.claims.iter().any(|claim| claim.drained_node == Some(*node));
+                assert!(!is_marked, "{step}, but its claim is marked as drained");
+            }
             Step::Init { .. } => {
                 assert!(self.nodes_by_claim.is_empty(), "{step}, over existing data");
                 let version = self.observed.recorded.cluster_version;

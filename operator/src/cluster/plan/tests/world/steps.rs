@@ -15,6 +15,7 @@ impl World {
             Step::MarkClaim { claim } => self.claim_mut(claim).first = true,
             Step::LabelClaim { claim, node } => self.claim_mut(claim).node = Some(*node),
             Step::MarkDrained { claim, node } => self.claim_mut(claim).drained_node = Some(*node),
+            Step::UnmarkDrained { claim, .. } => self.claim_mut(claim).drained_node = None,
             Step::MarkRemoved { claim, node } => self.claim_mut(claim).removed_node = Some(*node),
             Step::GrowClaim { claim, to, .. } => self.claim_mut(claim).requested = *to,
             Step::DeleteClaim { claim, .. } | Step::DeletePendingClaim { claim, .. } => {
