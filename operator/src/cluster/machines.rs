@@ -10,7 +10,7 @@ use crds::ByteQuantity;
 use crds::cluster::Pool;
 use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim,
-    Taint, Toleration,
+    Pod, Taint, Toleration,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::ResourceExt;
@@ -23,12 +23,15 @@ use crate::runtime::caches;
 /// The annotation of a claim with the machine that the scheduler has chosen. It binds the pod too.
 const SELECTED_MACHINE: &str = "volume.kubernetes.io/selected-node";
 
-/// Reads a machine, and which of these pools it can run.
-pub fn observe(machine: &Node, pools: &[Pool]) -> Machine {
+/// The prefixes of the taints with which Kubernetes reports conditions. They end without a person.
+const CONDITION_TAINTS: [&str; 2] = ["node.kubernetes.io/", "node.cloudprovider.kubernetes.io/"];
+
+/// Reads a machine, and which of these pools it can run. The pods are those of the cluster.
+pub fn observe(machine: &Node, pools: &[Pool], pods: &[Arc<Pod>]) -> Machine {
     Machine {
         zone: machine.labels().get(ZONE).cloned().unwrap_or_default(),
         ready: caches::is_ready(machine),
-        cordoned: is_cordoned(machine),
+        cordoned: is_unschedulable(machine) || is_tainted(machine, pools, pods),
         suits: pools.iter().filter(|pool| suits(machine, pool)).map(|pool| pool.name.clone()).collect(),
     }
 }
@@ -71,21 +74,35 @@ fn affinity(volumes: &Store<PersistentVolume>, claim: &PersistentVolumeClaim) ->
     volume.spec.as_ref()?.node_affinity.as_ref()?.required.clone()
 }
 
-fn is_cordoned(machine: &Node) -> bool {
+fn is_unschedulable(machine: &Node) -> bool {
     machine.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
 }
 
+/// Whether a taint keeps all pods of the cluster off a machine, as a cordon does. Karpenter drains a machine in
+/// this way. The tolerations of existing pods count too, because an update may still be rolled back.
+fn is_tainted(machine: &Node, pools: &[Pool], pods: &[Arc<Pod>]) -> bool {
+    let declared = pools.iter().map(|pool| &pool.pod_template.spec);
+    let specs = declared.chain(pods.iter().filter_map(|pod| pod.spec.as_ref()));
+    let is_condition = |taint: &Taint| CONDITION_TAINTS.iter().any(|prefix| taint.key.starts_with(prefix));
+    let tolerations = specs.flat_map(|spec| spec.tolerations.iter().flatten());
+    repelling_taints(machine).any(|taint| {
+        !is_condition(taint) && !tolerations.clone().any(|toleration| tolerates(toleration, taint))
+    })
+}
+
+fn repelling_taints(machine: &Node) -> impl Iterator<Item = &Taint> {
+    let taints = machine.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    taints.filter(|taint| taint.effect != "PreferNoSchedule")
+}
+
 fn suits(machine: &Node, pool: &Pool) -> bool {
-    let spec = machine.spec.as_ref();
-    let taints = spec.and_then(|spec| spec.taints.as_ref()).into_iter().flatten();
-    let mut repelling = taints.filter(|taint| taint.effect != "PreferNoSchedule");
     let labels = machine.labels();
     let pod = &pool.pod_template.spec;
     let affinity = pod.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let required =
         affinity.and_then(|node| node.required_during_scheduling_ignored_during_execution.as_ref());
-    !is_cordoned(machine)
-        && repelling
+    !is_unschedulable(machine)
+        && repelling_taints(machine)
             .all(|taint| pod.tolerations.iter().flatten().any(|toleration| tolerates(toleration, taint)))
         && pod.node_selector.iter().flatten().all(|(name, value)| labels.get(name) == Some(value))
         && pool.zone.as_ref().is_none_or(|zone| labels.get(ZONE) == Some(zone))
@@ -179,7 +196,7 @@ mod tests {
         let mut declared = json!({ "name": "a" });
         declared.as_object_mut().unwrap().extend(pool.as_object().unwrap().clone());
         let pool: Pool = serde_json::from_value(declared).unwrap();
-        observe(&machine(spec), &[pool]).suits.contains("a")
+        observe(&machine(spec), &[pool], &[]).suits.contains("a")
     }
 
     /// A pool with these fields in its pod template.
@@ -216,6 +233,21 @@ mod tests {
         assert!(!runs(&tainted, with(json!({ "key": "role", "operator": "Exists", "effect": "NoExecute" }))));
         let preferred = json!({ "taints": [{ "key": "role", "effect": "PreferNoSchedule" }] });
         assert!(runs(&preferred, json!({})));
+    }
+
+    #[test]
+    fn a_lasting_taint_that_no_pod_tolerates_is_a_cordon() {
+        let tainted = |key: &str| machine(&json!({ "taints": [{ "key": key, "effect": "NoSchedule" }] }));
+        let pools = [Pool::new("a", 3)];
+        assert!(observe(&tainted("karpenter.sh/disrupted"), &pools, &[]).cordoned);
+        assert!(!observe(&tainted("node.kubernetes.io/memory-pressure"), &pools, &[]).cordoned);
+
+        let spec = json!({ "containers": [], "tolerations": [{ "key": "db", "operator": "Exists" }] });
+        let pod: Pod = serde_json::from_value(json!({ "spec": spec })).unwrap();
+        let mut tolerant = pools.clone();
+        tolerant[0].pod_template.spec = pod.spec.clone().unwrap();
+        assert!(!observe(&tainted("db"), &tolerant, &[]).cordoned);
+        assert!(!observe(&tainted("db"), &pools, &[Arc::new(pod)]).cordoned);
     }
 
     #[test]

@@ -108,16 +108,16 @@ pub fn objects(caches: &Caches, cluster: &KVCluster, now: i64) -> ClusterState {
     let recorded_id = recorded_id.and_then(|id| id.parse().ok());
     let cluster_id = cluster_id(&claims).or(recorded_id).unwrap_or(own);
     let hosts = pods.iter().filter_map(|pod| Some((pod.name_any(), host(pod)?))).collect();
+    let machines: BTreeMap<String, Machine> = machines
+        .iter()
+        .map(|machine| (machine.name_any(), machines::observe(machine, &cluster.spec.pools, &pods)))
+        .collect();
     let mut pods: Vec<Pod> = pods.iter().filter_map(|pod| pod_of(&key.name, pod)).collect();
     pods.sort_by(|one, other| one.seat.cmp(&other.seat));
     let sets: BTreeMap<Seat, Arc<StatefulSet>> = sets
         .into_iter()
         .filter(|set| set.metadata.deletion_timestamp.is_none())
         .filter_map(|set| Some((names::seat_of_set(&key.name, &set.name_any())?, set)))
-        .collect();
-    let machines: BTreeMap<String, Machine> = machines
-        .iter()
-        .map(|machine| (machine.name_any(), machines::observe(machine, &cluster.spec.pools)))
         .collect();
     for pod in pods.iter_mut().filter(|pod| pod.machine.is_none()) {
         if let Some(missing) = missing_requirement(cluster, &claims, &machines, &pod.seat) {

@@ -305,7 +305,7 @@ pub struct Machine {
     pub zone: String,
     /// Whether Kubernetes reports the machine as ready.
     pub ready: bool,
-    /// Whether it accepts no new pods, as during a drain.
+    /// Whether it accepts no new pods of the cluster, because of a cordon or a taint.
     pub cordoned: bool,
     /// The pools whose pods the machine can run, whether or not other pods leave room for them.
     pub suits: BTreeSet<String>,

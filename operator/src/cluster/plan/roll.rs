@@ -70,7 +70,8 @@ pub(super) fn decide(intent: &Intent, observed: &Observed) -> Decision {
         due.extract_if(.., |pod| observed.is_bound_to_cordoned_machine(&pod.seat)).collect();
     if let Some(pod) = bound.first().filter(|_| due.is_empty()) {
         return Decision::CannotAct(Problem::blocked(format!(
-            "{} is not restarted, because its volume is on a cordoned machine: uncordon the machine",
+            "{} is not restarted, because its volume is on a cordoned or tainted machine: uncordon the \
+             machine, or remove its taint",
             pod.name
         )));
     }
