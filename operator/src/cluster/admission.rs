@@ -117,7 +117,9 @@ async fn rejection(
     };
     let first = stateful_sets::first_of(&found.sets, &seat.pool);
     let cluster_id = found.cluster_id;
-    let source = PoolSource { cluster, pool, cluster_id, template, first, note: &TemplateNote::Unchanged };
+    let has_zones = found.observed.has_zones();
+    let source =
+        PoolSource { cluster, pool, cluster_id, has_zones, template, first, note: &TemplateNote::Unchanged };
     let mut set =
         stateful_sets::build(source, seat.ordinal, &Set { replicas: 1, ..Set::default() }, present)?;
     if found.observed.claim(seat).is_none() {

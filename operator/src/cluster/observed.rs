@@ -500,6 +500,11 @@ impl Observed {
             .or_else(|| self.templates.get(&pod.seat.pool)?.create_error.as_deref())
     }
 
+    /// Whether any machine has a zone. That is assumed if the operator may not read them.
+    pub fn has_zones(&self) -> bool {
+        self.machines.is_empty() || self.machines.values().any(|machine| !machine.zone.is_empty())
+    }
+
     /// The zone of a pod, from its machine.
     pub fn zone(&self, pod: &Pod) -> &str {
         let machine = pod.machine.as_ref().and_then(|name| self.machines.get(name));

@@ -17,7 +17,7 @@ use super::annotations::{
     POOL_CONSTRAINTS, RETRIED_AT,
 };
 use super::objects::placement::restrict;
-use super::objects::pod::{CONTAINER, REQUIRED, SECURITY_VARIABLE};
+use super::objects::pod::{CONTAINER, REQUIRED, SECURITY_VARIABLE, template_without_zones};
 use super::objects::stateful_set::{StatefulSetParams, stateful_set};
 use super::observed::{Seat, Set};
 use super::plan::Template;
@@ -54,6 +54,8 @@ pub struct PoolSource<'a> {
     pub cluster: &'a ValidCluster,
     pub pool: &'a ValidPool,
     pub cluster_id: ClusterId,
+    /// False if no machine has a zone.
+    pub has_zones: bool,
     pub template: Template,
     /// The first existing `StatefulSet` of the pool.
     pub first: Option<&'a StatefulSet>,
@@ -76,7 +78,8 @@ pub fn build(
     let PoolSource { cluster, pool, cluster_id, first, note, .. } = source;
     let current = first.and_then(pool_template);
     let template = match source.template {
-        Template::Declared => None,
+        Template::Declared if source.has_zones => None,
+        Template::Declared => Some(template_without_zones(cluster, pool)),
         Template::Current => Some(current.clone()?),
         Template::LastGood => Some(good_template(first?)?),
     };
@@ -220,6 +223,7 @@ mod tests {
     fn source(cluster: &ValidCluster) -> PoolSource<'_> {
         let pool = &cluster.pools[0];
         PoolSource {
+            has_zones: true,
             cluster,
             pool,
             cluster_id: cluster.uid,

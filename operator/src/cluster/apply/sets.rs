@@ -69,7 +69,9 @@ impl Executor<'_> {
             TemplateNote::Good { .. } | TemplateNote::NotGood => Template::Current,
             _ => self.plan.templates.get(&seat.pool).copied().unwrap_or(Template::Declared),
         };
-        let source = PoolSource { cluster, pool, cluster_id: self.found.cluster_id, template, first, note };
+        let has_zones = self.found.observed.has_zones();
+        let source =
+            PoolSource { cluster, pool, cluster_id: self.found.cluster_id, has_zones, template, first, note };
         let Some(set) = stateful_sets::build(source, seat.ordinal, own, present.as_deref()) else {
             let why = format!("The last good template of pool {} no longer exists.", seat.pool);
             return Err((BlockedBy::ApiServer, why));

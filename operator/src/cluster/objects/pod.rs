@@ -71,6 +71,17 @@ pub fn template(cluster: &ValidCluster, pool: &ValidPool) -> PodTemplateSpec {
     }
 }
 
+/// The same without the default spread over zones. The scheduler ignores machines that lack the label of any
+/// constraint, so it would not spread the pods over machines either, or not start them at all.
+pub fn template_without_zones(cluster: &ValidCluster, pool: &ValidPool) -> PodTemplateSpec {
+    let mut template = template(cluster, pool);
+    let is_default = pool.spec.pod_template.spec.topology_spread_constraints.is_none();
+    if let Some(spec) = template.spec.as_mut().filter(|_| is_default) {
+        spec.topology_spread_constraints = Some(vec![spread_constraint(cluster, HOST)]);
+    }
+    template
+}
+
 /// The declared fields of a pod, and those of the operator. The schema of `PodTemplate` separates
 /// them.
 fn pod(cluster: &ValidCluster, pool: &ValidPool) -> PodSpec {

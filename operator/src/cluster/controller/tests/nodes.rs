@@ -61,6 +61,19 @@ async fn a_replacement_has_its_placement_until_the_old_node_is_drained() {
 }
 
 #[tokio::test]
+async fn pods_are_spread_over_zones_only_if_machines_have_zones() {
+    for (places, has_zones) in [(["m1/z1", "m2/z2", "m3/z3"], true), (["m1/", "m2/", "m3/"], false)] {
+        let mut cluster = TestCluster::on(&places).await;
+        let requests = cluster.reconcile().await;
+        let pod = &cluster.set("kv-a-2").unwrap()["spec"]["template"]["spec"];
+        let constraints = pod["topologySpreadConstraints"].to_string();
+        assert!(constraints.contains("kubernetes.io/hostname"), "{constraints}");
+        assert_eq!(constraints.contains("topology.kubernetes.io/zone"), has_zones, "{constraints}");
+        assert!(!requests.contains("DELETE"), "{requests}");
+    }
+}
+
+#[tokio::test]
 async fn a_blocked_step_stops_only_the_steps_that_depend_on_it() {
     let server = ApiServer::default();
     server.seed(&format!("{CLAIMS}/data-kv-a-1-0"), &json!({ "metadata": { "name": "data-kv-a-1-0" } }));
