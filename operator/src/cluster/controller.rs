@@ -54,7 +54,8 @@ impl Reconciled for KVCluster {
     }
 
     async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<Next> {
-        let (effective, invalid) = last_valid::effective(self, &pass.context.node_image);
+        let current = last_valid::with_current_status(pass.context, self).await?;
+        let (effective, invalid) = last_valid::effective(&current, &pass.context.node_image);
         let found = observe::objects(&pass.context.caches, &effective, pass.now.as_second());
         if pass.is_deleted {
             return Box::pin(reconcile_deletion(self, pass, &found)).await;

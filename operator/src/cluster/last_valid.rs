@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crds::KVCluster;
+use kube::{Api, ResourceExt};
 
 use super::validate::{Invalid, validate};
 use crate::context::Context;
@@ -15,6 +16,21 @@ pub fn cluster(context: &Context, key: &NamespacedName) -> Option<Arc<KVCluster>
         Ok(_) => declared,
         Err(_) => Arc::new(with_recorded_spec(&declared)),
     })
+}
+
+/// The resource with the status from the API server, if its spec has just become invalid. The cached status may
+/// still lack the record of the previous spec, which would then be overwritten with an older one.
+pub async fn with_current_status(context: &Context, resource: &KVCluster) -> kube::Result<KVCluster> {
+    let mut resource = resource.clone();
+    let status = resource.status.as_ref();
+    let is_changed = status.is_some_and(|status| status.observed_generation != resource.metadata.generation);
+    if is_changed && validate(&resource, &context.node_image, None).is_err() {
+        let api: Api<KVCluster> =
+            Api::namespaced(context.client.clone(), &resource.namespace().unwrap_or_default());
+        let current = api.get_opt(&resource.name_any()).await?.and_then(|current| current.status);
+        resource.status = current.or(resource.status);
+    }
+    Ok(resource)
 }
 
 /// The resource that the operator works with. If its spec is invalid, this has the last valid one, if any,

@@ -169,6 +169,21 @@ async fn repair_status_and_budget_continue_with_the_last_valid_spec() {
 }
 
 #[tokio::test]
+async fn a_cached_status_does_not_bring_back_an_older_spec() {
+    let mut cluster = TestCluster::in_three_zones().await;
+    let cached = cluster.resource.status.clone();
+    cluster.resource.metadata.generation = Some(2);
+    cluster.resource.spec.pools[0].replicas = Some(4);
+    cluster.reconcile().await;
+    cluster.resource.status = cached;
+    cluster.resource.metadata.generation = Some(3);
+    cluster.resource.spec.engine.memory = Some(crds::ByteQuantity::new("1Ti"));
+    let requests = cluster.reconcile().await;
+    assert!(!requests.contains("DELETE"), "{requests}");
+    assert_eq!(cluster.status()["pools"][0]["declared"], 4);
+}
+
+#[tokio::test]
 async fn the_nodes_of_a_renamed_pool_count_as_ready() {
     let mut cluster = TestCluster::in_three_zones().await;
     cluster.resource.spec.pools[0].name = "b".to_owned();
