@@ -134,7 +134,13 @@ async fn put_user(
         identities: Some(v1::Identities { identities: identities(authentication, &key.namespace) }),
         owner: user.uid().unwrap_or_default(),
     };
-    member.put_user(request).await.map_err(data_plane)?;
+    let user_result = match member.put_user(request.clone()).await {
+        Err(rejection) if !rejection.is_unreachable() => match put_valid_parts(&member, request).await {
+            Ok(true) => Err(data_plane(rejection)),
+            Ok(false) | Err(_) => return Err(data_plane(rejection)),
+        },
+        result => Ok(result.map_err(data_plane)?),
+    };
     if let Some(stored) = current {
         status.secret = Some(user.secret_name());
         status.previous_password_expires_at = stored.previous_expires_at.map(Time);
@@ -146,7 +152,30 @@ async fn put_user(
         copy::Error::NotAccepted { .. } => obstacle(Reason::CopyNotAccepted, error.to_string()),
         copy::Error::Rejected(_) => obstacle(Reason::ObjectRejected, error.to_string()),
     });
-    stored.password_error.map_or(issuer_result.and(copy_result), Err)
+    stored.password_error.map_or(user_result.and(issuer_result).and(copy_result), Err)
+}
+
+/// Applies a rejected request in parts, so that a mistake in one of them keeps no access that should end. No
+/// identity is added. Returns whether the user exists, and has its declared password now.
+async fn put_valid_parts(
+    member: &Member,
+    request: v1::PutUserRequest,
+) -> Result<bool, trilith_client::Error> {
+    let v1::PutUserRequest { name, grants, credential, max_rate, revoke, identities, owner } = request;
+    let Some(existing) = member.users().await?.into_iter().find(|user| user.name == name) else {
+        return Ok(false);
+    };
+    let mut identities = identities.unwrap_or_default();
+    identities.identities.retain(|identity| existing.identities.contains(identity));
+    let empty = v1::PutUserRequest { name, owner, ..v1::PutUserRequest::default() };
+    let identities = Some(identities);
+    let authentication = v1::PutUserRequest { credential, revoke, identities, ..empty.clone() };
+    let result = member.put_user(authentication).await;
+    // The grants may be the part that was rejected, which the caller reports.
+    if let Err(error) = member.put_user(v1::PutUserRequest { grants, max_rate, ..empty }).await {
+        tracing::debug!(%error, "cannot change the grants of a user");
+    }
+    result.map(|()| true)
 }
 
 async fn put_token_issuer(user: &KVUser, pass: &Pass<'_>, member: &Member) -> Result<(), Obstacle> {

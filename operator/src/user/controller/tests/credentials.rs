@@ -191,3 +191,23 @@ async fn the_copy_gets_a_new_password_although_the_token_issuer_is_unknown() {
     assert!(ready(&user, &server, &context).await.starts_with("ObjectRejected"));
     assert_eq!(server.object(COPY).unwrap()["data"]["password"], next);
 }
+
+#[tokio::test]
+async fn a_rejected_identity_keeps_no_password_grant_or_identity() {
+    let (server, context, admin) = with_ready_user().await;
+    let with_certificate = |user: &str, name: &str| v1::User {
+        name: user.to_owned(),
+        identities: vec![v1::Credential { kind: Some(Kind::CertificateName(name.to_owned())) }],
+        ..v1::User::default()
+    };
+    admin.script.lock().listed_users = vec![with_certificate("ann", "old"), with_certificate("bob", "taken")];
+    let mut user = user();
+    user.spec.authentication.certificates = vec!["taken".to_owned()];
+    user.spec.grants.clear();
+    let status = ready(&user, &server, &context).await;
+    assert!(status.contains("already belongs to another user"), "{status}");
+    assert_eq!(accepted(&admin), []);
+    let requests = admin.script.lock().users[1..].to_vec();
+    assert!(requests.iter().any(|request| request.grants == Some(v1::Grants::default())));
+    assert!(requests.iter().any(|request| request.identities == Some(v1::Identities::default())));
+}
