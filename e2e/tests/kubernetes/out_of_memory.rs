@@ -9,8 +9,9 @@ use e2e::kubernetes::{Stage, samples};
 use e2e::until::until_every;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// Less than a node needs without any data.
-const TOO_LITTLE: &str = "32Mi";
+/// Less than a node needs without any data, but enough for the container runtime. The pages of the program
+/// need not count, because the runtime may have cached them.
+const TOO_LITTLE: &str = "12Mi";
 
 pub async fn run(stage: &mut Stage) -> anyhow::Result<()> {
     let mut orders = samples::cluster("orders", 3);
