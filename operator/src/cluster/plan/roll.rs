@@ -309,7 +309,14 @@ fn updated<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item
 /// The pods for which the spec has no other template, or only one that would be rejected.
 fn uncorrected<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
     let rejected = outdated(intent, observed).filter(|pod| {
-        intent.pool(&pod.seat.pool).is_some_and(|pool| observed.rejection(&pod.seat, &pool.inputs).is_some())
+        let Some(pool) = intent.pool(&pod.seat.pool) else { return false };
+        // Stuck pods are corrected one at a time, so only the first one has a dry run.
+        let is_blocked = |other: &Pod| {
+            let precedes = other.seat.pool == pool.name && other.is_stuck(observed.now);
+            (other.seat == pod.seat || (precedes && pod.is_stuck(observed.now)))
+                && observed.rejection(&other.seat, &pool.inputs).is_some()
+        };
+        observed.pods.iter().any(is_blocked)
     });
     updated(intent, observed).chain(rejected)
 }

@@ -196,3 +196,18 @@ fn an_invalid_spec_prevents_no_repair() {
 fn a_rejected_claim_prevents_neither_other_nodes_nor_an_update() {
     recovers_after(FREE_MACHINES, &[Fault::ClaimQuota, Fault::ScaleUp, Fault::Update]);
 }
+
+#[test]
+fn a_rejected_correction_does_not_prevent_the_rollback_that_a_replacement_needs() {
+    let mut state = State::new(FREE_MACHINES);
+    for (rounds, fault) in
+        [(0, Fault::MissingImage), (0, Fault::DeletedMachine("m1")), (7, Fault::ForbiddenUpdate)]
+    {
+        for _ in 0..rounds {
+            state.advance();
+        }
+        assert!(fault.inject(&mut state));
+    }
+    state.rest(|_, _| {});
+    assert!(goals::is_fully_replicated(&state.world));
+}
