@@ -500,6 +500,11 @@ impl Observed {
             .or_else(|| self.templates.get(&pod.seat.pool)?.create_error.as_deref())
     }
 
+    /// The hash of the last template with which all pods of a pool were ready.
+    pub fn good_inputs(&self, pool: &str) -> Option<&String> {
+        self.templates.get(pool)?.good_inputs.as_ref()
+    }
+
     /// Whether any machine has a zone. That is assumed if the operator may not read them.
     pub fn has_zones(&self) -> bool {
         self.machines.is_empty() || self.machines.values().any(|machine| !machine.zone.is_empty())

@@ -25,7 +25,7 @@ pub fn new_pods(intent: &Intent, observed: &Observed, plan: &Plan) -> Vec<NewPod
     let mut pods = Vec::new();
     for pool in &intent.pools {
         let Some(missing) = observed.overdue_pod(&pool.name) else { continue };
-        let good = observed.templates.get(&pool.name).and_then(|template| template.good_inputs.clone());
+        let good = observed.good_inputs(&pool.name).cloned();
         let templates = [missing.inputs, pool.inputs.clone()].into_iter().chain(good);
         pods.extend(templates.map(|inputs| NewPod { seat: missing.seat.clone(), inputs }));
     }
@@ -134,7 +134,7 @@ fn lacks_pod_of_node(intent: &Intent, observed: &Observed, pool: &str) -> bool {
 /// a template that is rejected too and was never good.
 fn is_corrected(intent: &Intent, observed: &Observed, pool: &PoolIntent, missing: &MissingPod) -> bool {
     let is_rejected = |inputs: &str| observed.rejection(&missing.seat, inputs).is_some();
-    let good = observed.templates.get(&pool.name).and_then(|template| template.good_inputs.as_ref());
+    let good = observed.good_inputs(&pool.name);
     let is_useless = is_rejected(&missing.inputs) && good != Some(&missing.inputs);
     may_switch(intent, observed, pool) && (!is_rejected(&pool.inputs) || is_useless)
 }

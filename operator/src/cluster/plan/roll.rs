@@ -163,7 +163,7 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &Observed) -> Decisi
     // A pod that is only starting, with a template that is known to be good, may be needed for a
     // quorum.
     let starts = |pod: &Pod| {
-        let good = observed.templates.get(&pod.seat.pool).and_then(|template| template.good_inputs.as_ref());
+        let good = observed.good_inputs(&pod.seat.pool);
         let is_late = pod.is_overdue(observed.now, intent.update.timeout);
         pod.problem.is_empty() && good == Some(&pod.inputs) && !is_late
     };
@@ -390,7 +390,7 @@ fn has_failed(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
 /// is no part of an update.
 fn wait_for_last_pod(intent: &Intent, observed: &Observed, view: &ClusterView) -> Option<String> {
     let pending = updated(intent, observed).find(|pod| {
-        let good = observed.templates.get(&pod.seat.pool).and_then(|template| template.good_inputs.as_ref());
+        let good = observed.good_inputs(&pod.seat.pool);
         let was_restarted = good != Some(&pod.inputs) || pod.restarts != RestartRequests::default();
         was_restarted
             && !pod.ready

@@ -50,7 +50,7 @@ pub fn progress(roster: &Roster<'_>, seat: &Seat) -> Progress {
 pub fn failed_machine<'a>(roster: &Roster<'a>, seat: &Seat) -> Option<&'a str> {
     let Roster { intent, observed, .. } = *roster;
     let pod = observed.pod(seat)?;
-    let good = observed.templates.get(&seat.pool).and_then(|template| template.good_inputs.as_ref());
+    let good = observed.good_inputs(&seat.pool);
     let is_proven = good == Some(&pod.inputs) || observed.works_elsewhere(pod);
     match pod.machine.as_deref() {
         Some(_) if !is_proven && !pod.problem.is_empty() => None,

@@ -81,7 +81,7 @@ pub fn is_expected_back(intent: &Intent, observed: &Observed, seat: &Seat, node:
         return false;
     }
     let timeout = intent.update.timeout;
-    let good = observed.templates.get(&seat.pool).and_then(|template| template.good_inputs.as_ref());
+    let good = observed.good_inputs(&seat.pool);
     // A change is rolled back after the timeout, and then the pod restarts.
     let is_changed = good.is_some_and(|good| *good != pod.inputs);
     let is_young = observed.now - pod.created < if is_changed { timeout.saturating_mul(2) } else { timeout };
