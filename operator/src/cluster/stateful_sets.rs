@@ -17,7 +17,7 @@ use super::annotations::{
     POOL_CONSTRAINTS, RETRIED_AT,
 };
 use super::objects::placement::restrict;
-use super::objects::pod::{CONTAINER, REQUIRED, SECURITY_VARIABLE, template_without_zones};
+use super::objects::pod::{self, CONTAINER, REQUIRED, SECURITY_VARIABLE};
 use super::objects::stateful_set::{StatefulSetParams, stateful_set};
 use super::observed::{Seat, Set};
 use super::plan::Template;
@@ -78,10 +78,9 @@ pub fn build(
     let PoolSource { cluster, pool, cluster_id, first, note, .. } = source;
     let current = first.and_then(pool_template);
     let template = match source.template {
-        Template::Declared if source.has_zones => None,
-        Template::Declared => Some(template_without_zones(cluster, pool)),
-        Template::Current => Some(current.clone()?),
-        Template::LastGood => Some(good_template(first?)?),
+        Template::Declared => pod::template(cluster, pool, source.has_zones),
+        Template::Current => current.clone()?,
+        Template::LastGood => good_template(first?)?,
     };
     let claim_template = present.and_then(claim_template).cloned();
     let params = StatefulSetParams { cluster_id, ordinal, replicas: own.replicas, claim_template, template };

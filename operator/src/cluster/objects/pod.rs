@@ -54,8 +54,8 @@ const GRACE_SECONDS: i64 = 60;
 /// seconds later. Until then they send new connections to the pod.
 const SHUTDOWN_DELAY: &str = "5s";
 
-/// The pod template of a pool.
-pub fn template(cluster: &ValidCluster, pool: &ValidPool) -> PodTemplateSpec {
+/// The pod template of a pool. `has_zones` is false if no machine has a zone.
+pub fn template(cluster: &ValidCluster, pool: &ValidPool, has_zones: bool) -> PodTemplateSpec {
     let declared = &pool.spec.pod_template.metadata;
     let mut labels = declared.labels.clone();
     labels.extend(labels::of_pool(&cluster.name, &pool.spec.name));
@@ -67,24 +67,13 @@ pub fn template(cluster: &ValidCluster, pool: &ValidPool) -> PodTemplateSpec {
             &cluster.inherited_metadata,
             ObjectMeta { labels: Some(labels), annotations: Some(annotations), ..ObjectMeta::default() },
         )),
-        spec: Some(pod(cluster, pool)),
+        spec: Some(pod(cluster, pool, has_zones)),
     }
-}
-
-/// The same without the default spread over zones. The scheduler ignores machines that lack the label of any
-/// constraint, so it would not spread the pods over machines either, or not start them at all.
-pub fn template_without_zones(cluster: &ValidCluster, pool: &ValidPool) -> PodTemplateSpec {
-    let mut template = template(cluster, pool);
-    let is_default = pool.spec.pod_template.spec.topology_spread_constraints.is_none();
-    if let Some(spec) = template.spec.as_mut().filter(|_| is_default) {
-        spec.topology_spread_constraints = Some(vec![spread_constraint(cluster, HOST)]);
-    }
-    template
 }
 
 /// The declared fields of a pod, and those of the operator. The schema of `PodTemplate` separates
 /// them.
-fn pod(cluster: &ValidCluster, pool: &ValidPool) -> PodSpec {
+fn pod(cluster: &ValidCluster, pool: &ValidPool, has_zones: bool) -> PodSpec {
     let declared = pool.spec.pod_template.spec.clone();
     let mut node_selector = declared.node_selector.unwrap_or_default();
     node_selector.extend(pool.spec.zone.clone().map(|zone| (ZONE.to_owned(), zone)));
@@ -108,7 +97,11 @@ fn pod(cluster: &ValidCluster, pool: &ValidPool) -> PodSpec {
         node_selector: (!node_selector.is_empty()).then_some(node_selector),
         topology_spread_constraints: match declared.topology_spread_constraints {
             Some(declared) => non_empty(&declared),
-            None => Some([ZONE, HOST].map(|topology| spread_constraint(cluster, topology)).into()),
+            None if has_zones => {
+                Some([ZONE, HOST].map(|topology| spread_constraint(cluster, topology)).into())
+            }
+            // The scheduler ignores machines that lack the label of any constraint.
+            None => Some(vec![spread_constraint(cluster, HOST)]),
         },
         security_context: Some(pod_security_context(declared.security_context)),
         // Services find a port by its name, in the first container that has it.

@@ -13,7 +13,7 @@ use placement::ClusterId;
 
 use super::super::validate::{ValidCluster, ValidPool};
 use super::inheritance::inherit;
-use super::{claim, labels, names, owned_metadata, pod};
+use super::{claim, labels, names, owned_metadata};
 
 /// The parameters of a `StatefulSet` that do not follow from the spec.
 #[derive(Debug, Clone, PartialEq)]
@@ -27,8 +27,8 @@ pub struct StatefulSetParams {
     /// The claim template in the existing `StatefulSet`, which is immutable. The claims themselves can
     /// grow, and may belong to an earlier `KVCluster`.
     pub claim_template: Option<PersistentVolumeClaim>,
-    /// The pod template, if it is not the one of the current spec.
-    pub template: Option<PodTemplateSpec>,
+    /// The pod template: that of the current spec, or an earlier one.
+    pub template: PodTemplateSpec,
 }
 
 /// The `StatefulSet` of a node.
@@ -38,7 +38,7 @@ pub fn stateful_set(cluster: &ValidCluster, pool: &ValidPool, params: &StatefulS
         labels.insert(ORDINAL.to_owned(), params.ordinal.to_string());
         labels
     };
-    let mut template = params.template.clone().unwrap_or_else(|| pod::template(cluster, pool));
+    let mut template = params.template.clone();
     // An earlier template has inherited from an earlier spec.
     template.metadata = template.metadata.map(|metadata| inherit(&cluster.inherited_metadata, metadata));
     let metadata = template.metadata.get_or_insert_default();

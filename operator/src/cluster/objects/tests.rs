@@ -99,7 +99,7 @@ fn params(cluster: &ValidCluster) -> StatefulSetParams {
         ordinal: 2,
         replicas: 1,
         claim_template: None,
-        template: None,
+        template: pod::template(cluster, pool(cluster), true),
     }
 }
 
@@ -159,7 +159,7 @@ fn disabled_objects_are_not_built() {
 fn a_required_spread_leaves_pods_unscheduled_and_restarts_none() {
     let cluster = cluster_of(json!({ "pools": [{ "name": "main" }], "spread": "Required" }));
     assert_eq!(inputs::hash(&cluster, pool(&cluster)), inputs::hash(&smallest(), pool(&smallest())));
-    let template = pod::template(&cluster, pool(&cluster));
+    let template = pod::template(&cluster, pool(&cluster), true);
     let constraints = template.spec.unwrap().topology_spread_constraints.unwrap();
     let strict = |one: &TopologySpreadConstraint| {
         one.when_unsatisfiable == "DoNotSchedule" && one.node_taints_policy.as_deref() == Some("Honor")
@@ -177,7 +177,7 @@ fn constraints_of_replacement(cluster: &ValidCluster) -> Vec<TopologySpreadConst
         max_per_machine: Some(1),
         max_per_zone: Some(2),
     };
-    let template = pod::template(cluster, pool(cluster));
+    let template = pod::template(cluster, pool(cluster), true);
     let mut constraints = template.spec.unwrap().topology_spread_constraints.unwrap();
     super::placement::restrict(&mut constraints, &cluster.name, &placement);
     constraints
@@ -202,7 +202,7 @@ fn the_user_of_the_pods_can_be_declared_or_left_to_the_platform() {
     let ids = |context: Value| {
         let spec = json!({ "securityContext": context });
         let cluster = cluster_of(json!({ "pools": [{ "name": "main", "podTemplate": { "spec": spec } }] }));
-        let pod = pod::template(&cluster, pool(&cluster)).spec.unwrap();
+        let pod = pod::template(&cluster, pool(&cluster), true).spec.unwrap();
         let context = pod.security_context.unwrap();
         assert!(context.run_as_non_root == Some(true) && context.seccomp_profile.is_some(), "{context:?}");
         [context.run_as_user, context.run_as_group, context.fs_group]
@@ -219,7 +219,7 @@ fn nodes_get_the_encryption_key_as_a_file() {
     let key = json!({ "name": "orders-key", "key": "current" });
     let security = json!({ "mode": "Required", "encryptionKey": key });
     let cluster = cluster_of(json!({ "pools": [{ "name": "main" }], "security": security }));
-    let pod = pod::template(&cluster, pool(&cluster)).spec.unwrap();
+    let pod = pod::template(&cluster, pool(&cluster), true).spec.unwrap();
     let environment = pod.containers[0].env.clone().unwrap();
     let variable = environment.into_iter().find(|variable| variable.name == "TRILITH_ENCRYPTION_KEY");
     let file = format!("{}/encryption-key", pod::CERTIFICATES_FOLDER);
@@ -235,7 +235,7 @@ fn nodes_get_the_encryption_key_as_a_file() {
 #[test]
 fn the_operator_uses_only_reserved_names() {
     let cluster = smallest();
-    let pod = pod::template(&cluster, pool(&cluster)).spec.unwrap();
+    let pod = pod::template(&cluster, pool(&cluster), true).spec.unwrap();
     assert_eq!(pod.containers.iter().map(|one| one.name.as_str()).collect::<Vec<_>>(), ["node"]);
     let volumes = pod.volumes.unwrap();
     assert_eq!(volumes.iter().map(|one| one.name.as_str()).collect::<Vec<_>>(), ["config"]);
@@ -302,7 +302,7 @@ fn a_rollback_of_the_template_restores_its_settings() {
     let after = cluster_of(json!({ "pools": [{ "name": "main" }], "config": { "worker_threads": 4 } }));
     assert_ne!(config_map::name(&before), config_map::name(&after));
     let good = stateful_set(&before, pool(&before), &params(&before)).spec.unwrap().template;
-    let rollback = StatefulSetParams { template: Some(good.clone()), ..params(&after) };
+    let rollback = StatefulSetParams { template: good.clone(), ..params(&after) };
     let set = stateful_set(&after, pool(&after), &rollback).spec.unwrap();
     assert_eq!(set.template, good);
     let volume = &set.template.spec.unwrap().volumes.unwrap()[0];
@@ -342,7 +342,7 @@ fn nodes_get_the_credentials_of_backup_stores_as_files() {
         of(json!({ "store": "s3://company/backups", "credentials": "s3", "schedule": "0 3 * * *" }));
     assert_eq!(cluster.runtime_settings["backup_store"], "s3://company/backups");
     assert_eq!(cluster.runtime_settings["backup_schedule"], "0 3 * * *");
-    let pod = pod::template(&cluster, pool(&cluster)).spec.unwrap();
+    let pod = pod::template(&cluster, pool(&cluster), true).spec.unwrap();
     let secrets = pod.volumes.unwrap().into_iter().filter_map(|volume| volume.secret?.secret_name);
     assert_eq!(secrets.collect::<Vec<_>>(), ["s3"]);
     let environment = pod.containers[0].env.clone().unwrap();
