@@ -54,8 +54,7 @@ impl Reconciled for KVCluster {
     }
 
     async fn reconcile(&self, pass: &Pass<'_>) -> kube::Result<Next> {
-        let current = last_valid::with_current_status(pass.context, self).await?;
-        let (effective, invalid) = last_valid::effective(&current, &pass.context.node_image);
+        let (effective, invalid) = last_valid::effective(pass.context, self).await?;
         let found = observe::objects(&pass.context.caches, &effective, pass.now.as_second());
         if pass.is_deleted {
             return Box::pin(reconcile_deletion(self, pass, &found)).await;

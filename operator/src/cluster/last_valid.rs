@@ -14,32 +14,28 @@ pub fn cluster(context: &Context, key: &NamespacedName) -> Option<Arc<KVCluster>
     let declared = context.declared_cluster(key)?;
     Some(match validate(&declared, &context.node_image, None) {
         Ok(_) => declared,
-        Err(_) => Arc::new(with_recorded_spec(&declared)),
+        Err(_) => Arc::new(with_recorded_spec(Arc::unwrap_or_clone(declared))),
     })
-}
-
-/// The resource with the status from the API server, if its spec has just become invalid. The cached status may
-/// still lack the record of the previous spec, which would then be overwritten with an older one.
-pub async fn with_current_status(context: &Context, resource: &KVCluster) -> kube::Result<KVCluster> {
-    let mut resource = resource.clone();
-    let status = resource.status.as_ref();
-    let is_changed = status.is_some_and(|status| status.observed_generation != resource.metadata.generation);
-    if is_changed && validate(&resource, &context.node_image, None).is_err() {
-        let api: Api<KVCluster> =
-            Api::namespaced(context.client.clone(), &resource.namespace().unwrap_or_default());
-        let current = api.get_opt(&resource.name_any()).await?.and_then(|current| current.status);
-        resource.status = current.or(resource.status);
-    }
-    Ok(resource)
 }
 
 /// The resource that the operator works with. If its spec is invalid, this has the last valid one, if any,
 /// and the mistakes are returned too.
-pub fn effective(resource: &KVCluster, default_image: &str) -> (KVCluster, Option<Invalid>) {
-    match validate(resource, default_image, None) {
-        Ok(_) => (resource.clone(), None),
-        Err(invalid) => (with_recorded_spec(resource), Some(invalid)),
+pub async fn effective(
+    context: &Context,
+    declared: &KVCluster,
+) -> kube::Result<(KVCluster, Option<Invalid>)> {
+    let mut resource = declared.clone();
+    let Err(invalid) = validate(declared, &context.node_image, None) else { return Ok((resource, None)) };
+    // The cached status may still lack the record of the previous spec, which would then be overwritten with
+    // an older one.
+    let status = declared.status.as_ref();
+    if status.is_some_and(|status| status.observed_generation != declared.metadata.generation) {
+        let api: Api<KVCluster> =
+            Api::namespaced(context.client.clone(), &declared.namespace().unwrap_or_default());
+        let current = api.get_opt(&declared.name_any()).await?.and_then(|current| current.status);
+        resource.status = current.or(resource.status);
     }
+    Ok((with_recorded_spec(resource), Some(invalid)))
 }
 
 /// The record of a valid spec. It names the size of each pool, which can also depend on an annotation.
@@ -52,11 +48,11 @@ pub fn record(resource: &KVCluster) -> Option<String> {
     serde_json::to_string(&spec).ok()
 }
 
-fn with_recorded_spec(resource: &KVCluster) -> KVCluster {
+/// The resource with the spec that its status has recorded, if any.
+pub fn with_recorded_spec(mut resource: KVCluster) -> KVCluster {
     let recorded = resource.status.as_ref().and_then(|status| status.last_valid_spec.as_ref());
-    let mut effective = resource.clone();
     if let Some(spec) = recorded.and_then(|json| serde_json::from_str(json).ok()) {
-        effective.spec = spec;
+        resource.spec = spec;
     }
-    effective
+    resource
 }

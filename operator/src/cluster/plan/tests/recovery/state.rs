@@ -89,7 +89,11 @@ impl State {
         let mut resource = KVCluster::clone(&self.resource);
         change(&mut resource);
         let differs = resource != *self.resource;
-        let (effective, invalid) = last_valid::effective(&resource, FIRST_IMAGE);
+        let invalid = validate(&resource, FIRST_IMAGE, None).err();
+        let effective = match invalid {
+            Some(_) => last_valid::with_recorded_spec(resource.clone()),
+            None => resource.clone(),
+        };
         let cluster = validate(&effective, FIRST_IMAGE, None).expect("a spec to continue with");
         resource.status.get_or_insert_default().last_valid_spec = last_valid::record(&effective);
         let mut intent = Intent { security: SecurityMode::Open, ..Intent::from(&cluster) };
