@@ -29,6 +29,11 @@ pub fn new_pods(intent: &Intent, observed: &Observed, plan: &Plan) -> Vec<NewPod
         let templates = [missing.inputs, pool.inputs.clone()].into_iter().chain(good);
         pods.extend(templates.map(|inputs| NewPod { seat: missing.seat.clone(), inputs }));
     }
+    // A stuck pod is rolled back if its correction would be rejected.
+    for pod in observed.pods.iter().filter(|pod| observed.was_created() && pod.is_stuck(observed.now)) {
+        let changed = intent.pool(&pod.seat.pool).filter(|pool| pool.inputs != pod.inputs);
+        pods.extend(changed.map(|pool| NewPod { seat: pod.seat.clone(), inputs: pool.inputs.clone() }));
+    }
     let seats = plan.steps.iter().filter_map(|step| match step {
         Step::CreateStatefulSet { seat, .. } => observed.data.known().map(|_| seat.clone()),
         step => replaced_seat(observed, step),

@@ -171,8 +171,11 @@ pub(super) fn restart_stuck_pods(intent: &Intent, observed: &Observed) -> Decisi
         pod.is_stuck(observed.now) && !starts(pod) && !was_rolled_back(intent, observed, &pod.seat.pool)
     });
     let repullable = updated(intent, observed).filter(|pod| can_retry_pull(intent, pod));
+    let mut stuck: Vec<&Pod> = corrected.chain(repullable).filter(|pod| !pod.deleting).collect();
+    // A quota may reject one pod, and admit another.
+    stuck.sort_by_key(|pod| is_correction_rejected(intent, observed, pod));
     let mut steps = Vec::new();
-    for pod in corrected.chain(repullable).filter(|pod| !pod.deleting) {
+    for pod in stuck {
         // In an existing cluster, the correction is tested on one pod after the other.
         if observed.was_created()
             && let Some(why) = unproven_change(intent, observed, pod)
@@ -308,17 +311,13 @@ fn updated<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item
 
 /// The pods for which the spec has no other template, or only one that would be rejected.
 fn uncorrected<'a>(intent: &'a Intent, observed: &'a Observed) -> impl Iterator<Item = &'a Pod> {
-    let rejected = outdated(intent, observed).filter(|pod| {
-        let Some(pool) = intent.pool(&pod.seat.pool) else { return false };
-        // Stuck pods are corrected one at a time, so only the first one has a dry run.
-        let is_blocked = |other: &Pod| {
-            let precedes = other.seat.pool == pool.name && other.is_stuck(observed.now);
-            (other.seat == pod.seat || (precedes && pod.is_stuck(observed.now)))
-                && observed.rejection(&other.seat, &pool.inputs).is_some()
-        };
-        observed.pods.iter().any(is_blocked)
-    });
+    let rejected = outdated(intent, observed).filter(|pod| is_correction_rejected(intent, observed, pod));
     updated(intent, observed).chain(rejected)
+}
+
+/// Whether a dry run has rejected this pod with the declared template.
+fn is_correction_rejected(intent: &Intent, observed: &Observed, pod: &Pod) -> bool {
+    intent.pool(&pod.seat.pool).is_some_and(|pool| observed.rejection(&pod.seat, &pool.inputs).is_some())
 }
 
 /// Restores the last good template if a changed pod has failed or is rejected. This does not wait for
