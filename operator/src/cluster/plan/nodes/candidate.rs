@@ -23,7 +23,9 @@ pub fn progress(roster: &Roster<'_>, seat: &Seat) -> Progress {
             None => Progress::Expected(format!("{name} does not exist yet")),
         };
     };
-    if pod.is_unschedulable() && observed.now - pod.created >= SCHEDULING_SECONDS {
+    // A claim that waits for its volume keeps the pod on one machine, so a further machine would not help.
+    let needs_machine = pod.is_unschedulable() && failed_machine(roster, seat).is_none();
+    if needs_machine && observed.now - pod.created >= SCHEDULING_SECONDS {
         let message = format!("add a machine with room for {name}, because {}", pod.problem);
         return Progress::Stuck(Problem::blocked(message));
     }

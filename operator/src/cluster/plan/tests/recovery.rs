@@ -20,7 +20,7 @@ mod state;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::world::Volumes;
+use super::world::{BrokenDisk, Volumes};
 use faults::{FAULTS, Fault};
 use state::{Layout, State};
 
@@ -134,6 +134,19 @@ fn recovers_after(layout: Layout, faults: &[Fault]) {
     assert!(unmet.iter().all(|goal| !goal.is_reachable), "{unmet:?}\n{}", world.transcript);
 }
 
+/// The state after a sequence that a longer search has found.
+fn at_rest_after(layout: Layout, sequence: &[(usize, Fault)]) -> State {
+    let mut state = State::new(layout);
+    for (rounds, fault) in sequence {
+        for _ in 0..*rounds {
+            state.advance();
+        }
+        assert!(fault.inject(&mut state), "{fault:?} is impossible");
+    }
+    state.rest(|_, _| {});
+    state
+}
+
 const THREE_NODES: Layout =
     Layout { pools: &[3], machines: 3, volumes: Volumes::Local, has_autoscaler: false, keeps_claims: false };
 const FREE_MACHINES: Layout = Layout { machines: 5, keeps_claims: true, ..THREE_NODES };
@@ -199,15 +212,13 @@ fn a_rejected_claim_prevents_neither_other_nodes_nor_an_update() {
 
 #[test]
 fn a_rejected_correction_does_not_prevent_the_rollback_that_a_replacement_needs() {
-    let mut state = State::new(FREE_MACHINES);
-    for (rounds, fault) in
-        [(0, Fault::MissingImage), (0, Fault::DeletedMachine("m1")), (7, Fault::ForbiddenUpdate)]
-    {
-        for _ in 0..rounds {
-            state.advance();
-        }
-        assert!(fault.inject(&mut state));
-    }
-    state.rest(|_, _| {});
-    assert!(goals::is_fully_replicated(&state.world));
+    let faults = [(0, Fault::MissingImage), (0, Fault::DeletedMachine("m1")), (7, Fault::ForbiddenUpdate)];
+    assert!(goals::is_fully_replicated(&at_rest_after(FREE_MACHINES, &faults).world));
+}
+
+#[test]
+fn no_further_machine_is_advised_for_a_pod_whose_claim_waits_on_a_broken_one() {
+    let broken = Fault::BrokenDisk("m3", BrokenDisk::CannotProvision);
+    let faults = [(0, broken), (10, Fault::ScaleUp), (8, Fault::UpdateForbiddenLater)];
+    advice::follow_until_healthy(&mut at_rest_after(THREE_NODES, &faults));
 }
