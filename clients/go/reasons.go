@@ -92,10 +92,8 @@ const (
 	ReasonForwardQueueFull Reason = "FORWARD_QUEUE_FULL"
 	// The node holds too many large requests and responses.
 	ReasonMemoryLimit Reason = "MEMORY_LIMIT"
-	// The partition is changing too many large values.
+	// The earlier operations of the batch have filled a log entry.
 	ReasonWriteDeferred Reason = "WRITE_DEFERRED"
-	// Concurrent batches and transactions read too many bytes of the partition.
-	ReasonReadDeferred Reason = "READ_DEFERRED"
 	// A node holds its maximum number of read snapshots.
 	ReasonTooManySnapshots Reason = "TOO_MANY_SNAPSHOTS"
 	// The node has too many passwords to check.
@@ -150,8 +148,8 @@ const (
 	LimitBatchBytes LimitName = "BATCH_BYTES"
 	// The size of the values that a batch or transaction reads in bytes.
 	LimitReadBytes LimitName = "READ_BYTES"
-	// The size of the rewritten values and index entries in bytes.
-	LimitRewrittenBytes LimitName = "REWRITTEN_BYTES"
+	// The size of the written data and the replies in bytes.
+	LimitWrittenBytes LimitName = "WRITTEN_BYTES"
 	// The size of the request in bytes.
 	LimitRequestBytes LimitName = "REQUEST_BYTES"
 	// The memory of the decoded request in bytes.
@@ -200,6 +198,12 @@ const (
 	LimitIdentityBytes LimitName = "IDENTITY_BYTES"
 	// The number of bytes of a token issuer.
 	LimitTokenIssuerBytes LimitName = "TOKEN_ISSUER_BYTES"
+	// The size of the changed index entries and the replaced data in bytes.
+	LimitDerivedBytes LimitName = "DERIVED_BYTES"
+	// The work of the command or transaction in bytes.
+	LimitWorkBytes LimitName = "WORK_BYTES"
+	// The memory of the command in bytes.
+	LimitMemoryBytes LimitName = "MEMORY_BYTES"
 )
 
 func rowOf(failure *wire.Failure) row {
@@ -292,8 +296,6 @@ func rowOf(failure *wire.Failure) row {
 		return row{ReasonMemoryLimit, busy, ErrUnavailable}
 	case wire.Reason_REASON_WRITE_DEFERRED:
 		return row{ReasonWriteDeferred, busy, ErrUnavailable}
-	case wire.Reason_REASON_READ_DEFERRED:
-		return row{ReasonReadDeferred, busy, ErrUnavailable}
 	case wire.Reason_REASON_TOO_MANY_SNAPSHOTS:
 		return row{ReasonTooManySnapshots, busy, ErrUnavailable}
 	case wire.Reason_REASON_TOO_MANY_LOGINS:

@@ -15,8 +15,8 @@ use prost::Message as _;
 use proto::v1::message::Body;
 use proto::v1::meta_result::Outcome;
 use proto::v1::{
-    Addresses, Command, CommandBatch, ContentKind, CreateTable, Frame, IndexSettings, InitCluster, Message,
-    MetaCommand, NodeEntry, NodeList, PutRequest, ScanPageRequest, command, meta_command,
+    Addresses, ContentKind, CreateTable, Frame, IndexSettings, InitCluster, Message, MetaCommand, NodeEntry,
+    NodeList, PutRequest, ScanPageRequest, meta_command,
 };
 use server::resp::parse::Parser;
 use state_machine::engine::{Change, StateEngine};
@@ -28,6 +28,7 @@ use state_machine::json::projection::Projection;
 use state_machine::memory::MemoryState;
 use state_machine::meta::map_cache::apply_changes;
 use state_machine::meta::{MapCache, MetaState};
+use state_machine::partition::execution::{Evaluator, WriteRequest};
 use state_machine::partition::read::{Clocks, read_key, scan_page};
 use state_machine::partition::{Descriptor, PartitionState};
 use storage_node::raft::entry::{decode_entry, encode_entry};
@@ -56,6 +57,7 @@ pub const ALL: &[HotPath] = &[
     HotPath { name: "entry-bytes", run: entry_bytes },
     HotPath { name: "frame-out", run: frame_out },
     HotPath { name: "frame-in", run: frame_in },
+    HotPath { name: "put-evaluated", run: put_evaluated },
     HotPath { name: "put-applied", run: put_applied },
     HotPath { name: "item-bytes", run: item_bytes },
     HotPath { name: "item-read", run: item_read },
@@ -155,27 +157,38 @@ fn keys() -> Vec<Bytes> {
     (0..OPERATIONS as usize).map(key).collect()
 }
 
-/// A log entry with a batch of puts.
-fn entry(number: usize) -> Entry {
+/// The puts of one entry.
+fn puts(number: usize) -> Vec<WriteRequest> {
     let put = |at: usize| {
-        let (key, value) = (key(number * TOGETHER + at), Bytes::from_static(&[b'x'; 100]));
-        let put = PutRequest { key, value, ..PutRequest::default() };
-        Command { command: Some(command::Command::Operation(put.into())) }
+        let value = Bytes::from_static(&[b'x'; 100]);
+        let put = PutRequest { key: key(number * TOGETHER + at), value, ..PutRequest::default() };
+        WriteRequest::Operation { operation: put.into(), no_space: None }
     };
-    let batch = CommandBatch { clock_ms: number as u64, commands: (0..TOGETHER).map(put).collect() };
-    let id = LogId::new_term_index(1, number as u64 + 1);
-    Entry::new(id, EntryPayload::Normal(EntryData(batch.encode_to_vec().into())))
+    (0..TOGETHER).map(put).collect()
+}
+
+/// The first entries of a partition, each with a batch of puts.
+fn entries(count: usize) -> Vec<Entry> {
+    let (engine, mut leader) = partition();
+    let mut log = Vec::new();
+    for number in 0..count {
+        let puts: Vec<_> = puts(number).into_iter().map(Into::into).collect();
+        leader.propose(&puts, number as u64, &*engine, &mut log).expect("the puts are valid");
+    }
+    let entry =
+        |(data, index)| Entry::new(LogId::new_term_index(1, index), EntryPayload::Normal(EntryData(data)));
+    log.into_iter().zip(1..).map(entry).collect()
 }
 
 fn entry_bytes() {
-    let entry = entry(0);
+    let entry = entries(1).remove(0);
     each(|_| {
         black_box(decode_entry(encode_entry(&entry)).expect("the entry is valid"));
     });
 }
 
-fn append(number: usize) -> Message {
-    let entries = vec![entry(number)];
+fn append((number, entry): (usize, Entry)) -> Message {
+    let entries = vec![entry];
     let append = AppendEntriesRequest {
         vote: Vote::new_committed(1, 1),
         prev_log_id: None,
@@ -190,9 +203,9 @@ fn frame_out() {
     let bounds = QueueLimits { bytes: 1 << 30, messages: 1 << 20 };
     let (send_queue, mut frames) = SendQueue::new(bounds, None, Arc::default());
     send_queue.open();
-    let messages: Vec<_> = (0..OPERATIONS as usize).map(append).collect();
+    let messages: Vec<_> = entries(TOGETHER).into_iter().enumerate().map(append).collect();
     gathered(|turn| {
-        for message in &messages[..TOGETHER] {
+        for message in &messages {
             send_queue.push(message.clone()).expect("the queue has room");
         }
         let frame = frames.next().now_or_never().flatten().expect("a frame is ready");
@@ -201,7 +214,8 @@ fn frame_out() {
 }
 
 fn frame_in() {
-    let frame = Frame { messages: (0..TOGETHER).map(append).collect(), hello: None };
+    let frame =
+        Frame { messages: entries(TOGETHER).into_iter().enumerate().map(append).collect(), hello: None };
     let bytes = Bytes::from(frame.encode_to_vec());
     gathered(|_| {
         for message in Frame::decode(bytes.clone()).expect("the frame is valid").messages {
@@ -240,9 +254,17 @@ fn apply(entry: &Entry, partition: &mut PartitionState, engine: &MemoryState) {
         .expect("the commands are valid");
 }
 
+fn put_evaluated() {
+    let (engine, partition) = partition();
+    let puts = puts(0);
+    gathered(|_| {
+        black_box(partition.evaluate(&mut Evaluator::new(PartitionId(1)), &puts, 1, &*engine, None));
+    });
+}
+
 fn put_applied() {
     let (engine, mut partition) = partition();
-    let entries: Vec<_> = (0..=OPERATIONS as usize / TOGETHER).map(entry).collect();
+    let entries = entries(OPERATIONS as usize / TOGETHER + 1);
     gathered(|at| {
         apply(&entries[at], &mut partition, &engine);
         black_box(partition.take_changes());
@@ -252,8 +274,8 @@ fn put_applied() {
 /// A partition with a thousand items.
 fn filled() -> Arc<MemoryState> {
     let (engine, mut partition) = partition();
-    for number in 0..OPERATIONS as usize / TOGETHER {
-        apply(&entry(number), &mut partition, &engine);
+    for entry in entries(OPERATIONS as usize / TOGETHER) {
+        apply(&entry, &mut partition, &engine);
     }
     // The changes come in the random order of a hash map. That order would determine the shape of the
     // engine's B-tree, and with it the number of comparisons of a read.

@@ -45,7 +45,6 @@ export const ROWS = {
   FORWARD_QUEUE_FULL: { verdict: 'busy', error: 'Unavailable' },
   MEMORY_LIMIT: { verdict: 'busy', error: 'Unavailable' },
   WRITE_DEFERRED: { verdict: 'busy', error: 'Unavailable' },
-  READ_DEFERRED: { verdict: 'busy', error: 'Unavailable' },
   TOO_MANY_SNAPSHOTS: { verdict: 'busy', error: 'Unavailable' },
   TOO_MANY_LOGINS: { verdict: 'busy', error: 'Unavailable' },
   NOT_LEADER: { verdict: 'redirected', error: 'Unavailable' },
@@ -79,7 +78,7 @@ export type Limit =
   | 'BATCH_OPERATIONS'
   | 'BATCH_BYTES'
   | 'READ_BYTES'
-  | 'REWRITTEN_BYTES'
+  | 'WRITTEN_BYTES'
   | 'REQUEST_BYTES'
   | 'DECODED_REQUEST_BYTES'
   | 'COMMAND_BYTES'
@@ -103,4 +102,7 @@ export type Limit =
   | 'GRANT_BYTES'
   | 'IDENTITIES'
   | 'IDENTITY_BYTES'
-  | 'TOKEN_ISSUER_BYTES';
+  | 'TOKEN_ISSUER_BYTES'
+  | 'DERIVED_BYTES'
+  | 'WORK_BYTES'
+  | 'MEMORY_BYTES';

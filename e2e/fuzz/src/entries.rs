@@ -13,7 +13,6 @@ use state_machine::LogPosition;
 use state_machine::engine::{StateEngine, StateView};
 use state_machine::keys::KeyRange;
 use state_machine::memory::MemoryState;
-use state_machine::partition::expiry::is_stale_expiry_entry;
 use state_machine::partition::{CommandResult, Descriptor, PartitionState};
 use storage_node::raft::entry::decode_entry;
 use storage_node::raft::type_config::Entry;
@@ -92,11 +91,7 @@ impl Replica {
         let mut iterator = self.engine.iterate(&all_keys, false).expect("reads from memory do not fail");
         let mut records = Vec::new();
         while let Some((key, value)) = iterator.current() {
-            if !is_stale_expiry_entry(&*self.engine, &initial_descriptor(), key)
-                .expect("reads from memory do not fail")
-            {
-                records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-            }
+            records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
             iterator.advance().expect("reads from memory do not fail");
         }
         records

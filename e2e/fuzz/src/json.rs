@@ -36,7 +36,7 @@ pub fn run(input: (&[u8], &[u8], &str, &str)) {
     }
     check_index_values(value, path);
     if let (Ok(value), Ok(patch)) = (parsed, JsonPatch::parse(patch))
-        && let Ok(patched) = patch.apply(value, MAX_BYTES)
+        && let Ok(patched) = patch.apply(value, MAX_BYTES, &mut 0)
     {
         Json::parse(&patched).expect("a patched value is valid JSON");
     }

@@ -13,7 +13,7 @@ use state_machine::engine::StateView;
 use state_machine::item::StoredItem;
 use state_machine::keys;
 use state_machine::meta::MetaState;
-use state_machine::partition::expiry::is_stale_expiry_entry;
+use state_machine::partition::expiry;
 use storage_node::raft::Group;
 use storage_node::raft::health::Health;
 use storage_node::raft::raft_state_machine::applied_in;
@@ -259,14 +259,14 @@ pub fn replicas(sites: &[Rc<Site>]) -> impl Iterator<Item = (&Site, Arc<Group>)>
 
 fn contents(group: &Group, state: &dyn StateView) -> anyhow::Result<Contents> {
     let mut contents = Contents::new();
-    let owned = group.applied().descriptor();
+    if let Some(owned) = group.applied().descriptor() {
+        let is_exact = expiry::is_exact(state, &owned)?;
+        anyhow::ensure!(is_exact, "the expiry index of partition {} differs from its items", group.group);
+    }
     for range in group.applied().ranges() {
         let mut cursor = state.iterate(&range, false)?;
         while let Some((key, value)) = cursor.current() {
-            let remains = owned.map(|owned| is_stale_expiry_entry(state, &owned, key)).transpose()?;
-            if remains != Some(true) {
-                contents.insert(key.to_vec(), value.to_vec());
-            }
+            contents.insert(key.to_vec(), value.to_vec());
             cursor.advance()?;
         }
     }

@@ -183,12 +183,9 @@ table! {
     MemoryLimit: "The node holds too many large requests and responses",
         NotApplied, Soon(100), Unavailable,
         [Unavailable, 503 "memory-limit", Wait, "TRY_AGAIN"];
-    WriteDeferred: "The partition is changing too many large values",
+    WriteDeferred: "The earlier operations of the batch have filled a log entry",
         NotApplied, Soon(20), Unavailable,
         [Unavailable, 503 "write-deferred", Wait, "TRY_AGAIN"];
-    ReadDeferred: "Concurrent batches and transactions read too many bytes of the partition",
-        NotApplied, Soon(50), Unavailable,
-        [Unavailable, 503 "read-deferred", Wait, "TRY_AGAIN"];
     TooManySnapshots: "A node holds its maximum number of read snapshots",
         NotApplied, Soon(1_000), Unavailable,
         [Unavailable, 503 "too-many-snapshots", Wait, "TRY_AGAIN"];

@@ -733,9 +733,6 @@ pub struct ExecuteEnvironment {
     pub max_key_bytes: u64,
     #[prost(uint64, tag = "8")]
     pub max_value_bytes: u64,
-    /// The error for commands that may add data. Empty: there is space.
-    #[prost(string, tag = "9")]
-    pub no_space: ::prost::alloc::string::String,
     /// The name of the caller, and the prefixes of the keys that it may use. Empty name: it may use all.
     #[prost(string, tag = "10")]
     pub user: ::prost::alloc::string::String,
@@ -1597,7 +1594,6 @@ pub enum Reason {
     ForwardQueueFull = 42,
     MemoryLimit = 43,
     WriteDeferred = 44,
-    ReadDeferred = 45,
     TooManySnapshots = 46,
     TooManyLogins = 47,
     NotLeader = 48,
@@ -1671,7 +1667,6 @@ impl Reason {
             Self::ForwardQueueFull => "REASON_FORWARD_QUEUE_FULL",
             Self::MemoryLimit => "REASON_MEMORY_LIMIT",
             Self::WriteDeferred => "REASON_WRITE_DEFERRED",
-            Self::ReadDeferred => "REASON_READ_DEFERRED",
             Self::TooManySnapshots => "REASON_TOO_MANY_SNAPSHOTS",
             Self::TooManyLogins => "REASON_TOO_MANY_LOGINS",
             Self::NotLeader => "REASON_NOT_LEADER",
@@ -1742,7 +1737,6 @@ impl Reason {
             "REASON_FORWARD_QUEUE_FULL" => Some(Self::ForwardQueueFull),
             "REASON_MEMORY_LIMIT" => Some(Self::MemoryLimit),
             "REASON_WRITE_DEFERRED" => Some(Self::WriteDeferred),
-            "REASON_READ_DEFERRED" => Some(Self::ReadDeferred),
             "REASON_TOO_MANY_SNAPSHOTS" => Some(Self::TooManySnapshots),
             "REASON_TOO_MANY_LOGINS" => Some(Self::TooManyLogins),
             "REASON_NOT_LEADER" => Some(Self::NotLeader),
@@ -1777,7 +1771,7 @@ pub enum Limit {
     BatchOperations = 3,
     BatchBytes = 4,
     ReadBytes = 5,
-    RewrittenBytes = 6,
+    WrittenBytes = 6,
     RequestBytes = 7,
     DecodedRequestBytes = 8,
     CommandBytes = 9,
@@ -1802,6 +1796,9 @@ pub enum Limit {
     Identities = 28,
     IdentityBytes = 29,
     TokenIssuerBytes = 30,
+    DerivedBytes = 31,
+    WorkBytes = 32,
+    MemoryBytes = 33,
 }
 impl Limit {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1816,7 +1813,7 @@ impl Limit {
             Self::BatchOperations => "LIMIT_BATCH_OPERATIONS",
             Self::BatchBytes => "LIMIT_BATCH_BYTES",
             Self::ReadBytes => "LIMIT_READ_BYTES",
-            Self::RewrittenBytes => "LIMIT_REWRITTEN_BYTES",
+            Self::WrittenBytes => "LIMIT_WRITTEN_BYTES",
             Self::RequestBytes => "LIMIT_REQUEST_BYTES",
             Self::DecodedRequestBytes => "LIMIT_DECODED_REQUEST_BYTES",
             Self::CommandBytes => "LIMIT_COMMAND_BYTES",
@@ -1841,6 +1838,9 @@ impl Limit {
             Self::Identities => "LIMIT_IDENTITIES",
             Self::IdentityBytes => "LIMIT_IDENTITY_BYTES",
             Self::TokenIssuerBytes => "LIMIT_TOKEN_ISSUER_BYTES",
+            Self::DerivedBytes => "LIMIT_DERIVED_BYTES",
+            Self::WorkBytes => "LIMIT_WORK_BYTES",
+            Self::MemoryBytes => "LIMIT_MEMORY_BYTES",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1852,7 +1852,7 @@ impl Limit {
             "LIMIT_BATCH_OPERATIONS" => Some(Self::BatchOperations),
             "LIMIT_BATCH_BYTES" => Some(Self::BatchBytes),
             "LIMIT_READ_BYTES" => Some(Self::ReadBytes),
-            "LIMIT_REWRITTEN_BYTES" => Some(Self::RewrittenBytes),
+            "LIMIT_WRITTEN_BYTES" => Some(Self::WrittenBytes),
             "LIMIT_REQUEST_BYTES" => Some(Self::RequestBytes),
             "LIMIT_DECODED_REQUEST_BYTES" => Some(Self::DecodedRequestBytes),
             "LIMIT_COMMAND_BYTES" => Some(Self::CommandBytes),
@@ -1877,6 +1877,9 @@ impl Limit {
             "LIMIT_IDENTITIES" => Some(Self::Identities),
             "LIMIT_IDENTITY_BYTES" => Some(Self::IdentityBytes),
             "LIMIT_TOKEN_ISSUER_BYTES" => Some(Self::TokenIssuerBytes),
+            "LIMIT_DERIVED_BYTES" => Some(Self::DerivedBytes),
+            "LIMIT_WORK_BYTES" => Some(Self::WorkBytes),
+            "LIMIT_MEMORY_BYTES" => Some(Self::MemoryBytes),
             _ => None,
         }
     }
@@ -9677,7 +9680,7 @@ pub struct CommandBatch {
 pub struct Command {
     #[prost(
         oneof = "command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "1, 4, 5, 6, 7, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
     pub command: ::core::option::Option<command::Command>,
 }
@@ -9685,14 +9688,9 @@ pub struct Command {
 pub mod command {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Command {
-        /// A write, atomic batch or transaction of one partition.
+        /// The effects of writes, which only the leader has evaluated. Always the only command of its entry.
         #[prost(message, tag = "1")]
-        Operation(super::Operation),
-        /// Only advances the partition's clock.
-        #[prost(message, tag = "2")]
-        Tick(super::Tick),
-        #[prost(message, tag = "3")]
-        Expire(super::Expire),
+        Effects(super::Effects),
         /// A MetaCommand. Only in group 0.
         #[prost(bytes, tag = "4")]
         Meta(::prost::bytes::Bytes),
@@ -9732,9 +9730,6 @@ pub mod command {
         /// Skips the versions that lost replicas may have used.
         #[prost(message, tag = "16")]
         SkipVersions(super::SkipVersions),
-        /// The effects of Redis commands, which only the leader has run. Always the first command of its entry.
-        #[prost(message, tag = "17")]
-        Effects(super::Effects),
     }
 }
 /// Effects change nothing unless the state is the one that the leader has read.
@@ -9743,14 +9738,16 @@ pub struct Effects {
     /// A random number other than 0.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
-    /// The requests, for duplicate detection.
     #[prost(message, repeated, tag = "4")]
-    pub requests: ::prost::alloc::vec::Vec<EffectsRequest>,
+    pub responses: ::prost::alloc::vec::Vec<SessionWrite>,
     #[prost(message, repeated, tag = "5")]
     pub writes: ::prost::alloc::vec::Vec<ItemWrite>,
-    /// The partition's counter after the writes.
+    /// The partition's counter after all effects.
     #[prost(uint64, tag = "6")]
     pub counter: u64,
+    /// Takes effect after the writes, with the last revision.
+    #[prost(message, optional, tag = "7")]
+    pub clear: ::core::option::Option<ClearBuckets>,
     /// What the leader has read: the state after this entry, or after these effects.
     #[prost(oneof = "effects::Base", tags = "2, 3")]
     pub base: ::core::option::Option<effects::Base>,
@@ -9766,29 +9763,99 @@ pub mod effects {
         AfterEffects(u64),
     }
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct EffectsRequest {
+/// Stores the response to a write in the session of its client.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SessionWrite {
     #[prost(message, optional, tag = "1")]
     pub retry: ::core::option::Option<Retry>,
-    /// Absent: the response is not stored, because the request may run again.
-    #[prost(message, optional, tag = "2")]
-    pub response: ::core::option::Option<Result>,
+    /// An encoded `Result`.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub response: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ItemWrite {
-    #[prost(bytes = "bytes", tag = "1")]
+    #[prost(enumeration = "item_write::Kind", tag = "1")]
+    pub kind: i32,
+    #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
-    /// The partition's counter after this write. 0: only the deadline changes, and the write has no revision.
-    #[prost(uint64, tag = "2")]
+    /// The partition's counter after this write, and the version of a new item.
+    #[prost(uint64, tag = "3")]
     pub revision: u64,
-    /// The stored item. Empty: the key is removed.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub item: ::prost::bytes::Bytes,
-    #[prost(message, repeated, tag = "4")]
+    #[prost(bytes = "bytes", tag = "4")]
+    pub value: ::prost::bytes::Bytes,
+    #[prost(enumeration = "ContentKind", tag = "5")]
+    pub content: i32,
+    /// 0: the item never expires.
+    #[prost(uint64, tag = "6")]
+    pub expires_at_ms: u64,
+    #[prost(message, repeated, tag = "7")]
     pub pages: ::prost::alloc::vec::Vec<PageWrite>,
-    /// The page count of the item that it replaces, if the leader has read that. Replicas then need not read it.
-    #[prost(uint64, optional, tag = "5")]
-    pub replaced_page_count: ::core::option::Option<u64>,
+    /// Of the replaced item. Replicas delete its pages and its entry in the expiry index without reading it.
+    #[prost(uint64, tag = "8")]
+    pub replaced_page_count: u64,
+    #[prost(uint64, tag = "9")]
+    pub replaced_expires_at_ms: u64,
+}
+/// Nested message and enum types in `ItemWrite`.
+pub mod item_write {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Put = 0,
+        Delete = 1,
+        /// A delete that watchers see as an expiry.
+        Expire = 2,
+        /// Changes the deadline and the version. The value stays.
+        Renew = 3,
+        /// Changes only the deadline. Watchers do not see it.
+        Touch = 4,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Put => "PUT",
+                Self::Delete => "DELETE",
+                Self::Expire => "EXPIRE",
+                Self::Renew => "RENEW",
+                Self::Touch => "TOUCH",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "PUT" => Some(Self::Put),
+                "DELETE" => Some(Self::Delete),
+                "EXPIRE" => Some(Self::Expire),
+                "RENEW" => Some(Self::Renew),
+                "TOUCH" => Some(Self::Touch),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClearBuckets {
+    #[prost(uint32, tag = "1")]
+    pub first_bucket: u32,
+    #[prost(uint32, tag = "2")]
+    pub last_bucket: u32,
+    /// The buckets that have items, in ascending order. The others need no range deletion.
+    #[prost(uint32, repeated, tag = "3")]
+    pub occupied: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PageWrite {
@@ -9967,36 +10034,6 @@ pub mod index_record {
             }
         }
     }
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Tick {}
-/// Deletes the expired items that the leader found. All replicas delete the same items, even if their
-/// expiry indexes contain different outdated entries.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Expire {
-    /// Delete items that expire up to this time, and have expired by the entry's clock.
-    #[prost(uint64, tag = "1")]
-    pub due_ms: u64,
-    /// The last position in the expiry index, if there are too many expired items for one entry.
-    #[prost(message, optional, tag = "2")]
-    pub up_to: ::core::option::Option<ExpiryPosition>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExpiryPosition {
-    #[prost(uint32, tag = "1")]
-    pub bucket: u32,
-    #[prost(uint64, tag = "2")]
-    pub expires_at_ms: u64,
-    #[prost(bytes = "bytes", tag = "3")]
-    pub key: ::prost::bytes::Bytes,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExpireResult {
-    #[prost(uint32, tag = "1")]
-    pub removed: u32,
-    /// More items have expired.
-    #[prost(bool, tag = "2")]
-    pub more: bool,
 }
 /// The buckets that a partition owns, as stored by each replica. It is written at the bootstrap and
 /// at each change.

@@ -13,11 +13,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use self::node::{Node, Pages};
 pub(crate) use self::node::{put_block, take_block};
+pub(crate) use self::open::OpenCollections;
 pub use self::tree::Tree;
 use crate::context::ELEMENT_OVERHEAD_BYTES;
 use crate::{Context, Item, Kind, Result};
 
 mod node;
+mod open;
 mod tree;
 
 const HEADER_BYTES: usize = 16;
@@ -46,6 +48,8 @@ pub struct Collection {
     exists: bool,
     roots: Vec<Node>,
     pages: Pages,
+    /// Present while a command has borrowed it from a transaction.
+    returns_to: Option<OpenCollections>,
 }
 
 impl Header {
@@ -61,9 +65,13 @@ impl Header {
 impl Collection {
     /// Opens the collection of a key, which must have this type. It is empty if the key does not exist.
     pub fn open(context: &mut Context<'_>, key: &Bytes, kind: Kind) -> Result<Self> {
+        if let Some(open) = Self::borrow_open(context, key, kind)? {
+            return Ok(open);
+        }
+        context.store.hold(size_of::<Self>())?;
         match context.item_of(key, kind)? {
             Some(item) => {
-                if context.only_reads && item.expires_at_ms > 0 {
+                if context.only_reads() && item.expires_at_ms > 0 {
                     context.store.touch(key)?;
                 }
                 Self::of_item(context, key, item)
@@ -75,7 +83,15 @@ impl Collection {
     /// An empty collection. When it is saved, it replaces any value of the key.
     pub fn new(context: &Context<'_>, key: &Bytes, kind: Kind) -> Self {
         let (expires_at_ms, pages) = (context.default_expiry_ms(), Pages::new(key, 0));
-        Self { kind, expires_at_ms, metadata: Bytes::new(), exists: false, roots: Vec::new(), pages }
+        Self {
+            kind,
+            expires_at_ms,
+            metadata: Bytes::new(),
+            exists: false,
+            roots: Vec::new(),
+            pages,
+            returns_to: None,
+        }
     }
 
     /// The collection in an item that is not a string.
@@ -94,12 +110,14 @@ impl Collection {
                 exists: true,
                 roots,
                 pages,
+                returns_to: None,
             })
         };
         let collection = decode().ok_or_else(|| context.store.damaged(key))?;
         context
             .store
             .charge(collection.roots.iter().map(Node::width).sum::<usize>() * ELEMENT_OVERHEAD_BYTES)?;
+        context.store.hold(collection.roots.iter().map(Node::memory_bytes).sum())?;
         Ok(collection)
     }
 
@@ -131,7 +149,16 @@ impl Collection {
 
     /// Writes the changed pages and the item. A collection without elements is removed, unless it is a stream.
     /// Watchers see a change, so a command calls this only if it has made one.
-    pub fn save(mut self, context: &mut Context<'_>) -> Result<()> {
+    pub fn save(self, context: &mut Context<'_>) -> Result<()> {
+        if context.may_keep_open() && !self.is_empty() {
+            self.keep_open(context)
+        } else {
+            self.write(context)
+        }
+    }
+
+    fn write(mut self, context: &mut Context<'_>) -> Result<()> {
+        self.returns_to = None;
         if self.is_empty() && self.kind != Kind::Stream {
             return context.store.set(&self.pages.key, None);
         }
@@ -160,9 +187,10 @@ impl Collection {
     /// Saves a copy under another key. This reads and writes all pages.
     pub fn copy_to(mut self, context: &mut Context<'_>, key: &Bytes) -> Result<()> {
         for root in &mut self.roots {
-            root.detach(&self.pages, context)?;
+            root.detach(&self.pages, context.store)?;
         }
-        Self { pages: Pages::new(key, 0), ..self }.save(context)
+        self.pages = Pages::new(key, 0);
+        self.save(context)
     }
 }
 

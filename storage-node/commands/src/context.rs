@@ -4,14 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::collection::OpenCollections;
 use crate::scripts::ScriptEngine;
-use crate::spec::Access;
+use crate::spec::{Access, KeyUse};
 use crate::{Command, Error, Item, Kind, Reply, Result, Store};
 
-/// The most memory that one command may hold in elements.
-const MAX_HELD_BYTES: usize = 64 << 20;
-/// The most that one script or transaction may publish.
-const MAX_PUBLISHED_BYTES: usize = 16 << 20;
 /// The memory of an element in a list or reply, without its contents.
 pub(crate) const ELEMENT_OVERHEAD_BYTES: usize = 64;
 
@@ -35,6 +32,8 @@ pub struct Environment<'a> {
     pub writable: &'a [Bytes],
     /// Runs scripts. None: they are disabled.
     pub scripts: Option<&'a dyn ScriptEngine>,
+    /// See [`crate::scripts::Invocation::memory_bytes`].
+    pub script_memory_bytes: Option<usize>,
 }
 
 impl Environment<'_> {
@@ -60,13 +59,15 @@ pub struct Context<'a> {
     pub may_block: bool,
     /// The channels and messages that scripts have published. The node delivers them after the commit.
     pub published: Vec<(Bytes, Bytes)>,
-    /// Whether the current command only reads.
-    pub(crate) only_reads: bool,
+    /// Whether changed collections may stay open until [`Context::save_open_collections`].
+    pub keeps_collections_open: bool,
+    /// The properties of the current command.
+    pub(crate) access: Access,
+    key_use: KeyUse,
+    pub(crate) open_collections: Option<OpenCollections>,
     /// The keys of a script's last SCAN. Otherwise each page would read all of them again.
     pub(crate) scanned_keys: Option<ScannedKeys>,
     random_state: u64,
-    held_bytes: usize,
-    published_bytes: usize,
 }
 
 /// The keys that match a pattern, with their hashes and in that order.
@@ -82,11 +83,12 @@ impl<'a> Context<'a> {
             environment,
             may_block: false,
             published: Vec::new(),
-            only_reads: false,
+            access: Access::Write,
             scanned_keys: None,
             random_state: seed,
-            held_bytes: 0,
-            published_bytes: 0,
+            keeps_collections_open: false,
+            key_use: KeyUse::Declared,
+            open_collections: None,
         }
     }
 
@@ -96,9 +98,25 @@ impl<'a> Context<'a> {
         if let Some(error) = self.environment.no_space.filter(|_| command.access == Access::Write) {
             return Err(Error::Aborted(error.clone()));
         }
-        (self.held_bytes, self.only_reads) = (0, command.access == Access::Read);
+        if !self.save_before(command, words)? {
+            self.store.release();
+        }
+        self.access = command.access;
+        self.key_use = command.key_use;
         self.store.charge(words.len() * ELEMENT_OVERHEAD_BYTES)?;
+        // A command may copy each word, and have a part of its reply for it.
+        self.store.hold(words.iter().map(Bytes::len).sum::<usize>() + size_of_val(words))?;
         (command.handler)(self, words)
+    }
+
+    /// Whether the current command only reads.
+    pub(crate) fn only_reads(&self) -> bool {
+        self.access == Access::Read
+    }
+
+    /// Whether the collection of the current command may stay open.
+    pub(crate) fn may_keep_open(&self) -> bool {
+        self.keeps_collections_open && self.key_use == KeyUse::OneCollection
     }
 
     /// The item of a key, which must have this type.
@@ -125,28 +143,14 @@ impl<'a> Context<'a> {
 
     /// Counts an element of this size that the command keeps in memory.
     pub fn hold(&mut self, bytes: usize) -> Result<()> {
-        self.held_bytes = self.held_bytes.saturating_add(bytes + ELEMENT_OVERHEAD_BYTES);
-        if self.held_bytes > MAX_HELD_BYTES {
-            let limit = MAX_HELD_BYTES >> 20;
-            return Err(Error::over_limit(format!(
-                "the command needs more than {limit} MiB for its elements: use a smaller range or count"
-            )));
-        }
-        Ok(())
+        self.store.hold(bytes.saturating_add(ELEMENT_OVERHEAD_BYTES))
     }
 
     /// Adds a message to [`Context::published`].
     pub(crate) fn publish(&mut self, channel: &Bytes, message: &Bytes) -> Result<()> {
         let bytes = channel.len() + message.len() + ELEMENT_OVERHEAD_BYTES;
         self.store.charge(bytes)?;
-        // The node may have taken the earlier messages.
-        self.published_bytes = bytes + if self.published.is_empty() { 0 } else { self.published_bytes };
-        if self.published_bytes > MAX_PUBLISHED_BYTES {
-            let limit = MAX_PUBLISHED_BYTES >> 20;
-            return Err(Error::over_limit(format!(
-                "a script or transaction may publish at most {limit} MiB"
-            )));
-        }
+        self.store.add_output(bytes)?;
         self.published.push((channel.clone(), message.clone()));
         Ok(())
     }

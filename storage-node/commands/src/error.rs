@@ -18,7 +18,7 @@ pub enum Error {
     /// A limit or a constraint of the table. All effects of the transaction or script are discarded, and a script
     /// cannot catch it.
     Aborted(Reply),
-    /// The store cannot continue, and knows why.
+    /// The store cannot continue, and knows why. Or a script must run again with more memory.
     Interrupted,
     /// A blocking command has found nothing. It must run again with these words when one of its keys changes.
     Blocked(Vec<Bytes>),

@@ -9,36 +9,38 @@
 
 use bytes::Bytes;
 
-use crate::arguments::{integer, is, negatable, pairs, parse_integer, rest, word};
+use crate::arguments::{integer, is, negatable, pairs, rest, word};
 use crate::collection::{Collection, Entry};
 use crate::decimal::Decimal;
 use crate::members::{self, key_of, member_of};
 use crate::spec::Access::{Read, Remove, Write};
 use crate::spec::Keys;
-use crate::strings::{decimal, decimal_sum, integer_sum};
+use crate::values::{self, DECIMAL_WORK_BYTES, ValueError};
 use crate::{Command, Context, Error, Kind, Reply, Result};
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::new("hdel", -3, Remove, Keys::FIRST, |context, words| {
         members::remove(context, words, Kind::Hash)
-    }),
+    })
+    .one_collection(),
     Command::new("hexists", 3, Read, Keys::FIRST, hexists),
     Command::new("hget", 3, Read, Keys::FIRST, |context, words| {
         value_in(context, words).map(Reply::optional)
     }),
     Command::new("hgetall", 2, Read, Keys::FIRST, hgetall),
-    Command::new("hincrby", 4, Write, Keys::FIRST, hincrby),
-    Command::new("hincrbyfloat", 4, Write, Keys::FIRST, hincrbyfloat),
+    Command::new("hincrby", 4, Write, Keys::FIRST, hincrby).one_collection(),
+    Command::new("hincrbyfloat", 4, Write, Keys::FIRST, hincrbyfloat).one_collection(),
     Command::new("hkeys", 2, Read, Keys::FIRST, hkeys),
     Command::new("hlen", 2, Read, Keys::FIRST, |context, words| {
         Ok(Reply::length(open(context, words)?.len()))
     }),
     Command::new("hmget", -3, Read, Keys::FIRST, hmget),
-    Command::new("hmset", -4, Write, Keys::FIRST, |context, words| hset(context, words).map(|_| Reply::OK)),
+    Command::new("hmset", -4, Write, Keys::FIRST, |context, words| hset(context, words).map(|_| Reply::OK))
+        .one_collection(),
     Command::new("hrandfield", -2, Read, Keys::FIRST, hrandfield),
     Command::new("hscan", -3, Read, Keys::FIRST, hscan),
-    Command::new("hset", -4, Write, Keys::FIRST, hset),
-    Command::new("hsetnx", 4, Write, Keys::FIRST, hsetnx),
+    Command::new("hset", -4, Write, Keys::FIRST, hset).one_collection(),
+    Command::new("hsetnx", 4, Write, Keys::FIRST, hsetnx).one_collection(),
     Command::new("hstrlen", 3, Read, Keys::FIRST, hstrlen),
     Command::new("hvals", 2, Read, Keys::FIRST, hvals),
 ];
@@ -107,7 +109,6 @@ fn hmget(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let mut hash = open(context, words)?;
     let values = rest(words, 2).iter().map(|field| {
         let value = get(context, &mut hash, field)?;
-        context.hold(value.as_ref().map_or(0, Bytes::len))?;
         Ok(Reply::optional(value))
     });
     values.collect::<Result<_>>().map(Reply::Array)
@@ -187,23 +188,32 @@ fn hsetnx(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 
 fn hincrby(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let (increment, mut hash) = (integer(word(words, 3))?, open(context, words)?);
-    let number = get(context, &mut hash, word(words, 2))?.map_or(Some(0), |value| parse_integer(&value));
-    let sum = integer_sum(number.ok_or_else(|| Error::new("hash value is not an integer"))?, increment)?;
+    let value = get(context, &mut hash, word(words, 2))?;
+    let sum = values::add_integer(value.as_deref(), increment).map_err(counter_error)?;
     put_and_save(context, hash, words, sum.to_string().as_bytes())?;
     Ok(Reply::Integer(sum))
 }
 
 fn hincrbyfloat(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
-    let increment = decimal(word(words, 3))?;
+    let increment = Decimal::parse(word(words, 3)).ok_or(ValueError::NotANumber)?;
     if increment == Decimal::Infinite {
         return Err(Error::new("value is NaN or Infinity"));
     }
     let mut hash = open(context, words)?;
-    let number = Decimal::parse(get(context, &mut hash, word(words, 2))?.as_deref().unwrap_or(b"0"));
-    let sum =
-        decimal_sum(context, &number.ok_or_else(|| Error::new("hash value is not a float"))?, &increment)?;
-    put_and_save(context, hash, words, &sum)?;
-    Ok(Reply::Bulk(sum))
+    let value = get(context, &mut hash, word(words, 2))?;
+    context.store.charge(DECIMAL_WORK_BYTES)?;
+    let sum = values::add_decimal(value.as_deref(), word(words, 3), context.environment.max_value_bytes);
+    let sum = sum.map_err(counter_error)?;
+    put_and_save(context, hash, words, sum.as_bytes())?;
+    Ok(Reply::bulk(sum))
+}
+
+fn counter_error(error: ValueError) -> Error {
+    match error {
+        ValueError::NotAnInteger => Error::new("hash value is not an integer"),
+        ValueError::NotANumber => Error::new("hash value is not a float"),
+        error => error.into(),
+    }
 }
 
 #[cfg(test)]

@@ -76,8 +76,7 @@ fn matching_keys(context: &mut Context<'_>, pattern: &[u8]) -> Result<Vec<Bytes>
     let prefix = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
     for key in context.store.keys(prefix)? {
         context.store.charge(glob::max_steps(pattern, &key))?;
-        if context.environment.may_read(&key) && glob::matches(pattern, &key) {
-            context.hold(key.len())?;
+        if glob::matches(pattern, &key) {
             found.push(key);
         }
     }

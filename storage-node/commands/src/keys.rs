@@ -8,6 +8,7 @@ use crate::expiry::Unit;
 use crate::members::MAX_SMALL_MEMBERS;
 use crate::spec::Access::{Read, Remove, Write};
 use crate::spec::{Keys, Merge};
+use crate::values::DeadlineCondition::{Earlier, HasNone, HasOne, Later};
 use crate::{Command, Context, Error, Item, Kind, Reply, Result};
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -96,11 +97,13 @@ fn expire(context: &mut Context<'_>, words: &[Bytes], unit: Unit) -> Result<Repl
     if gt && lt {
         return Err(Error::new("GT and LT options at the same time are not compatible"));
     }
-    let expires_at_ms = unit.parse(context, word(words, 2), word(words, 0))?.max(0).unsigned_abs();
-    let item = context.store.get(word(words, 1))?.filter(|item| match item.expires_at_ms {
-        // A key without a TTL counts as having an infinite one.
-        0 => !xx && !gt,
-        before_ms => !nx && (!gt || expires_at_ms > before_ms) && (!lt || expires_at_ms < before_ms),
+    // A deadline of 0 would stand for none.
+    let expires_at_ms = unit.parse(context, word(words, 2), word(words, 0))?.max(1).unsigned_abs();
+    let conditions = [(nx, HasNone), (xx, HasOne), (gt, Later), (lt, Earlier)];
+    let item = context.store.get(word(words, 1))?.filter(|item| {
+        conditions
+            .iter()
+            .all(|(is_given, condition)| !is_given || condition.holds(item.expires_at_ms, expires_at_ms))
     });
     let Some(item) = item else { return Ok(Reply::Integer(0)) };
     let is_live = expires_at_ms > context.store.now_ms();

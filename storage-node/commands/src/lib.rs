@@ -40,6 +40,7 @@ mod strings;
 #[cfg(test)]
 mod transcript;
 mod transfer;
+pub mod values;
 
 pub use context::{Context, Environment, has_prefix};
 pub use error::{Error, Result};

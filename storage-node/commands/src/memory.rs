@@ -10,6 +10,7 @@ use crate::spec::unknown_command;
 use crate::{Context, Environment, Error, Item, Kind, Reply, Result, Store};
 
 const MAX_WORK_BYTES: usize = 256 << 20;
+const MAX_MEMORY_BYTES: usize = 64 << 20;
 static ALL_KEYS: [Bytes; 1] = [Bytes::new()];
 
 /// Items and pages in memory.
@@ -21,6 +22,8 @@ pub struct MemoryStore {
     pub pages: BTreeMap<(Bytes, u64), Bytes>,
     /// The bytes that the last command has read or written, and its other work.
     pub work_bytes: usize,
+    /// Its memory, without items and pages.
+    pub held_bytes: usize,
     /// The number of commands that have run. It is the seed of the next one.
     pub commands: u64,
 }
@@ -38,6 +41,7 @@ impl MemoryStore {
             readable,
             writable,
             scripts,
+            script_memory_bytes: None,
         }
     }
 
@@ -117,6 +121,27 @@ impl Store for MemoryStore {
         } else {
             Ok(())
         }
+    }
+
+    fn hold(&mut self, bytes: usize) -> Result<()> {
+        self.held_bytes = self.held_bytes.saturating_add(bytes);
+        if self.held_bytes > MAX_MEMORY_BYTES {
+            Err(Error::over_limit("the command needs more than 64 MiB"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    fn release(&mut self) {
+        self.held_bytes = 0;
+    }
+
+    fn add_output(&mut self, _bytes: usize) -> Result<()> {
+        Ok(())
     }
 
     fn damaged(&mut self, _key: &Bytes) -> Error {

@@ -83,6 +83,15 @@ impl Reply {
 
     /// The memory of the reply.
     pub fn held_bytes(&self) -> usize {
+        self.bytes(size_of::<Self>())
+    }
+
+    /// The length of its strings. Its encoding is longer.
+    pub fn content_bytes(&self) -> usize {
+        self.bytes(0)
+    }
+
+    fn bytes(&self, overhead: usize) -> usize {
         let content = match self {
             Self::Status(_)
             | Self::Integer(_)
@@ -95,13 +104,13 @@ impl Reply {
                 bytes.len()
             }
             Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Each(all) => {
-                all.iter().map(Self::held_bytes).sum()
+                all.iter().map(|part| part.bytes(overhead)).sum()
             }
             Self::Map(pairs) | Self::Pairs(pairs) | Self::Entries(pairs) => {
-                pairs.iter().map(|(name, value)| name.held_bytes() + value.held_bytes()).sum()
+                pairs.iter().map(|(name, value)| name.bytes(overhead) + value.bytes(overhead)).sum()
             }
         };
-        size_of::<Self>() + content
+        overhead + content
     }
 
     /// The encoded reply.

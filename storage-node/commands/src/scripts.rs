@@ -28,6 +28,9 @@ pub struct Invocation<'a> {
     pub arguments: &'a [Bytes],
     /// Users do not share an interpreter.
     pub user: &'a str,
+    /// With more memory than this, the script ends with [`Error::Interrupted`]. None: only the limit of the engine
+    /// applies.
+    pub memory_bytes: Option<usize>,
 }
 
 /// Runs scripts.
@@ -79,7 +82,13 @@ fn eval(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let script = digest_of(words).map_or(Script::Source(word(words, 1)), Script::Digest);
     let is_read_only = is(word(words, 0), "eval_ro") || is(word(words, 0), "evalsha_ro");
     let may_block = std::mem::replace(&mut context.may_block, false);
-    let invocation = Invocation { script, keys, arguments, user: environment.user };
+    let invocation = Invocation {
+        script,
+        keys,
+        arguments,
+        user: environment.user,
+        memory_bytes: environment.script_memory_bytes,
+    };
     let result = engine.run(invocation, &mut |words| call(context, words, is_read_only));
     context.may_block = may_block;
     result

@@ -14,7 +14,7 @@ use crate::spec::Keys;
 use crate::{Command, Context, Error, Kind, Reply, Result};
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command::new("sadd", -3, Write, Keys::FIRST, sadd),
+    Command::new("sadd", -3, Write, Keys::FIRST, sadd).one_collection(),
     Command::new("scard", 2, Read, Keys::FIRST, |c, words| Ok(Reply::length(open(c, word(words, 1))?.len()))),
     Command::new("sdiff", -2, Read, Keys::ALL, |c, words| combine(c, words, difference)),
     Command::new("sdiffstore", -3, Write, Keys::ALL, |c, words| store(c, words, difference)),
@@ -27,7 +27,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command::new("smove", 4, Remove, Keys::TWO, smove),
     Command::new("spop", -2, Remove, Keys::FIRST, spop),
     Command::new("srandmember", -2, Read, Keys::FIRST, srandmember),
-    Command::new("srem", -3, Remove, Keys::FIRST, |c, words| members::remove(c, words, Kind::Set)),
+    Command::new("srem", -3, Remove, Keys::FIRST, |c, words| members::remove(c, words, Kind::Set))
+        .one_collection(),
     Command::new("sscan", -3, Read, Keys::FIRST, sscan),
     Command::new("sunion", -2, Read, Keys::ALL, |c, words| combine(c, words, union)),
     Command::new("sunionstore", -3, Write, Keys::ALL, |c, words| store(c, words, union)),

@@ -10,8 +10,8 @@ use crate::spec::Keys;
 use crate::{Command, Context, Error, Kind, Reply, Result, hashes, sorted_sets};
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command::new("sort", -2, Write, Keys::FIRST, |c, words| sort(c, words, true)),
-    Command::new("sort_ro", -2, Read, Keys::FIRST, |c, words| sort(c, words, false)),
+    Command::new("sort", -2, Write, Keys::FIRST, |c, words| sort(c, words, true)).any_keys(),
+    Command::new("sort_ro", -2, Read, Keys::FIRST, |c, words| sort(c, words, false)).any_keys(),
 ];
 
 #[derive(Default)]

@@ -25,9 +25,9 @@ mod sorted_set;
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[Command] = &[
-    Command::new("zadd", -4, Write, Keys::FIRST, |c, w| add(c, w, false)),
-    Command::new("zincrby", 4, Write, Keys::FIRST, |c, w| add(c, w, true)),
-    Command::new("zrem", -3, Remove, Keys::FIRST, zrem),
+    Command::new("zadd", -4, Write, Keys::FIRST, |c, w| add(c, w, false)).one_collection(),
+    Command::new("zincrby", 4, Write, Keys::FIRST, |c, w| add(c, w, true)).one_collection(),
+    Command::new("zrem", -3, Remove, Keys::FIRST, zrem).one_collection(),
     Command::new("zcard", 2, Read, Keys::FIRST, zcard),
     Command::new("zscore", 3, Read, Keys::FIRST, zscore),
     Command::new("zmscore", -3, Read, Keys::FIRST, zmscore),

@@ -30,6 +30,7 @@ pub struct Spec<H = ()> {
     pub arity: i32,
     pub access: Access,
     pub keys: Keys,
+    pub key_use: KeyUse,
     /// The names and arities of the subcommands, if the second word must be one.
     pub subcommands: &'static [(&'static str, i32)],
     /// Present for a blocking command.
@@ -46,7 +47,8 @@ pub struct Spec<H = ()> {
 pub enum Access {
     /// It only reads.
     Read,
-    /// It removes or moves data. So it is allowed on a full disk, and above a quota.
+    /// It removes, moves or consumes data. So it may run on a full disk and above a quota, where the store limits
+    /// its growth.
     Remove,
     /// It may add data.
     Write,
@@ -66,6 +68,17 @@ pub enum Keys {
     TargetAndCounted,
     /// The first half of the words after `STREAMS`. The options begin at this position.
     Streams(usize),
+}
+
+/// How a command uses the store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyUse {
+    /// It only opens the collection of its key, once, and saves each change of it. So a transaction can keep the
+    /// collection open.
+    OneCollection,
+    Declared,
+    /// It also uses keys that follow from its options.
+    Any,
 }
 
 /// How the replies of the parts of a split command become one.
@@ -135,6 +148,7 @@ impl<H: Copy> Spec<H> {
             arity,
             access,
             keys,
+            key_use: KeyUse::Declared,
             subcommands: &[],
             timeout: None,
             merge: None,
@@ -159,6 +173,16 @@ impl<H: Copy> Spec<H> {
     }
 
     #[must_use]
+    pub const fn one_collection(self) -> Self {
+        Self { key_use: KeyUse::OneCollection, ..self }
+    }
+
+    #[must_use]
+    pub const fn any_keys(self) -> Self {
+        Self { key_use: KeyUse::Any, ..self }
+    }
+
+    #[must_use]
     pub const fn blind(self) -> Self {
         self.blind_if(|_| true)
     }
@@ -170,8 +194,8 @@ impl<H: Copy> Spec<H> {
 
     /// The declaration without its handler.
     pub fn declaration(&self) -> Spec {
-        let Self { name, arity, access, keys, subcommands, timeout, merge, is_blind, .. } = *self;
-        Spec { name, arity, access, keys, subcommands, timeout, merge, is_blind, handler: () }
+        let Self { name, arity, access, keys, key_use, subcommands, timeout, merge, is_blind, .. } = *self;
+        Spec { name, arity, access, keys, key_use, subcommands, timeout, merge, is_blind, handler: () }
     }
 
     /// Checks the number of words, and the subcommand.

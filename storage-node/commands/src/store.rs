@@ -62,12 +62,24 @@ pub trait Store {
     /// Writes or removes a page. The item of the key must be set afterwards.
     fn set_page(&mut self, key: &Bytes, number: u64, page: Option<Bytes>) -> Result<()>;
 
-    /// All keys with a prefix, in any order.
+    /// All keys with a prefix that the caller may read, in any order.
     fn keys(&mut self, prefix: &[u8]) -> Result<Vec<Bytes>>;
 
     /// Counts work that takes about as long as reading this many bytes. Fails at the limit of a transaction or
     /// script. The other methods count their own work.
     fn charge(&mut self, bytes: usize) -> Result<()>;
+
+    /// Counts memory until [`Store::release`]. Fails at the limit of a command. Items and pages are counted by the
+    /// methods that return them.
+    fn hold(&mut self, bytes: usize) -> Result<()>;
+
+    /// The memory that [`Store::release`] would release.
+    fn held_bytes(&self) -> usize;
+
+    fn release(&mut self);
+
+    /// Counts a reply or a message. It shares a limit with the effects.
+    fn add_output(&mut self, bytes: usize) -> Result<()>;
 
     /// The error for an item or page of this key that cannot be decoded.
     fn damaged(&mut self, key: &Bytes) -> Error;

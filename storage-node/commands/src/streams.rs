@@ -23,7 +23,7 @@ mod transfer;
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[Command] = &[
-    Command::new("xadd", -5, Write, Keys::FIRST, xadd).blind(),
+    Command::new("xadd", -5, Write, Keys::FIRST, xadd).blind().one_collection(),
     Command::new("xlen", 2, Read, Keys::FIRST, xlen),
     Command::new("xrange", -4, Read, Keys::FIRST, |context, words| range(context, words, false)),
     Command::new("xrevrange", -4, Read, Keys::FIRST, |context, words| range(context, words, true)),
@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command::new("xsetid", -3, Write, Keys::FIRST, xsetid).blind(),
     Command::new("xread", -4, Read, Keys::Streams(1), read::xread).blocking(read::xread_timeout),
     Command::new("xreadgroup", -7, Remove, Keys::Streams(4), read::xreadgroup).blocking(read::xreadgroup_timeout),
-    Command::new("xgroup", -2, Write, AFTER_SUBCOMMAND, group_commands::xgroup).subcommands(XGROUP).blind(),
+    Command::new("xgroup", -2, Remove, AFTER_SUBCOMMAND, group_commands::xgroup).subcommands(XGROUP).blind(),
     Command::new("xack", -4, Remove, Keys::FIRST, pending::xack).blind(),
     Command::new("xpending", -3, Read, Keys::FIRST, pending::xpending),
     Command::new("xclaim", -6, Remove, Keys::FIRST, pending::xclaim),

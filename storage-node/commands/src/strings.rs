@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use crate::arguments::{integer, is, pairs, rest, word};
-use crate::decimal::Decimal;
 use crate::expiry::Unit;
 use crate::spec::Access::{Read, Remove, Write};
 use crate::spec::{Keys, Merge};
+use crate::values::{self, DECIMAL_WORK_BYTES};
 use crate::{Command, Context, Error, Item, Kind, Reply, Result};
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -35,8 +35,6 @@ pub(crate) const COMMANDS: &[Command] = &[
 ];
 
 const KEYS_OF_PAIRS: Keys = Keys::Range(1, -1, 2);
-/// The work of a decimal sum, whose numbers can have thousands of bits.
-const DECIMAL_WORK_BYTES: usize = 4096;
 
 /// The options of SET and GETEX.
 #[derive(Default)]
@@ -88,10 +86,7 @@ pub(crate) fn value_of(item: Option<&Item>) -> &[u8] {
 
 /// Checks the length of a string before it is built.
 pub(crate) fn check_length(context: &Context<'_>, length: usize) -> Result<()> {
-    if length > context.environment.max_value_bytes {
-        return Err(Error::too_long(length, "string exceeds maximum allowed size (proto-max-bulk-len)"));
-    }
-    Ok(())
+    Ok(values::check_length(length, context.environment.max_value_bytes)?)
 }
 
 /// Writes a string. It keeps the TTL and the content type of `current`; without it, it gets the default TTL.
@@ -105,23 +100,6 @@ pub(crate) fn write(
     let (expires_at_ms, content) =
         current.map_or_else(|| (context.default_expiry_ms(), 0), |item| (item.expires_at_ms, item.content));
     context.store.set(key, Some(Item { kind: Kind::String, expires_at_ms, value, content }))
-}
-
-/// The sum of two integers, for INCRBY and HINCRBY.
-pub(crate) fn integer_sum(number: i64, increment: i64) -> Result<i64> {
-    number.checked_add(increment).ok_or_else(|| Error::new("increment or decrement would overflow"))
-}
-
-/// Parses a number of INCRBYFLOAT or HINCRBYFLOAT.
-pub(crate) fn decimal(text: &[u8]) -> Result<Decimal> {
-    Decimal::parse(text).ok_or_else(|| Error::new("value is not a valid float"))
-}
-
-/// The sum of two such numbers, as text.
-pub(crate) fn decimal_sum(context: &mut Context<'_>, number: &Decimal, increment: &Decimal) -> Result<Bytes> {
-    context.store.charge(DECIMAL_WORK_BYTES)?;
-    let sum = number.add(increment).ok_or_else(|| Error::new("increment would produce NaN or Infinity"))?;
-    Ok(sum.show().into())
 }
 
 /// The indexes from `start` to `end`, both included. Unlike in a list, a too low end counts as 0.
@@ -139,7 +117,6 @@ fn get(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 fn mget(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let values = rest(words, 1).iter().map(|key| {
         let item = context.store.get(key)?.filter(|item| item.kind == Kind::String);
-        context.hold(item.as_ref().map_or(0, |item| item.value.len()))?;
         Ok(Reply::optional(touched_value(context, key, item)?))
     });
     values.collect::<Result<_>>().map(Reply::Array)
@@ -275,24 +252,26 @@ fn decrby(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
 
 fn increment(context: &mut Context<'_>, words: &[Bytes], by: i64) -> Result<Reply> {
     let current = context.item_of(word(words, 1), Kind::String)?;
-    let sum = integer_sum(current.as_ref().map_or(Ok(0), |item| integer(&item.value))?, by)?;
+    let sum = values::add_integer(current.as_ref().map(|item| &item.value[..]), by)?;
     write(context, word(words, 1), current, sum.to_string().into())?;
     Ok(Reply::Integer(sum))
 }
 
 fn incrbyfloat(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let current = context.item_of(word(words, 1), Kind::String)?;
-    let number = decimal(current.as_ref().map_or(b"0", |item| &item.value))?;
-    let sum = decimal_sum(context, &number, &decimal(word(words, 2))?)?;
+    context.store.charge(DECIMAL_WORK_BYTES)?;
+    let value = current.as_ref().map(|item| &item.value[..]);
+    let sum = Bytes::from(values::add_decimal(value, word(words, 2), context.environment.max_value_bytes)?);
     write(context, word(words, 1), current, sum.clone())?;
     Ok(Reply::Bulk(sum))
 }
 
 fn append(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     let current = context.item_of(word(words, 1), Kind::String)?;
-    let value = [value_of(current.as_ref()), word(words, 2)].concat();
+    let value =
+        values::append(value_of(current.as_ref()), word(words, 2), context.environment.max_value_bytes)?;
     let length = value.len();
-    write(context, word(words, 1), current, value.into())?;
+    write(context, word(words, 1), current, value)?;
     Ok(Reply::count(length))
 }
 
@@ -303,13 +282,10 @@ fn setrange(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
     if part.is_empty() {
         return Ok(Reply::count(value_of(current.as_ref()).len()));
     }
-    let end = offset.saturating_add(part.len());
-    check_length(context, end)?;
-    let mut value = value_of(current.as_ref()).to_vec();
-    let length = value.len().max(end);
-    value.resize(length, 0);
-    value.splice(offset..end, part.iter().copied());
-    write(context, word(words, 1), current, value.into())?;
+    let value =
+        values::overwrite(value_of(current.as_ref()), offset, part, context.environment.max_value_bytes)?;
+    let length = value.len();
+    write(context, word(words, 1), current, value)?;
     Ok(Reply::count(length))
 }
 

@@ -98,6 +98,22 @@ impl Store for RecordingStore<'_> {
         self.store.charge(bytes)
     }
 
+    fn hold(&mut self, bytes: usize) -> Result<()> {
+        self.store.hold(bytes)
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.store.held_bytes
+    }
+
+    fn release(&mut self) {
+        self.store.release();
+    }
+
+    fn add_output(&mut self, bytes: usize) -> Result<()> {
+        self.store.add_output(bytes)
+    }
+
     fn damaged(&mut self, key: &Bytes) -> Error {
         self.store.damaged(key)
     }

@@ -77,6 +77,7 @@ fn export_part(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
                 cursor = [&[number][..], if kind == Kind::List { &rank[..] } else { &entry.0[..] }].concat();
                 return Ok(ControlFlow::Break(()));
             }
+            context.hold(element.held_bytes())?;
             elements.push(element);
             rank += 1;
             Ok(ControlFlow::Continue(()))

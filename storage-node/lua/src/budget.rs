@@ -27,17 +27,27 @@ pub struct Budget {
     /// 0 after an abort. So each further step fails, and a script cannot continue after it has caught the error.
     steps_left: AtomicU64,
     untimed_bytes: AtomicUsize,
+    /// Below [`MAX_MEMORY_BYTES`], a script that needs more is only interrupted.
+    memory_bytes: AtomicUsize,
     abort: Mutex<Option<Error>>,
 }
 
 impl Budget {
     pub fn new(clock: Clock) -> Self {
         let (deadline_us, steps_left) = (u64::MAX.into(), MAX_STEPS.into());
-        Self { clock, deadline_us, steps_left, untimed_bytes: 0.into(), abort: Mutex::default() }
+        Self {
+            clock,
+            deadline_us,
+            steps_left,
+            untimed_bytes: 0.into(),
+            memory_bytes: MAX_MEMORY_BYTES.into(),
+            abort: Mutex::default(),
+        }
     }
 
     /// Begins a run.
-    pub fn reset(&self) {
+    pub fn reset(&self, memory_bytes: usize) {
+        self.memory_bytes.store(memory_bytes, Relaxed);
         self.deadline_us.store(((self.clock)() + MAX_TIME).as_micros() as u64, Relaxed);
         self.steps_left.store(MAX_STEPS, Relaxed);
     }
@@ -72,7 +82,7 @@ impl Budget {
 
     /// Checks the size of something that is built outside of the interpreter.
     pub fn check_size(&self, bytes: usize) -> mlua::Result<()> {
-        if bytes > MAX_MEMORY_BYTES { Err(self.out_of_memory()) } else { Ok(()) }
+        if bytes > self.memory_bytes.load(Relaxed) { Err(self.out_of_memory()) } else { Ok(()) }
     }
 
     pub fn out_of_time(&self) -> mlua::Error {
@@ -80,6 +90,9 @@ impl Budget {
     }
 
     pub fn out_of_memory(&self) -> mlua::Error {
+        if self.memory_bytes.load(Relaxed) < MAX_MEMORY_BYTES {
+            return self.abort(Error::Interrupted);
+        }
         let limit = MAX_MEMORY_BYTES >> 20;
         self.abort(Error::over_limit(format!(
             "the script needs more than {limit} MiB of memory, and has changed nothing"

@@ -53,7 +53,11 @@ impl Interpreter {
         seed: u32,
         call: Call<'_>,
     ) -> commands::Result<Reply> {
-        self.budget.reset();
+        let memory_bytes = invocation.memory_bytes.unwrap_or(MAX_MEMORY_BYTES);
+        self.budget.reset(memory_bytes);
+        // An idle interpreter has loaded scripts and garbage.
+        let limit = (self.lua.used_memory() + memory_bytes).min(MAX_MEMORY_BYTES);
+        self.lua.set_memory_limit(limit).map_err(internal_error)?;
         let result = self.try_run(program, invocation, seed, call);
         self.total_time += self.budget.elapsed();
         if let Err(mlua::Error::MemoryError(_) | mlua::Error::StackError) = result {
@@ -89,7 +93,6 @@ impl Interpreter {
             for_steps.step()?;
             collect_after_growth(lua, &least_bytes).map(|()| VmState::Continue)
         });
-        lua.set_memory_limit(MAX_MEMORY_BYTES)?;
         Ok(Self {
             functions: HashMap::new(),
             run,

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
+use state_machine::partition::execution::MAX_WRITTEN_BYTES;
 use storage::{check_storage, divide_memory};
 use tracing_subscriber::EnvFilter;
 use units::{ByteSize, TimeSpan};
@@ -15,9 +16,11 @@ use super::{Address, ConfigError, NodeConfig, REDIS_SOCKET, Settings};
 
 mod storage;
 
-/// The maximum size of a command, including keys and values. A message between nodes has at most 20
+/// The effects of an atomic batch must stay within their limit, with an overhead for each operation.
+const MAX_BATCH_SIZE: ByteSize = ByteSize((MAX_WRITTEN_BYTES - (128 << 10)) as u64);
+/// The maximum size of a response, including keys and values. A message between nodes has at most 20
 /// MiB, and the rest of the message needs space too.
-const MAX_COMMAND_SIZE: ByteSize = ByteSize::mib(18);
+const MAX_RESPONSE_SIZE: ByteSize = ByteSize::mib(18);
 /// Several copies of a key are in memory while an operation on it runs.
 const MAX_KEY_SIZE: ByteSize = ByteSize::kib(64);
 /// Kubernetes and systemd kill the process a minute after SIGTERM. It needs the rest of the time to
@@ -100,12 +103,13 @@ fn check_limits(config: &NodeConfig) -> Result<(), ConfigError> {
     let item = ByteSize(key.0.saturating_add(config.max_value_bytes as u64));
     let why = "the longest key and value must fit into a batch";
     let batch = at_least("max_batch_bytes", config.max_batch_bytes, item, why)?;
-    at_most("max_batch_bytes", batch, MAX_COMMAND_SIZE)?;
+    at_most("max_batch_bytes", batch, MAX_BATCH_SIZE)?;
     let page =
         at_least("scan_page_bytes", config.scan_page_bytes, ByteSize(1), "a page has at least one item")?;
-    if page.0.saturating_add(item.0) > MAX_COMMAND_SIZE.0 {
-        let reason =
-            format!("{page} and an item of {item} exceed {MAX_COMMAND_SIZE}, the maximum size of a response");
+    if page.0.saturating_add(item.0) > MAX_RESPONSE_SIZE.0 {
+        let reason = format!(
+            "{page} and an item of {item} exceed {MAX_RESPONSE_SIZE}, the maximum size of a response"
+        );
         return Err(invalid("scan_page_bytes", reason));
     }
     at_least("max_pending_write_bytes", config.max_pending_write_bytes, batch, "the largest batch must fit")?;

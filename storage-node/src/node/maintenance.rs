@@ -113,16 +113,15 @@ pub async fn apply_table_settings(router: Arc<Router>, stores: Arc<Stores>, disk
     }
 }
 
-/// Drops the oldest client sessions while those of all replicas exceed their part of the memory.
+/// Drops expired client sessions, and the oldest ones while those of all replicas exceed their part of the memory.
 /// Each node does so for the partitions that it leads.
 pub async fn trim_sessions(groups: Arc<Groups>, memory: MemoryBudget) {
     loop {
         tokio::time::sleep(SESSION_CHECK_INTERVAL).await;
         let groups = groups.all();
         let used = groups.iter().map(|group| group.applied().sessions().bytes as u64).collect();
-        if let Some(most) = largest_share(used, memory.session_bytes(groups.len())) {
-            groups.iter().for_each(|group| group.trim_sessions(most));
-        }
+        let max_bytes = largest_share(used, memory.session_bytes(groups.len())).unwrap_or(u64::MAX);
+        groups.iter().for_each(|group| group.trim_sessions(max_bytes));
     }
 }
 

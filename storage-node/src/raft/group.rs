@@ -12,10 +12,11 @@ use openraft::errors::{Fatal, RaftError};
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
 use placement::{NodeId, PartitionId, ReplicaId};
-use proto::v1::{Command, Tick, command};
+use proto::v1::command;
 use state_machine::engine::{PinnedState, StateEngine, StateError, StateResult};
 use state_machine::group_state::Bootstrap;
 use state_machine::partition::CommandResult;
+use state_machine::partition::execution::Proposal;
 use state_machine::partition::read::ReadResult;
 use tokio::task::JoinHandle;
 
@@ -298,7 +299,8 @@ impl Group {
             stamp: Arc::clone(&stamp),
             metrics,
         };
-        let evaluation = Evaluation::new(group, Arc::clone(&engine), Arc::clone(&applied));
+        let evaluation =
+            Evaluation::new(group, Arc::clone(&engine), Arc::clone(&applied), Arc::clone(&peers.large_turns));
         let tasks = vec![tokio::spawn(allow_elections), tokio::spawn(proposer.run(evaluation, ready))];
         Ok(Arc::new(Self {
             group,
@@ -382,26 +384,39 @@ impl Group {
     /// Replicas stop permanently when they apply an unknown command. So a command of the wrong kind
     /// is rejected: the meta group accepts only its own commands, and partitions accept all others. Both
     /// accept digests.
-    pub fn propose(
+    pub fn propose<P: Into<Proposal>>(
         &self,
-        command: command::Command,
+        proposal: P,
         reservation: MemoryReservation,
-    ) -> impl Future<Output = Result<CommandResult, GroupError>> + use<> {
-        self.propose_with_scripts(command, reservation, None)
+    ) -> impl Future<Output = Result<CommandResult, GroupError>> + use<P> {
+        self.propose_with_scripts(proposal.into(), reservation, None)
     }
 
-    /// The same for Redis commands, which may run scripts.
+    /// Commits the leader's time as the partition's clock, unless the partition is frozen. This is also a read
+    /// barrier.
+    pub async fn advance_clock(&self) -> Result<(), GroupError> {
+        match self.propose(Proposal::TICK, None).await? {
+            CommandResult::Operation(response) if response.result.is_none() => Ok(()),
+            _ if self.applied.is_frozen() => self.read_barrier().await,
+            _ => Err(GroupError::Unavailable),
+        }
+    }
+
+    /// As [`Group::propose`], for Redis commands, which may run scripts.
     pub fn propose_with_scripts(
         &self,
-        command: command::Command,
+        proposal: Proposal,
         reservation: MemoryReservation,
         scripts: Option<Arc<dyn ScriptEngine>>,
     ) -> impl Future<Output = Result<CommandResult, GroupError>> + use<> {
-        let is_known = matches!(command, command::Command::Digest(_))
-            || matches!(command, command::Command::Meta(_)) == (self.group == PartitionId::META);
+        let is_known = match proposal.command() {
+            Some(command::Command::Digest(_)) => true,
+            Some(command::Command::Meta(_)) => self.group == PartitionId::META,
+            _ => self.group != PartitionId::META,
+        };
         let answer = is_known.then(|| {
             self.hibernation.touch();
-            self.proposals.push(Command { command: Some(command) }, reservation, scripts)
+            self.proposals.push(proposal, reservation, scripts)
         });
         async move {
             let Some(answer) = answer else {
@@ -479,7 +494,7 @@ impl Group {
                 // The clock of a frozen partition does not advance.
                 ReadOutcome::Due if self.applied.is_frozen() => return Err(GroupError::Unavailable),
                 ReadOutcome::Due => {
-                    self.propose(command::Command::Tick(Tick {}), None).await?;
+                    self.advance_clock().await?;
                     confirmed = false;
                 }
             }

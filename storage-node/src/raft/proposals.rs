@@ -4,7 +4,7 @@
 //! group responds at once, and a busy group writes large entries. Over a slow network, the next entry
 //! does not wait for the result: see [`pacer`]. Entries are proposed in the order of the commands.
 //!
-//! Redis commands are not logged. The leader runs them first, and the entry has their effects: see [`evaluation`].
+//! Writes are not logged. The leader evaluates them first, and the entry has their effects: see [`evaluation`].
 //!
 //! A [`QueueHold`] keeps new commands in the queue for a moment, so that the state does not change.
 
@@ -19,8 +19,9 @@ use openraft::impls::ProgressResponder;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::OperationKind;
-use proto::v1::{Command, CommandBatch, ExecuteRequest, Operation, command};
+use proto::v1::{CommandBatch, command};
 use state_machine::partition::CommandResult;
+use state_machine::partition::execution::{Proposal, WriteRequest};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -28,6 +29,7 @@ use super::group::RaftHandle;
 use super::type_config::{EntryData, ReplicaLocation, TypeConfig};
 use crate::seams::clock;
 
+mod decision;
 mod entry_slots;
 mod evaluation;
 mod pacer;
@@ -41,6 +43,10 @@ pub use recent_writes::RecentWrites;
 
 /// The maximum size of an entry with more than one command.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
+
+/// Without a majority, an entry stays in flight. Commands that wait behind it for this long are rejected: their
+/// clients have given up, and they occupy memory that writes to other partitions need.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Added to the age of retried writes. It covers the way to this node, and the difference between
 /// the clocks of two leaders.
@@ -66,37 +72,53 @@ type EntryResult = Result<Vec<CommandResult>, ProposeError>;
 /// The memory that a command occupies on the node. It is held until the command has a result.
 pub type MemoryReservation = Option<Box<dyn Send>>;
 
-struct QueuedCommand {
-    command: Command,
+struct QueuedProposal {
+    proposal: Proposal,
+    /// Its place in the order of all proposals.
+    number: u64,
     bytes: usize,
-    reply: PendingReply,
-    /// Runs the scripts among Redis commands.
-    scripts: Option<Arc<dyn ScriptEngine>>,
-    /// What was added to the age of a retried write. A request can return to the queue.
-    added_age: Duration,
-}
-
-impl QueuedCommand {
-    /// The Redis commands that the leader must evaluate.
-    fn request(&self) -> Option<&ExecuteRequest> {
-        match &self.command.command {
-            Some(command::Command::Operation(Operation {
-                operation: Some(OperationKind::Execute(request)),
-            })) => Some(request),
-            _ => None,
-        }
-    }
-
-    fn is_operation(&self) -> bool {
-        matches!(self.command.command, Some(command::Command::Operation(_)))
-    }
-}
-
-/// The receiver of a command's result, and the memory that the command occupies.
-struct PendingReply {
     reply: Reply,
     queued_at: Instant,
+    /// Runs the scripts among Redis commands.
+    scripts: Option<Arc<dyn ScriptEngine>>,
+    /// What was added to the age of a retried write. A write can return to the queue.
+    added_age: Duration,
     _reservation: MemoryReservation,
+}
+
+impl QueuedProposal {
+    fn is_write(&self) -> bool {
+        self.proposal.write().is_some()
+    }
+
+    /// Whether the client of an operation has given up. Slow writes would otherwise build a backlog that never
+    /// ends. A native client may leave without waiting for its response.
+    fn is_abandoned(&self) -> bool {
+        let Some(WriteRequest::Operation { operation, .. }) = self.proposal.write() else { return false };
+        self.reply.is_closed()
+            && (matches!(operation, OperationKind::Execute(_)) || self.queued_at.elapsed() >= STALL_TIMEOUT)
+    }
+
+    fn respond(self, result: Result<CommandResult, ProposeError>) {
+        let _ = self.reply.send(result);
+    }
+
+    /// Adds the time in the queue to the age of a retried write. The leader decides by it whether a write may be
+    /// older than a client session that was dropped.
+    fn add_waiting_time(&mut self, now: Instant) {
+        if let Proposal::Write(WriteRequest::Operation { operation, .. }) = &mut self.proposal {
+            let age = now - self.queued_at + RETRY_AGE_MARGIN;
+            let added = age.saturating_sub(std::mem::replace(&mut self.added_age, age));
+            operation.add_retry_age(u64::try_from(added.as_micros().div_ceil(1000)).unwrap_or(u64::MAX));
+        }
+    }
+}
+
+/// The proposals that may leave the queue.
+#[derive(Debug, Clone, Copy)]
+struct Backlog {
+    bytes: usize,
+    begins_with_write: bool,
 }
 
 /// The queued commands of a group.
@@ -113,11 +135,10 @@ pub struct Proposals {
 
 #[derive(Default)]
 struct Queue {
-    commands: VecDeque<QueuedCommand>,
+    commands: VecDeque<QueuedProposal>,
     /// Their size.
     bytes: usize,
-    /// How many of them the leader must evaluate.
-    requests: usize,
+    last_number: u64,
     closed: bool,
     /// The number of entries that were taken from the queue and have no result yet.
     in_flight: usize,
@@ -174,23 +195,31 @@ impl fmt::Debug for QueueHold {
 }
 
 impl Proposals {
-    /// Queues a command behind all earlier ones. Dropping the receiver does not cancel it.
+    /// Queues a command behind all earlier ones. It may be applied although the receiver is dropped.
     pub fn push(
         &self,
-        command: Command,
+        proposal: Proposal,
         reservation: MemoryReservation,
         scripts: Option<Arc<dyn ScriptEngine>>,
     ) -> oneshot::Receiver<Result<CommandResult, ProposeError>> {
         let (reply, answer) = oneshot::channel();
-        let bytes = command.encoded_len();
+        let bytes = proposal.bytes();
         let mut queue = self.queue.lock();
         if queue.closed {
             let _ = reply.send(Err(ProposeError::Unavailable));
             return answer;
         }
-        let reply = PendingReply { reply, queued_at: clock::now(), _reservation: reservation };
-        let queued = QueuedCommand { command, bytes, reply, scripts, added_age: Duration::ZERO };
-        queue.requests += usize::from(queued.request().is_some());
+        queue.last_number += 1;
+        let queued = QueuedProposal {
+            proposal,
+            number: queue.last_number,
+            bytes,
+            reply,
+            queued_at: clock::now(),
+            scripts,
+            added_age: Duration::ZERO,
+            _reservation: reservation,
+        };
         queue.bytes += bytes;
         queue.commands.push_back(queued);
         let is_full = queue.bytes >= proposer::LIMITS_WITH_NEIGHBOUR.entry_bytes;
@@ -228,8 +257,9 @@ impl Proposals {
     /// queue: they are proposed only once, and later commands depend on them.
     fn reject_queued(&self) {
         let mut queue = self.queue.lock();
-        let is_kept =
-            |waiting: &QueuedCommand| matches!(waiting.command.command, Some(command::Command::Configure(_)));
+        let is_kept = |waiting: &QueuedProposal| {
+            matches!(waiting.proposal.command(), Some(command::Command::Configure(_)))
+        };
         let all = std::mem::take(&mut queue.commands).into_iter();
         let (mut kept, mut rejected): (VecDeque<_>, VecDeque<_>) =
             all.partition(|waiting| !queue.closed && is_kept(waiting));
@@ -237,11 +267,10 @@ impl Proposals {
         let newest = kept.pop_back();
         rejected.append(&mut kept);
         queue.bytes = newest.as_ref().map_or(0, |kept| kept.bytes);
-        queue.requests = 0;
         queue.commands.extend(newest);
         drop(queue);
         for waiting in rejected {
-            let _ = waiting.reply.reply.send(Err(ProposeError::Unavailable));
+            waiting.respond(Err(ProposeError::Unavailable));
         }
     }
 
@@ -251,7 +280,7 @@ impl Proposals {
 
     /// Waits until commands arrive, or until a hold ends.
     async fn wait(&self) {
-        // `ready_bytes` removes a hold after its deadline.
+        // `backlog` removes a hold after its deadline.
         let hold = self.queue.lock().hold;
         match hold {
             Some((_, until)) => {
@@ -266,70 +295,54 @@ impl Proposals {
         self.completed.notify_waiters();
     }
 
-    /// The size of the queued commands. None if there are none, or while they are held.
-    fn ready_bytes(&self) -> Option<usize> {
-        let mut queue = self.queue.lock();
-        (!queue.is_held() && !queue.commands.is_empty()).then_some(queue.bytes)
-    }
-
-    fn has_requests(&self) -> bool {
-        self.queue.lock().requests > 0
-    }
-
-    /// Takes the queued commands, up to `max_bytes` unless the first is larger. None while they are held.
-    ///
-    /// Effects come first in their entry. So Redis commands may overtake other operations, whose clients cannot
-    /// depend on that order, but they share no entry with commands such as new settings.
-    fn take(&self, max_bytes: usize, may_evaluate: bool) -> Option<Vec<QueuedCommand>> {
+    /// None if the queue is empty or held.
+    fn backlog(&self) -> Option<Backlog> {
         let mut queue = self.queue.lock();
         if queue.is_held() {
             return None;
         }
-        let (mut taken, mut bytes, mut requests, mut takes_requests) = (Vec::new(), 0, 0, may_evaluate);
-        while let Some(next) = queue.commands.pop_front_if(|next| {
-            let is_allowed =
-                if next.request().is_some() { takes_requests } else { requests == 0 || next.is_operation() };
-            is_allowed && (taken.is_empty() || bytes + next.bytes <= max_bytes)
-        }) {
-            bytes += next.bytes;
-            requests += usize::from(next.request().is_some());
-            takes_requests &= next.is_operation();
-            taken.push(next);
-        }
-        if taken.is_empty() {
+        Some(Backlog { bytes: queue.bytes, begins_with_write: queue.commands.front()?.is_write() })
+    }
+
+    /// Takes the proposals for one entry, up to `max_bytes` unless the first is larger. Either all of them are
+    /// writes, or none. None while the queue is held.
+    fn take(&self, max_bytes: usize) -> Option<Vec<QueuedProposal>> {
+        let mut queue = self.queue.lock();
+        if queue.is_held() {
             return None;
         }
+        let first = queue.commands.front()?;
+        let mut bytes = 0;
+        let mut count = 0;
+        for next in &queue.commands {
+            if next.is_write() != first.is_write() || count > 0 && bytes + next.bytes > max_bytes {
+                break;
+            }
+            bytes += next.bytes;
+            count += 1;
+        }
+        let mut taken: Vec<_> = queue.commands.drain(..count).collect();
         queue.in_flight += 1;
         queue.bytes -= bytes;
-        queue.requests -= requests;
         drop(queue);
-        taken.iter_mut().for_each(add_waiting_time);
+        let now = clock::now();
+        taken.iter_mut().for_each(|queued| queued.add_waiting_time(now));
         Some(taken)
     }
 
-    /// Returns Redis commands that had no effect to the front of the queue.
-    fn put_back(&self, requests: Vec<QueuedCommand>) {
+    /// Returns writes that had no effect to their places in the queue. Pipelines rely on their order.
+    fn put_back(&self, writes: Vec<QueuedProposal>) {
+        let Some(first) = writes.first() else { return };
         let mut queue = self.queue.lock();
-        for request in requests.into_iter().rev() {
-            if queue.closed {
-                let _ = request.reply.reply.send(Err(ProposeError::Unavailable));
-            } else {
-                (queue.bytes, queue.requests) = (queue.bytes + request.bytes, queue.requests + 1);
-                queue.commands.push_front(request);
-            }
+        if queue.closed {
+            writes.into_iter().for_each(|write| write.respond(Err(ProposeError::Unavailable)));
+            return;
         }
-    }
-}
-
-/// Adds the time in the queue to the age of a retried write. All replicas decide by it whether a
-/// write may be older than a client session that was dropped.
-fn add_waiting_time(queued: &mut QueuedCommand) {
-    if let Some(command::Command::Operation(operation)) = &mut queued.command.command
-        && let Some(kind) = &mut operation.operation
-    {
-        let age = queued.reply.queued_at.elapsed() + RETRY_AGE_MARGIN;
-        let added = age.saturating_sub(std::mem::replace(&mut queued.added_age, age));
-        kind.add_retry_age(u64::try_from(added.as_micros().div_ceil(1000)).unwrap_or(u64::MAX));
+        queue.bytes += writes.iter().map(|write| write.bytes).sum::<usize>();
+        let earlier = queue.commands.partition_point(|queued| queued.number < first.number);
+        queue.commands.rotate_left(earlier);
+        writes.into_iter().rev().for_each(|write| queue.commands.push_front(write));
+        queue.commands.rotate_right(earlier);
     }
 }
 
@@ -366,27 +379,24 @@ fn write_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
     }
 }
 
-fn distribute(written: EntryResult, replies: Vec<PendingReply>) {
-    match written {
-        Ok(answers) => {
-            for (reply, answer) in replies.into_iter().zip(answers) {
-                let _ = reply.reply.send(Ok(answer));
-            }
-        }
-        Err(error) => {
-            for reply in replies {
-                let _ = reply.reply.send(Err(error.clone()));
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proto::v1::{PutRequest, Retry};
     use state_machine::partition::sessions::{Sessions, Verdict};
 
     use super::*;
+
+    #[tokio::test]
+    async fn the_writes_of_rejected_entries_keep_their_order() {
+        let proposals = Proposals::default();
+        let put = Proposal::operation(PutRequest::default());
+        (0..8).for_each(|_| drop(proposals.push(put.clone(), None, None)));
+        let entries = [(); 3].map(|()| proposals.take(2 * put.bytes()).unwrap());
+        entries.into_iter().for_each(|entry| proposals.put_back(entry));
+        let numbers: Vec<u64> =
+            proposals.take(usize::MAX).unwrap().iter().map(|write| write.number).collect();
+        assert_eq!(numbers, [1, 2, 3, 4, 5, 6, 7, 8]);
+    }
 
     /// The partition applied the first attempt, and dropped the client's session. The second
     /// attempt then waited for a leader.
@@ -397,16 +407,15 @@ mod tests {
         for attempt in [0, 1] {
             let retry = Retry { client: vec![7; 16].into(), sequence: 1, attempt, ..Retry::default() };
             let put = PutRequest { retry: Some(retry), ..PutRequest::default() };
-            let command = Some(command::Command::Operation(put.into()));
-            drop(proposals.push(Command { command }, None, None));
+            drop(proposals.push(Proposal::operation(put), None, None));
         }
         tokio::time::advance(Duration::from_millis(waited_ms)).await;
-        let commands = proposals.take(MAX_ENTRY_BYTES, true).unwrap();
+        let commands = proposals.take(MAX_ENTRY_BYTES).unwrap();
 
         let sessions = Sessions::from_watermark(applied_at_ms);
         let verdicts = commands.iter().map(|command| {
-            let Some(command::Command::Operation(operation)) = &command.command.command else { panic!() };
-            let retry = operation.operation.as_ref().unwrap().retry().unwrap();
+            let Some(WriteRequest::Operation { operation, .. }) = command.proposal.write() else { panic!() };
+            let retry = operation.retry().unwrap();
             sessions.judge(retry, applied_at_ms + waited_ms)
         });
         let verdicts: Vec<_> = verdicts.collect();

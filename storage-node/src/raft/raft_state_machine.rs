@@ -22,7 +22,7 @@ use state_machine::group_state::{Bootstrap, GroupState, ranges_of};
 use state_machine::keys::{self, GroupRecord, KeyRange};
 use state_machine::meta::MetaState;
 use state_machine::partition::removals::Removals;
-use state_machine::partition::sessions::SessionUsage;
+use state_machine::partition::sessions::{SessionUsage, SharedSessions};
 use state_machine::partition::state::ApplyError;
 use state_machine::partition::{CommandResult, Descriptor, Progress};
 use tokio::sync::watch;
@@ -71,7 +71,7 @@ pub struct AppliedState {
     waiters: Waiters,
     deletion_waiters: Waiters,
     next_due_ms: AtomicU64,
-    sessions: Mutex<SessionUsage>,
+    sessions: Mutex<SharedSessions>,
     /// The size of all commands that were applied since the start.
     bytes: AtomicU64,
     /// The moving average of an entry's size.
@@ -169,9 +169,9 @@ impl AppliedState {
     }
 
     /// Resets the earliest expiry before the expiry index is searched for it. Entries that are
-    /// applied during the search record their own.
-    pub fn reset_next_due(&self) {
-        self.next_due_ms.store(u64::MAX, Ordering::Release);
+    /// applied during the search record their own. Returns the previous value.
+    pub fn reset_next_due(&self) -> u64 {
+        self.next_due_ms.swap(u64::MAX, Ordering::AcqRel)
     }
 
     /// Records the earliest expiry that a search of the expiry index found.
@@ -181,7 +181,12 @@ impl AppliedState {
 
     /// The client sessions of the partition.
     pub fn sessions(&self) -> SessionUsage {
-        *self.sessions.lock()
+        self.shared_sessions().lock().usage()
+    }
+
+    /// The sessions themselves. They are never behind the written state of a leader.
+    pub fn shared_sessions(&self) -> SharedSessions {
+        Arc::clone(&self.sessions.lock())
     }
 
     /// The size of all commands that were applied since this replica was started.
@@ -229,7 +234,7 @@ impl AppliedState {
                     *self.indexes.write() = indexes;
                 }
                 self.removals.lock().clone_from(&partition.removals);
-                *self.sessions.lock() = partition.session_usage();
+                self.sessions.lock().clone_from(&partition.sessions);
                 let earliest = std::mem::replace(&mut partition.next_due_ms, u64::MAX);
                 self.next_due_ms.fetch_min(earliest, Ordering::AcqRel);
             }
@@ -430,7 +435,7 @@ impl StateMachine {
             }
             pending.extend(responder.map(|responder| (responder, results)));
             applied += 1;
-            // A membership is written with its own entry. A later expiry writes pending changes by
+            // A membership is written with its own entry. An index build writes pending changes by
             // itself, and no crash or pinned snapshot may contain entries past a membership that is
             // missing. A partition that is split off is written at once as well, because its keys
             // wait for it.

@@ -21,6 +21,7 @@ mod splitting;
 mod stale;
 mod start;
 mod suite;
+mod writes;
 
 use std::time::Duration;
 

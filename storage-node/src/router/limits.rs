@@ -83,7 +83,7 @@ impl Limits {
                 Some(Change::AddDecimal(by)) => self.check_value(by.as_bytes())?,
                 Some(change @ (Change::MergePatch(patch) | Change::JsonPatch(patch))) => {
                     self.check_value(patch)?;
-                    patching::check(change)?;
+                    patching::Patch::parse(change)?;
                 }
                 // A quiet renewal must extend the item's life: expiry would not notice a deadline
                 // in the past.

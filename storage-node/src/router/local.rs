@@ -5,12 +5,12 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use placement::NodeId;
-use prost::Message;
 use proto::failure;
-use proto::v1::{Failure, Operation, Reason, command::Command, error_detail::Detail};
+use proto::v1::{Failure, Reason, error_detail::Detail};
 use proto::{OperationKind, ResultKind};
 use state_machine::engine::StateError;
 use state_machine::partition::CommandResult;
+use state_machine::partition::execution::WriteRequest;
 use tokio::time::Instant;
 
 use super::Router;
@@ -85,11 +85,21 @@ impl From<StateError> for LocalError {
 /// The future result of an operation.
 pub type PendingResult = BoxFuture<'static, Result<ResultKind, LocalError>>;
 
-/// Begins an operation on a group. A write is in the group's queue when this returns.
-pub fn begin(router: &Router, group: &Arc<Group>, kind: OperationKind, deadline: Instant) -> PendingResult {
+/// Begins an operation on a group. A write is in the group's queue when this returns. `no_space` says why the
+/// data must not grow.
+pub fn begin(
+    router: &Router,
+    group: &Arc<Group>,
+    kind: OperationKind,
+    no_space: Option<Box<Failure>>,
+    deadline: Instant,
+) -> PendingResult {
+    if (kind.is_write() || matches!(kind, OperationKind::Execute(_))) && !group.is_leader() {
+        return std::future::ready(Err(LocalError::NotLeader(group.leader()))).boxed();
+    }
     match kind {
-        OperationKind::Execute(request) => commands::begin(router, group, request, deadline),
-        kind if kind.is_write() => begin_write(group, kind, &router.admission, deadline),
+        OperationKind::Execute(request) => commands::begin(router, group, request, no_space, deadline),
+        kind if kind.is_write() => begin_write(group, kind, no_space, &router.admission, deadline),
         kind => reads::begin(group, kind, &router.read_memory, deadline),
     }
 }
@@ -105,11 +115,11 @@ pub fn read_at_once(group: &Group, kind: &OperationKind) -> Option<ResultKind> {
 
 fn begin_write(
     group: &Arc<Group>,
-    kind: OperationKind,
+    operation: OperationKind,
+    no_space: Option<Box<Failure>>,
     admission: &Admission,
     deadline: Instant,
 ) -> PendingResult {
-    let operation = Operation::from(kind);
     let bytes = operation.encoded_len();
     let Some(owned) = group.applied().descriptor() else {
         return std::future::ready(Err(LocalError::WrongEpoch)).boxed();
@@ -117,8 +127,9 @@ fn begin_write(
     let Some(reserved) = admission.admit(owned.table, bytes) else {
         return std::future::ready(Err(LocalError::Failed(failure::write_queue_full()))).boxed();
     };
-    operation.operation.iter().for_each(|kind| group.count_operation(kind, bytes));
-    write_result(group.propose(Command::Operation(operation), Some(Box::new(reserved))), deadline).boxed()
+    group.count_operation(&operation, bytes);
+    let write = WriteRequest::Operation { operation, no_space };
+    write_result(group.propose(write, Some(Box::new(reserved))), deadline).boxed()
 }
 
 async fn write_result(

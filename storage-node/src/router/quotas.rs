@@ -114,7 +114,6 @@ impl Quotas {
         if bytes < max_bytes {
             return Ok(());
         }
-        self.rejected.inc();
         let message = format!(
             "writes are rejected: table {:?} stores {}, with its indexes and history, and its quota is {}; delete \
              data or raise the quota (reads and deletes still work)",

@@ -87,6 +87,11 @@ impl StoredItem {
         self.collection().map_or(0, |header| header.page_count)
     }
 
+    /// Whether it has other records, which must be deleted with it.
+    pub fn has_pages_or_deadline(&self) -> bool {
+        self.expires_at_ms > 0 || self.page_count() > 0
+    }
+
     /// The value as other APIs, indexes and filters see it. That of a collection is empty.
     pub fn visible_value(&self) -> &[u8] {
         if self.collection().is_some() { &[] } else { &self.value }

@@ -6,8 +6,11 @@ use placement::{Bucket, TableId};
 use crate::engine::Changes;
 use crate::keys;
 
-/// More pages are dropped by a range deletion. Those slow down all reads until they are compacted.
-pub(crate) const MAX_SINGLE_DELETES: u64 = 256;
+/// Beyond this size of their deletes, pages are dropped by a range deletion. Those slow down all reads until they
+/// are compacted.
+const MAX_SINGLE_DELETE_BYTES: usize = 32 << 10;
+/// The memory of a delete without its key.
+const DELETE_OVERHEAD_BYTES: usize = 96;
 
 /// The number of a page, and its new content. None: the page is removed.
 pub type PageChange = (u64, Option<Bytes>);
@@ -24,7 +27,7 @@ impl PagesOf<'_> {
     /// Drops the pages that are left over when an item with `old_count` pages is replaced by one with `new_count`.
     pub fn truncate(self, old_count: u64, new_count: u64, changes: &mut Changes) {
         let Self { table, bucket, key } = self;
-        if old_count.saturating_sub(new_count) > MAX_SINGLE_DELETES {
+        if single_delete_bytes(key, old_count, new_count) > MAX_SINGLE_DELETE_BYTES {
             changes.delete_range(keys::pages_between(table, bucket, key, new_count, old_count));
         } else {
             (new_count..old_count)
@@ -40,4 +43,14 @@ impl PagesOf<'_> {
             None => changes.delete(key),
         }
     }
+}
+
+/// An upper bound for the changes of [`PagesOf::truncate`]. It also holds if a later write keeps more pages.
+pub fn truncation_bytes(key: &[u8], old_count: u64, new_count: u64) -> usize {
+    single_delete_bytes(key, old_count, new_count).min(MAX_SINGLE_DELETE_BYTES)
+}
+
+fn single_delete_bytes(key: &[u8], old_count: u64, new_count: u64) -> usize {
+    let count = usize::try_from(old_count.saturating_sub(new_count)).unwrap_or(usize::MAX);
+    count.saturating_mul(DELETE_OVERHEAD_BYTES + key.len())
 }

@@ -1,10 +1,8 @@
-//! Applies committed log entries to a partition.
+//! The state of a partition, and its changes.
 //!
 //! ```text
-//!   entry ─▶ commands ─▶ duplicate? ─▶ key owned? ─▶ operation on the overlay ─▶ results
-//!                                                             │
-//!                                                one write batch for many entries,
-//!                                                with the partition's progress
+//!   leader:         request ─▶ execution ─▶ effects ─▶ log
+//!   each replica:   entry ─▶ state ─▶ overlay ─▶ one write batch for many entries, with the progress
 //! ```
 //!
 //! This code never waits and never reads a clock: each entry carries the leader's time. So all
@@ -20,7 +18,6 @@ pub mod history;
 pub mod indexes;
 pub mod merge;
 mod merging_iterator;
-pub mod modify;
 pub mod operations;
 mod ordered_keys;
 pub mod overlay;
@@ -31,12 +28,11 @@ pub mod query;
 pub mod read;
 pub mod removals;
 pub mod restore;
-mod rewrites;
 pub mod selection;
 pub mod sessions;
 pub mod split;
+pub mod standalone;
 pub mod state;
-mod transaction;
 pub mod value_constraint;
 pub mod versions;
 

@@ -231,7 +231,6 @@ const (
 	Reason_REASON_FORWARD_QUEUE_FULL     Reason = 42
 	Reason_REASON_MEMORY_LIMIT           Reason = 43
 	Reason_REASON_WRITE_DEFERRED         Reason = 44
-	Reason_REASON_READ_DEFERRED          Reason = 45
 	Reason_REASON_TOO_MANY_SNAPSHOTS     Reason = 46
 	Reason_REASON_TOO_MANY_LOGINS        Reason = 47
 	Reason_REASON_NOT_LEADER             Reason = 48
@@ -302,7 +301,6 @@ var (
 		42: "REASON_FORWARD_QUEUE_FULL",
 		43: "REASON_MEMORY_LIMIT",
 		44: "REASON_WRITE_DEFERRED",
-		45: "REASON_READ_DEFERRED",
 		46: "REASON_TOO_MANY_SNAPSHOTS",
 		47: "REASON_TOO_MANY_LOGINS",
 		48: "REASON_NOT_LEADER",
@@ -370,7 +368,6 @@ var (
 		"REASON_FORWARD_QUEUE_FULL":     42,
 		"REASON_MEMORY_LIMIT":           43,
 		"REASON_WRITE_DEFERRED":         44,
-		"REASON_READ_DEFERRED":          45,
 		"REASON_TOO_MANY_SNAPSHOTS":     46,
 		"REASON_TOO_MANY_LOGINS":        47,
 		"REASON_NOT_LEADER":             48,
@@ -430,7 +427,7 @@ const (
 	Limit_LIMIT_BATCH_OPERATIONS      Limit = 3
 	Limit_LIMIT_BATCH_BYTES           Limit = 4
 	Limit_LIMIT_READ_BYTES            Limit = 5
-	Limit_LIMIT_REWRITTEN_BYTES       Limit = 6
+	Limit_LIMIT_WRITTEN_BYTES         Limit = 6
 	Limit_LIMIT_REQUEST_BYTES         Limit = 7
 	Limit_LIMIT_DECODED_REQUEST_BYTES Limit = 8
 	Limit_LIMIT_COMMAND_BYTES         Limit = 9
@@ -455,6 +452,9 @@ const (
 	Limit_LIMIT_IDENTITIES            Limit = 28
 	Limit_LIMIT_IDENTITY_BYTES        Limit = 29
 	Limit_LIMIT_TOKEN_ISSUER_BYTES    Limit = 30
+	Limit_LIMIT_DERIVED_BYTES         Limit = 31
+	Limit_LIMIT_WORK_BYTES            Limit = 32
+	Limit_LIMIT_MEMORY_BYTES          Limit = 33
 )
 
 // Enum value maps for Limit.
@@ -466,7 +466,7 @@ var (
 		3:  "LIMIT_BATCH_OPERATIONS",
 		4:  "LIMIT_BATCH_BYTES",
 		5:  "LIMIT_READ_BYTES",
-		6:  "LIMIT_REWRITTEN_BYTES",
+		6:  "LIMIT_WRITTEN_BYTES",
 		7:  "LIMIT_REQUEST_BYTES",
 		8:  "LIMIT_DECODED_REQUEST_BYTES",
 		9:  "LIMIT_COMMAND_BYTES",
@@ -491,6 +491,9 @@ var (
 		28: "LIMIT_IDENTITIES",
 		29: "LIMIT_IDENTITY_BYTES",
 		30: "LIMIT_TOKEN_ISSUER_BYTES",
+		31: "LIMIT_DERIVED_BYTES",
+		32: "LIMIT_WORK_BYTES",
+		33: "LIMIT_MEMORY_BYTES",
 	}
 	Limit_value = map[string]int32{
 		"LIMIT_UNSPECIFIED":           0,
@@ -499,7 +502,7 @@ var (
 		"LIMIT_BATCH_OPERATIONS":      3,
 		"LIMIT_BATCH_BYTES":           4,
 		"LIMIT_READ_BYTES":            5,
-		"LIMIT_REWRITTEN_BYTES":       6,
+		"LIMIT_WRITTEN_BYTES":         6,
 		"LIMIT_REQUEST_BYTES":         7,
 		"LIMIT_DECODED_REQUEST_BYTES": 8,
 		"LIMIT_COMMAND_BYTES":         9,
@@ -524,6 +527,9 @@ var (
 		"LIMIT_IDENTITIES":            28,
 		"LIMIT_IDENTITY_BYTES":        29,
 		"LIMIT_TOKEN_ISSUER_BYTES":    30,
+		"LIMIT_DERIVED_BYTES":         31,
+		"LIMIT_WORK_BYTES":            32,
+		"LIMIT_MEMORY_BYTES":          33,
 	}
 )
 
@@ -3566,7 +3572,6 @@ type ExecuteEnvironment struct {
 	TouchMs       uint64                 `protobuf:"varint,6,opt,name=touch_ms,json=touchMs,proto3" json:"touch_ms,omitempty"`
 	MaxKeyBytes   uint64                 `protobuf:"varint,7,opt,name=max_key_bytes,json=maxKeyBytes,proto3" json:"max_key_bytes,omitempty"`
 	MaxValueBytes uint64                 `protobuf:"varint,8,opt,name=max_value_bytes,json=maxValueBytes,proto3" json:"max_value_bytes,omitempty"`
-	NoSpace       string                 `protobuf:"bytes,9,opt,name=no_space,json=noSpace,proto3" json:"no_space,omitempty"`
 	User          string                 `protobuf:"bytes,10,opt,name=user,proto3" json:"user,omitempty"`
 	Readable      [][]byte               `protobuf:"bytes,11,rep,name=readable,proto3" json:"readable,omitempty"`
 	Writable      [][]byte               `protobuf:"bytes,12,rep,name=writable,proto3" json:"writable,omitempty"`
@@ -3659,13 +3664,6 @@ func (x *ExecuteEnvironment) GetMaxValueBytes() uint64 {
 		return x.MaxValueBytes
 	}
 	return 0
-}
-
-func (x *ExecuteEnvironment) GetNoSpace() string {
-	if x != nil {
-		return x.NoSpace
-	}
-	return ""
 }
 
 func (x *ExecuteEnvironment) GetUser() string {
@@ -7352,7 +7350,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"WatchedKey\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1a\n" +
-	"\brevision\x18\x03 \x01(\x04R\brevision\"\x96\x03\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\"\xfb\x02\n" +
 	"\x12ExecuteEnvironment\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x16\n" +
 	"\x06writes\x18\x02 \x01(\bR\x06writes\x12\x19\n" +
@@ -7361,8 +7359,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x0edefault_ttl_ms\x18\x05 \x01(\x04R\fdefaultTtlMs\x12\x19\n" +
 	"\btouch_ms\x18\x06 \x01(\x04R\atouchMs\x12\"\n" +
 	"\rmax_key_bytes\x18\a \x01(\x04R\vmaxKeyBytes\x12&\n" +
-	"\x0fmax_value_bytes\x18\b \x01(\x04R\rmaxValueBytes\x12\x19\n" +
-	"\bno_space\x18\t \x01(\tR\anoSpace\x12\x12\n" +
+	"\x0fmax_value_bytes\x18\b \x01(\x04R\rmaxValueBytes\x12\x12\n" +
 	"\x04user\x18\n" +
 	" \x01(\tR\x04user\x12\x1a\n" +
 	"\breadable\x18\v \x03(\fR\breadable\x12\x1a\n" +
@@ -7657,7 +7654,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\n" +
 	"SORTED_SET\x10\x06\x12\n" +
 	"\n" +
-	"\x06STREAM\x10\a*\xd1\r\n" +
+	"\x06STREAM\x10\a*\xb7\r\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16REASON_INVALID_REQUEST\x10\x01\x12\x15\n" +
@@ -7704,8 +7701,7 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x17REASON_WRITE_QUEUE_FULL\x10)\x12\x1d\n" +
 	"\x19REASON_FORWARD_QUEUE_FULL\x10*\x12\x17\n" +
 	"\x13REASON_MEMORY_LIMIT\x10+\x12\x19\n" +
-	"\x15REASON_WRITE_DEFERRED\x10,\x12\x18\n" +
-	"\x14REASON_READ_DEFERRED\x10-\x12\x1d\n" +
+	"\x15REASON_WRITE_DEFERRED\x10,\x12\x1d\n" +
 	"\x19REASON_TOO_MANY_SNAPSHOTS\x10.\x12\x1a\n" +
 	"\x16REASON_TOO_MANY_LOGINS\x10/\x12\x15\n" +
 	"\x11REASON_NOT_LEADER\x100\x12\x16\n" +
@@ -7725,15 +7721,15 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x16REASON_OUTCOME_UNKNOWN\x10>\x12\x15\n" +
 	"\x11REASON_INCOMPLETE\x10?\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10@\x12\x1a\n" +
-	"\x16REASON_TABLE_NOT_READY\x10A*\xf2\x05\n" +
+	"\x16REASON_TABLE_NOT_READY\x10A*\xb7\x06\n" +
 	"\x05Limit\x12\x15\n" +
 	"\x11LIMIT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fLIMIT_KEY_BYTES\x10\x01\x12\x15\n" +
 	"\x11LIMIT_VALUE_BYTES\x10\x02\x12\x1a\n" +
 	"\x16LIMIT_BATCH_OPERATIONS\x10\x03\x12\x15\n" +
 	"\x11LIMIT_BATCH_BYTES\x10\x04\x12\x14\n" +
-	"\x10LIMIT_READ_BYTES\x10\x05\x12\x19\n" +
-	"\x15LIMIT_REWRITTEN_BYTES\x10\x06\x12\x17\n" +
+	"\x10LIMIT_READ_BYTES\x10\x05\x12\x17\n" +
+	"\x13LIMIT_WRITTEN_BYTES\x10\x06\x12\x17\n" +
 	"\x13LIMIT_REQUEST_BYTES\x10\a\x12\x1f\n" +
 	"\x1bLIMIT_DECODED_REQUEST_BYTES\x10\b\x12\x17\n" +
 	"\x13LIMIT_COMMAND_BYTES\x10\t\x12\x17\n" +
@@ -7758,7 +7754,10 @@ const file_trilith_v1_kv_proto_rawDesc = "" +
 	"\x11LIMIT_GRANT_BYTES\x10\x1b\x12\x14\n" +
 	"\x10LIMIT_IDENTITIES\x10\x1c\x12\x18\n" +
 	"\x14LIMIT_IDENTITY_BYTES\x10\x1d\x12\x1c\n" +
-	"\x18LIMIT_TOKEN_ISSUER_BYTES\x10\x1e*%\n" +
+	"\x18LIMIT_TOKEN_ISSUER_BYTES\x10\x1e\x12\x17\n" +
+	"\x13LIMIT_DERIVED_BYTES\x10\x1f\x12\x14\n" +
+	"\x10LIMIT_WORK_BYTES\x10 \x12\x16\n" +
+	"\x12LIMIT_MEMORY_BYTES\x10!*%\n" +
 	"\vReplicaRole\x12\t\n" +
 	"\x05VOTER\x10\x00\x12\v\n" +
 	"\aLEARNER\x10\x01b\x06proto3"

@@ -48,7 +48,6 @@ Reason = Literal[
     "FORWARD_QUEUE_FULL",
     "MEMORY_LIMIT",
     "WRITE_DEFERRED",
-    "READ_DEFERRED",
     "TOO_MANY_SNAPSHOTS",
     "TOO_MANY_LOGINS",
     "NOT_LEADER",
@@ -79,7 +78,7 @@ Limit = Literal[
     "BATCH_OPERATIONS",
     "BATCH_BYTES",
     "READ_BYTES",
-    "REWRITTEN_BYTES",
+    "WRITTEN_BYTES",
     "REQUEST_BYTES",
     "DECODED_REQUEST_BYTES",
     "COMMAND_BYTES",
@@ -104,6 +103,9 @@ Limit = Literal[
     "IDENTITIES",
     "IDENTITY_BYTES",
     "TOKEN_ISSUER_BYTES",
+    "DERIVED_BYTES",
+    "WORK_BYTES",
+    "MEMORY_BYTES",
 ]
 
 # For the number of each reason: its name, its verdict and the class of its error.
@@ -152,7 +154,6 @@ ROWS: dict[int, tuple[Reason, str, str]] = {
     42: ("FORWARD_QUEUE_FULL", "BUSY", "Unavailable"),
     43: ("MEMORY_LIMIT", "BUSY", "Unavailable"),
     44: ("WRITE_DEFERRED", "BUSY", "Unavailable"),
-    45: ("READ_DEFERRED", "BUSY", "Unavailable"),
     46: ("TOO_MANY_SNAPSHOTS", "BUSY", "Unavailable"),
     47: ("TOO_MANY_LOGINS", "BUSY", "Unavailable"),
     48: ("NOT_LEADER", "REDIRECTED", "Unavailable"),
@@ -181,7 +182,7 @@ LIMITS: dict[int, Limit] = {
     3: "BATCH_OPERATIONS",
     4: "BATCH_BYTES",
     5: "READ_BYTES",
-    6: "REWRITTEN_BYTES",
+    6: "WRITTEN_BYTES",
     7: "REQUEST_BYTES",
     8: "DECODED_REQUEST_BYTES",
     9: "COMMAND_BYTES",
@@ -206,4 +207,7 @@ LIMITS: dict[int, Limit] = {
     28: "IDENTITIES",
     29: "IDENTITY_BYTES",
     30: "TOKEN_ISSUER_BYTES",
+    31: "DERIVED_BYTES",
+    32: "WORK_BYTES",
+    33: "MEMORY_BYTES",
 }

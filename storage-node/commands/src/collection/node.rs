@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::Entry;
 use crate::context::ELEMENT_OVERHEAD_BYTES;
-use crate::{Context, Result, Store};
+use crate::{Result, Store};
 
 /// A larger node is split. A write logs whole pages, so they are small. A larger element has a leaf to itself.
 pub(super) const PAGE_BYTES: usize = 2048;
@@ -51,6 +51,8 @@ pub(super) struct Pages {
     pub freed: Vec<u64>,
     /// The number of searches by key so far.
     pub searches: usize,
+    /// The last result of [`Pages::read_leaf`], and its number.
+    last_leaf: Option<Box<(u64, Node)>>,
 }
 
 /// Where a search goes on from a page.
@@ -62,7 +64,7 @@ enum Step {
 
 impl Pages {
     pub fn new(key: &Bytes, count: u64) -> Self {
-        Self { key: key.clone(), count, freed: Vec::new(), searches: 0 }
+        Self { key: key.clone(), count, freed: Vec::new(), searches: 0, last_leaf: None }
     }
 
     /// Reads the node of a child. Its height is checked, so that damage cannot cause an endless descent.
@@ -72,6 +74,16 @@ impl Pages {
         let node = node.ok_or_else(|| store.damaged(&self.key))?;
         store.charge(node.width() * ELEMENT_OVERHEAD_BYTES)?;
         Ok(node)
+    }
+
+    /// Reads a leaf that is not loaded, and keeps it only until the next one. The members of another set are in the
+    /// same order, so they search each leaf many times in a row.
+    pub fn read_leaf(&mut self, child: &Child, store: &mut dyn Store) -> Result<&mut Node> {
+        let leaf = match self.last_leaf.take().filter(|leaf| leaf.0 == child.page) {
+            Some(leaf) => leaf,
+            None => Box::new((child.page, self.read(child, 1, store)?)),
+        };
+        Ok(&mut self.last_leaf.insert(leaf).1)
     }
 
     /// The rank and the value of a key in the subtree of a child. No page is decoded or kept.
@@ -117,7 +129,11 @@ impl Child {
     pub fn load(&mut self, pages: &Pages, parent_height: u8, store: &mut dyn Store) -> Result<&mut Node> {
         let node = match self.node.take() {
             Some(node) => node,
-            None => Box::new(pages.read(self, parent_height, store)?),
+            None => {
+                let node = pages.read(self, parent_height, store)?;
+                store.hold(node.memory_bytes())?;
+                Box::new(node)
+            }
         };
         Ok(self.node.insert(node))
     }
@@ -154,6 +170,13 @@ impl Node {
         self.sizes().sum()
     }
 
+    /// The memory of the decoded node. The store counts that of its page.
+    pub fn memory_bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.entries.capacity() * size_of::<Entry>()
+            + self.children.capacity() * size_of::<Child>()
+    }
+
     /// Splits the node until all parts fit into a page. Returns the parts after the first.
     pub fn split(&mut self) -> Vec<Child> {
         let (bytes, min_width) = (self.bytes(), if self.is_leaf() { 1 } else { 2 });
@@ -169,6 +192,7 @@ impl Node {
         let mut right = Self { height: self.height, ..Self::default() };
         let separator = if self.is_leaf() {
             right.entries = self.entries.split_off(middle);
+            self.entries.shrink_to_fit();
             let keys = self.entries.last().zip(right.entries.first());
             keys.map(|((before, _), (after, _))| shortest_separator(before, after))
         } else {
@@ -191,10 +215,9 @@ impl Node {
     }
 
     /// Loads the whole subtree, and forgets its page numbers.
-    pub fn detach(&mut self, pages: &Pages, context: &mut Context<'_>) -> Result<()> {
-        context.hold(self.bytes() + self.width() * ELEMENT_OVERHEAD_BYTES)?;
+    pub fn detach(&mut self, pages: &Pages, store: &mut dyn Store) -> Result<()> {
         for child in &mut self.children {
-            child.load(pages, self.height, context.store)?.detach(pages, context)?;
+            child.load(pages, self.height, store)?.detach(pages, store)?;
             (child.page, child.is_dirty) = (0, true);
         }
         Ok(())

@@ -59,6 +59,7 @@ fn ranks_of(first: u16, count: u16, length: usize) -> Range<usize> {
 
 fn context_of(store: &mut MemoryStore) -> Context<'_> {
     store.work_bytes = 0;
+    store.held_bytes = 0;
     Context::new(store, MemoryStore::environment(None), 0)
 }
 
@@ -143,7 +144,7 @@ proptest! {
             check_entries(&mut store, &model.clone().into_iter().collect::<Vec<_>>());
             for key in (0..2400).step_by(7).map(|number| key_of(number, prefix)) {
                 let mut context = context_of(&mut store);
-                context.only_reads = true;
+                context.access = crate::spec::Access::Read;
                 let mut collection = Collection::open(&mut context, &KEY, Kind::Set).unwrap();
                 let found = collection.tree(&mut context, 0).search(&key).unwrap();
                 assert_eq!(found, (model.range(..key.clone()).count() as u64, model.get(&key).cloned()));

@@ -10,6 +10,10 @@ use crate::{Context, Error, Result, Store};
 
 /// The first searches of a read leave the pages encoded. Decoding costs more, and pays only if they are used again.
 const MAX_DIRECT_SEARCHES: usize = 2;
+/// Once a command holds this much memory, its searches keep only their last leaf.
+const MAX_SEARCH_BYTES: usize = 16 << 20;
+/// The work of an insertion into pages that are decoded already.
+const INSERT_WORK_BYTES: usize = 256;
 
 /// A tree of a collection. It is ordered either by its keys, or only by rank: then all keys are empty.
 pub struct Tree<'t, 'c> {
@@ -52,7 +56,7 @@ impl<'c> Tree<'_, 'c> {
     /// The rank and the value of a key.
     pub fn search(&mut self, key: &[u8]) -> Result<(u64, Option<Bytes>)> {
         self.pages.searches += 1;
-        let keeps_pages = !self.context.only_reads || self.pages.searches > MAX_DIRECT_SEARCHES;
+        let keeps_pages = !self.context.only_reads() || self.pages.searches > MAX_DIRECT_SEARCHES;
         let (mut node, mut rank) = (&mut *self.root, 0);
         while !node.is_leaf() {
             let at = child_with_key(node, key);
@@ -62,7 +66,13 @@ impl<'c> Tree<'_, 'c> {
                     self.pages.search(&node.children[at], node.height, key, self.context.store)?;
                 return Ok((rank.saturating_add(within), value));
             }
-            node = node.children[at].load(self.pages, node.height, self.context.store)?;
+            let child = &mut node.children[at];
+            if node.height == 1 && child.node.is_none() && self.context.store.held_bytes() > MAX_SEARCH_BYTES
+            {
+                node = self.pages.read_leaf(child, self.context.store)?;
+                break;
+            }
+            node = child.load(self.pages, node.height, self.context.store)?;
         }
         let at = node.entries.partition_point(|(other, _)| other[..] < *key);
         let found = node.entries.get(at).filter(|(other, _)| other == key);
@@ -140,6 +150,9 @@ impl<'c> Tree<'_, 'c> {
         if entry.0.len() + entry.1.len() > limit + PAGE_BYTES {
             return Err(Error::over_limit(format!("an element has at most {limit} bytes")));
         }
+        let bytes = entry.0.len() + entry.1.len();
+        self.context.store.charge(INSERT_WORK_BYTES + bytes)?;
+        self.context.hold(bytes)?;
         let before = insert(self.root, position, entry, self.pages, self.context.store)?;
         loop {
             let mut children = self.root.split();

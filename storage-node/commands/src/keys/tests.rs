@@ -2,7 +2,7 @@ use bytes::Bytes;
 
 use crate::memory::MemoryStore;
 use crate::transcript::{calls_of, check, check_in, text_of};
-use crate::{Context, Environment, Error, Reply};
+use crate::{Environment, Reply};
 
 #[test]
 fn expire_has_conditions() {
@@ -46,12 +46,12 @@ fn copy_and_rename_take_the_pages_along() {
 }
 
 #[test]
-fn keys_and_channels_are_limited_to_the_prefixes_of_the_user() {
+fn keys_are_searched_and_channels_are_limited_to_the_prefixes_of_the_user() {
     let prefixes = [Bytes::from("own:")];
     let environment =
         Environment { readable: &prefixes, writable: &prefixes, ..MemoryStore::environment(None) };
     let transcript = "
-        MSET own:1 a own:2 a other:1 a -> OK
+        MSET own:1 a own:2 a next:1 a -> OK
         KEYS o*1 -> [own:1]
         SADD own:3 a -> 1
         SCAN 0 MATCH o*1 COUNT 1 -> [0 [own:1]]
@@ -62,16 +62,6 @@ fn keys_and_channels_are_limited_to_the_prefixes_of_the_user() {
         PUBLISH own:news a -> 0
         PUBLISH other:news a -> -NOPERM";
     check_in(&mut MemoryStore::default(), environment, transcript);
-}
-
-#[test]
-fn published_messages_are_bounded() {
-    let mut store = MemoryStore::default();
-    let mut context = Context::new(&mut store, MemoryStore::environment(None), 0);
-    let words = ["publish".into(), "news".into(), vec![0; 6 << 20].into()];
-    let results = [(); 3].map(|()| context.run(crate::find(b"publish").unwrap(), &words));
-    assert!(matches!(results, [Ok(_), Ok(_), Err(Error::Aborted(_))]));
-    assert_eq!(context.published.len(), 2);
 }
 
 #[test]

@@ -186,7 +186,6 @@ impl Input {
         let collection = match context.store.get(key)? {
             Some(item) if matches!(item.kind, Kind::Set | Kind::SortedSet) => {
                 // The roots stay in memory, and a command may name one key many times.
-                context.hold(item.value.len())?;
                 Collection::of_item(context, key, item)?
             }
             Some(_) => return Err(Error::wrong_type()),

@@ -225,8 +225,13 @@ fn a_script_cannot_catch_what_ends_its_transaction() {
     for error in [Error::Interrupted, Error::over_limit("too much")] {
         for script in with_catches("pcall(redis.pcall, 'get', 'a') redis.pcall('get', 'b')") {
             let (source, mut calls) = (Bytes::from(script), 0);
-            let invocation =
-                Invocation { script: Script::Source(&source), keys: &[], arguments: &[], user: "" };
+            let invocation = Invocation {
+                memory_bytes: None,
+                script: Script::Source(&source),
+                keys: &[],
+                arguments: &[],
+                user: "",
+            };
             let result = engine.run(invocation, &mut |_| {
                 calls += 1;
                 Err(error.clone())
@@ -311,4 +316,14 @@ fn recursion_does_not_overflow_the_native_stack() {
     };
     // The threads of a node have 2 MiB. The rest is for the callers.
     std::thread::Builder::new().stack_size(1536 << 10).spawn(test).unwrap().join().unwrap();
+}
+
+#[test]
+fn a_script_with_little_memory_is_interrupted_and_cannot_catch_that() {
+    let mut server = Server::new();
+    let little = Environment { script_memory_bytes: Some(4 << 20), ..MemoryStore::environment(None) };
+    for script in with_catches("return #('x'):rep(5e7)") {
+        assert_eq!(server.run_in(little, &["EVAL", &script, "0"]), Err(Error::Interrupted));
+        assert_begins(&mut server, &script, ":");
+    }
 }

@@ -79,8 +79,9 @@ async fn a_crash_after_any_step_does_not_change_the_result() {
     let host = Host::start(1, &book).await;
     assert!(restore(&host, &backup, &map, usize::MAX).await);
     let expected = dump(&host);
-    let has_pages = GROUPS.map(|group| Progress::read(&*host.state, group).unwrap().has_pages);
-    assert_ne!(has_pages[0], has_pages[1], "only one partition has the list");
+    let has_pages_or_deadlines =
+        GROUPS.map(|group| Progress::read(&*host.state, group).unwrap().has_pages_or_deadlines);
+    assert_eq!(has_pages_or_deadlines, [true, true], "one partition has the list, and the other one TTLs");
     host.stop().await;
     assert_eq!(expected.keys().filter(|key| keys::is_item(key)).count(), 65);
     let pages = expected.keys().filter_map(|key| keys::parse_page(key));

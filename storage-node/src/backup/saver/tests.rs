@@ -8,10 +8,11 @@ use placement::{BucketCount, ClusterId, Revision};
 use proto::v1::meta_command::Command;
 use proto::v1::{
     BackupFile, BackupManifest, BackupTable, CreateTable, GetRequest, HistorySettings, InitCluster,
-    MetaCommand, NodeList, PutRequest, SaveChangesRequest, SavedHistory, TableEntry, TableSettings, command,
+    MetaCommand, NodeList, PutRequest, SaveChangesRequest, SavedHistory, TableEntry, TableSettings,
 };
 use state_machine::meta::map_cache::apply_changes;
 use state_machine::meta::{MapCache, MetaState};
+use state_machine::partition::execution::Proposal;
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -247,13 +248,13 @@ async fn a_deadline_that_a_read_has_renewed_is_saved() {
     let key = Bytes::from(keys().find(|key| !is_in_second_half(key)).unwrap());
     let group = node.host.groups.get(PARTITIONS[0]).unwrap();
     let put = PutRequest { key: key.clone(), ttl_ms: 60_000, ..PutRequest::default() };
-    group.propose(command::Command::Operation(put.into()), None).await.unwrap();
+    group.propose(Proposal::operation(put), None).await.unwrap();
     node.take_moment("first").await;
     let (before, _) = node.save(&node.request(BACKUPS[0], "first", &[FIRST_HALF, SECOND_HALF])).await;
     node.finish_first(&before).await;
 
     let touch = GetRequest { key, touch_ms: 600_000, ..GetRequest::default() };
-    group.propose(command::Command::Operation(touch.into()), None).await.unwrap();
+    group.propose(Proposal::operation(touch), None).await.unwrap();
     node.take_moment("second").await;
     let request = node.request(BACKUPS[1], "second", &[FIRST_HALF, SECOND_HALF]);
     let request = SaveBucketsRequest { previous: BACKUPS[0].to_owned(), ..request };

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use proto::v1::{BuildIndex, Configure, EnableHistory, TableSettings, TrimHistory, TrimSessions, command};
 use state_machine::engine::StateResult;
 use state_machine::partition::CommandResult;
-use state_machine::partition::expiry::{count_due, due_items, earliest_deadline};
+use state_machine::partition::execution::WriteRequest;
+use state_machine::partition::expiry::{count_due, due_keys, earliest_deadline};
 use state_machine::partition::history::{
     effective_retention, has_continuous_backup, trim_revision, trim_saved,
 };
@@ -15,12 +16,16 @@ use super::{Group, GroupError};
 
 /// The maximum number of items that one entry removes.
 const MAX_EXPIRED_ITEMS: usize = 1000;
+/// The search for the next deadline ends this far ahead. It steps over a tombstone for each renewed TTL.
+const EXPIRY_HORIZON_MS: u64 = 30_000;
+/// Each entry drops expired sessions. Smaller ones are not worth an entry of their own.
+const MAX_IDLE_SESSION_BYTES: usize = 64 << 10;
 /// The maximum number and the approximate maximum size of the items that one entry indexes.
 const MAX_INDEXED_ITEMS: u32 = 1000;
 const MAX_INDEXED_BYTES: u32 = 1 << 20;
 
 impl Group {
-    /// Whether the partition has items with a TTL.
+    /// Whether the partition may have items with a TTL.
     pub fn has_expiring_items(&self) -> bool {
         self.applied.next_due_ms() != u64::MAX
     }
@@ -39,37 +44,42 @@ impl Group {
 
     /// Removes expired items, if this replica is the leader. Returns whether there are more.
     pub async fn expire(&self) -> Result<bool, GroupError> {
-        let Some(descriptor) = self.applied.descriptor().filter(|_| self.has_due()) else {
+        if !self.has_due() {
             return Ok(false);
-        };
-        // All items that had expired by then are removed once the entry is applied, unless the
-        // result reports more.
-        let before_ms = self.applied.progress().clock_ms;
-        let due = (self.applied.next_due_ms(), self.leader_clock_ms());
-        self.expiring_from_ms.store(due.0, Ordering::Release);
-        self.applied.reset_next_due();
-        let expire = due_items(&*self.engine, &descriptor, due, MAX_EXPIRED_ITEMS)?;
-        let expired = self.propose(command::Command::Expire(expire), None).await;
-        if let Some(descriptor) = self.applied.descriptor() {
-            let gone = matches!(&expired, Ok(CommandResult::Expired(answer)) if !answer.more);
-            let from_ms = if gone { before_ms } else { 0 };
-            let earliest = earliest_deadline(&*self.engine, &descriptor, from_ms)?;
-            self.applied.note_due(earliest);
         }
+        self.expiring_from_ms.store(self.applied.next_due_ms(), Ordering::Release);
+        let from_ms = self.applied.reset_next_due();
+        let now_ms = self.leader_clock_ms();
+        let next_ms = self.expire_between(from_ms, now_ms).await;
+        self.applied.note_due(*next_ms.as_ref().unwrap_or(&from_ms));
         self.expiring_from_ms.store(u64::MAX, Ordering::Release);
-        match expired? {
-            CommandResult::Expired(answer) => Ok(answer.more),
-            _ => Ok(false),
-        }
+        Ok(next_ms? <= now_ms)
     }
 
-    /// The number of expired items that are not removed yet, if this replica is the leader. An item
-    /// whose TTL was changed is counted until its old expiry is removed from the index.
+    /// Proposes one entry, if any items are due. Returns when to search again.
+    async fn expire_between(&self, from_ms: u64, now_ms: u64) -> Result<u64, GroupError> {
+        // A later merge records the deadlines of its buckets.
+        let Some(descriptor) = &self.applied.descriptor() else { return Ok(u64::MAX) };
+        let keys = due_keys(&*self.engine, descriptor, &(from_ms..=now_ms), MAX_EXPIRED_ITEMS)?;
+        if !keys.is_empty() {
+            let result = self.propose(WriteRequest::Expire(keys), None).await?;
+            if !matches!(result, CommandResult::Operation(response) if response.result.is_none()) {
+                return Err(GroupError::Rejected("the partition is frozen, or an item is damaged"));
+            }
+        }
+        let horizon_ms = match self.applied.progress().has_pages_or_deadlines {
+            true => now_ms.saturating_add(EXPIRY_HORIZON_MS),
+            false => u64::MAX,
+        };
+        Ok(earliest_deadline(&*self.engine, descriptor, &(from_ms..=horizon_ms))?)
+    }
+
+    /// The number of expired items that are not removed yet, if this replica is the leader.
     pub fn expired_keys(&self) -> StateResult<u64> {
         let expiring_ms = self.expiring_from_ms.load(Ordering::Acquire);
         let (from_ms, now_ms) = (self.applied.next_due_ms().min(expiring_ms), self.leader_clock_ms());
         match self.applied.descriptor().filter(|_| from_ms <= now_ms && self.is_leader()) {
-            Some(descriptor) => count_due(&*self.engine, &descriptor, from_ms, now_ms),
+            Some(descriptor) => count_due(&*self.engine, &descriptor, &(from_ms..=now_ms)),
             None => Ok(0),
         }
     }
@@ -136,11 +146,13 @@ impl Group {
         }
     }
 
-    /// Drops the oldest client sessions if they need more memory than this and this replica is the
-    /// leader.
+    /// Drops the oldest client sessions if they need more memory than this, or if all have expired in an idle
+    /// partition. Only the leader does so.
     pub fn trim_sessions(&self, max_bytes: u64) {
         let usage = self.applied.sessions();
-        if usage.bytes as u64 <= max_bytes || !self.is_leader() || self.applied.is_frozen() {
+        let have_expired =
+            usage.bytes > MAX_IDLE_SESSION_BYTES && usage.expires_at_ms <= self.leader_clock_ms();
+        if usage.bytes as u64 <= max_bytes && !have_expired || !self.is_leader() || self.applied.is_frozen() {
             return;
         }
         let keep = (usage.count as u64).saturating_mul(max_bytes) / usage.bytes as u64;

@@ -78,6 +78,8 @@ pub struct Peers {
     by_node: Mutex<HashMap<NodeId, Arc<Peer>>>,
     /// The large entries that the leaders on this node have in flight.
     pub entries_in_flight: Arc<FairShare<TableId>>,
+    /// The turns of evaluations that need much memory.
+    pub large_turns: Arc<FairShare<()>>,
     /// The tables that compete with these entries.
     pub recent_writes: Arc<RecentWrites>,
     /// The number of all entries that the leaders on this node have in flight.
@@ -145,6 +147,7 @@ impl Peers {
             shared: Arc::new(shared),
             by_node: Mutex::default(),
             entries_in_flight: Arc::default(),
+            large_turns: Arc::default(),
             recent_writes: Arc::default(),
             entry_slots: EntrySlots::default(),
         })

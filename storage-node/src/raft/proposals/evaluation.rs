@@ -1,50 +1,81 @@
-//! Turns queued Redis commands into effects, and the result of their entry into responses.
+//! Turns queued writes into effects, and the result of their entry into responses.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use commands::spec::Access;
-use proto::v1::{Command, CommandBatch, CommandLine, Failure, Reason, Result as OperationResult, command};
+use futures::FutureExt;
+use placement::PartitionId;
+use proto::v1::{Command, CommandBatch, Failure, Reason, Result as OperationResult, command};
 use state_machine::engine::{StateEngine, StateError};
-use state_machine::partition::CommandResult;
-use state_machine::partition::execution::{Bounds, Evaluator, Host, Interruption, find};
+use state_machine::partition::execution::{
+    Bounds, EvaluatedEntry, Evaluator, Host, Interruption, MAX_SMALL_MEMORY_BYTES, PinnedPartition, Tier,
+};
 use state_machine::partition::operations::wrong_epoch;
+use state_machine::partition::{CommandResult, Descriptor};
 
-use super::{EntryResult, PendingReply, ProposeError, QueuedCommand, distribute};
+use super::{EntryResult, ProposeError, QueuedProposal};
+use crate::fair_share::{FairShare, Lease};
 use crate::raft::raft_state_machine::AppliedState;
 use crate::seams::{clock, runtime, threads};
 
-/// No further command begins after this time, so that the earlier ones and other writes need not wait.
+/// No further request begins after this time, so that the earlier ones need not wait.
 const MAX_EVALUATION_TIME: Duration = Duration::from_millis(20);
-/// The limits for an evaluation on a thread that serves other requests.
-const MAX_CHEAP_COMMANDS: usize = 256;
-const MAX_CHEAP_TIME: Duration = Duration::from_millis(4);
+/// The same on a thread that serves other requests.
+const MAX_INLINE_TIME: Duration = Duration::from_millis(4);
+/// A turn in [`Tier::Large`] counts for at most this long. Its partition may have no majority.
+const LARGE_TURN_LIFETIME: Duration = Duration::from_secs(5);
+/// The number of such turns on a node.
+const LARGE_TURNS: usize = 2;
 
-/// Evaluates the Redis commands of a group.
+/// Creates the entries of a group.
 pub struct Evaluation {
+    group: PartitionId,
     engine: Arc<dyn StateEngine>,
     applied: Arc<AppliedState>,
-    /// Absent until there are commands.
+    large_turns: Arc<FairShare<()>>,
+    needs_large_turn: bool,
+    /// Absent until there are writes.
     evaluator: Option<Box<Evaluator>>,
-    group: placement::PartitionId,
+}
+
+/// An entry that is ready for Raft.
+pub(super) struct NewEntry {
+    pub batch: CommandBatch,
+    pub receivers: Receivers,
+    /// The writes that did not fit into it.
+    pub rest: Vec<QueuedProposal>,
+    /// The size of its effects. Small writes can have large ones.
+    pub effect_bytes: usize,
 }
 
 /// Those who wait for an entry.
-#[derive(Default)]
 pub(super) struct Receivers {
-    /// Present if the entry begins with effects: their requests, and the responses if they are applied.
-    evaluated: Option<Vec<(QueuedCommand, OperationResult)>>,
-    others: Vec<PendingReply>,
+    proposals: Vec<QueuedProposal>,
+    /// Their responses if they are writes, and if their effects are applied.
+    responses: Vec<OperationResult>,
+    /// Large effects and responses stay in memory until then.
+    _large_turn: Option<Lease<()>>,
+}
+
+/// All that an evaluation takes to another thread.
+struct Job {
+    engine: Arc<dyn StateEngine>,
+    applied: Arc<AppliedState>,
+    descriptor: Descriptor,
+    evaluator: Box<Evaluator>,
+    writes: Vec<QueuedProposal>,
+    bounds: Bounds,
 }
 
 impl Evaluation {
     pub fn new(
-        group: placement::PartitionId,
+        group: PartitionId,
         engine: Arc<dyn StateEngine>,
         applied: Arc<AppliedState>,
+        large_turns: Arc<FairShare<()>>,
     ) -> Self {
-        Self { engine, applied, evaluator: None, group }
+        Self { group, engine, applied, large_turns, needs_large_turn: false, evaluator: None }
     }
 
     /// Whether it knows the effects of all entries in flight.
@@ -57,150 +88,179 @@ impl Evaluation {
         self.evaluator.iter_mut().for_each(|evaluator| evaluator.reset());
     }
 
-    /// Creates an entry. Also returns the requests that did not fit into it.
+    /// Waits for a turn in [`Tier::Large`], if the next entry is known to need one.
+    pub(super) fn large_turn(&self) -> impl Future<Output = Option<Lease<()>>> + use<> {
+        let turns = self.needs_large_turn.then(|| Arc::clone(&self.large_turns));
+        async move { Some(turns?.acquire((), LARGE_TURNS, LARGE_TURN_LIFETIME, || 1).await) }
+    }
+
+    /// Creates an entry from writes, or from commands. Without an entry, it returns those that still wait for one.
     pub(super) async fn entry(
         &mut self,
-        mut queued: Vec<QueuedCommand>,
+        mut proposals: Vec<QueuedProposal>,
         clock_ms: u64,
         max_bytes: usize,
-    ) -> (CommandBatch, Receivers, Vec<QueuedCommand>) {
-        let mut requests: Vec<_> = queued.extract_if(.., |queued| queued.request().is_some()).collect();
-        // Their clients have given up. Slow scripts would otherwise build a backlog that never ends.
-        requests.retain(|request| !request.reply.reply.is_closed());
-        let mut entry = CommandBatch { clock_ms, commands: Vec::with_capacity(queued.len() + 1) };
-        let mut receivers = Receivers::default();
-        if !requests.is_empty() {
-            requests = self.evaluate(requests, max_bytes, &mut entry, &mut receivers).await;
+        large_turn: Option<Lease<()>>,
+    ) -> Result<NewEntry, Vec<QueuedProposal>> {
+        self.needs_large_turn = false;
+        proposals.retain(|queued| !queued.is_abandoned());
+        if proposals.first().ok_or_else(Vec::new)?.is_write() {
+            return self.evaluate(proposals, clock_ms, max_bytes, large_turn).await;
         }
-        if !queued.is_empty() || receivers.evaluated.is_none() {
-            self.reset();
-        }
-        for QueuedCommand { command, reply, .. } in queued {
-            entry.commands.push(command);
-            receivers.others.push(reply);
-        }
-        (entry, receivers, requests)
+        self.reset();
+        let commands = proposals.iter().map(|queued| Command { command: queued.proposal.command().cloned() });
+        Ok(NewEntry {
+            batch: CommandBatch { clock_ms, commands: commands.collect() },
+            receivers: Receivers { proposals, responses: Vec::new(), _large_turn: None },
+            rest: Vec::new(),
+            effect_bytes: 0,
+        })
     }
 
-    /// Responds to the commands of an entry. Returns the requests that must be evaluated again.
-    pub(super) fn complete(&mut self, mut written: EntryResult, receivers: Receivers) -> Vec<QueuedCommand> {
-        let mut again = Vec::new();
-        if let Some(evaluated) = receivers.evaluated {
-            match written.as_mut().map(|results| (!results.is_empty()).then(|| results.remove(0))) {
-                Ok(Some(CommandResult::EffectsApplied(collections))) => {
-                    self.applied.waiters().wake(&collections);
-                    evaluated.into_iter().for_each(|(request, response)| respond(request, Ok(response)));
-                }
-                Ok(Some(CommandResult::EffectsRejected(duplicates))) => {
-                    self.reset();
-                    let mut duplicates = duplicates.into_iter();
-                    for (request, _) in evaluated {
-                        match duplicates.next().flatten() {
-                            Some(response) => respond(request, Ok(response)),
-                            None => again.push(request),
-                        }
-                    }
-                }
-                other => {
-                    self.reset();
-                    let error =
-                        other.err().cloned().unwrap_or(ProposeError::Unknown("the entry has no result"));
-                    evaluated.into_iter().for_each(|(request, _)| respond(request, Err(error.clone())));
-                }
-            }
-        }
-        distribute(written, receivers.others);
-        again
-    }
-
-    /// A few cheap commands run on this thread. Others may wait for the disk, and scripts may take a second.
-    async fn evaluate(
-        &mut self,
-        requests: Vec<QueuedCommand>,
-        max_bytes: usize,
-        entry: &mut CommandBatch,
-        receivers: &mut Receivers,
-    ) -> Vec<QueuedCommand> {
-        let Some(descriptor) = self.applied.descriptor() else {
-            requests.into_iter().for_each(|request| respond(request, Ok(wrong_epoch(b""))));
-            return Vec::new();
-        };
-        let mut evaluator = self.evaluator.take().unwrap_or_else(|| Box::new(Evaluator::new(self.group)));
-        let (engine, removals, now_ms) = (Arc::clone(&self.engine), self.applied.removals(), entry.clock_ms);
-        let is_cheap = !engine.has_slow_reads() && are_cheap(&requests);
-        let run = move |evaluator: &mut Evaluator, requests: &[QueuedCommand], must_not_block| {
-            let began = clock::now();
-            let host = Host {
-                scripts: requests.last().and_then(|request| request.scripts.as_deref()),
-                removals: &removals,
-                random: &runtime::random_u64,
-                elapsed: &|| began.elapsed(),
-                max_time: if must_not_block { MAX_CHEAP_TIME } else { MAX_EVALUATION_TIME },
-            };
-            let (all, bounds) = (
-                requests.iter().filter_map(QueuedCommand::request),
-                Bounds { now_ms, max_bytes, must_not_block },
-            );
-            // The effects are still private, so a bug in a command need not stop the partition.
-            catch_unwind(AssertUnwindSafe(|| {
-                evaluator.evaluate(all, || (engine.pin(), descriptor), bounds, host)
-            }))
-        };
-        let (evaluator, requests, evaluated) = match is_cheap.then(|| run(&mut evaluator, &requests, true)) {
-            None | Some(Ok(Err(StateError::WouldBlock))) => {
-                threads::blocking(move || {
-                    let evaluated = run(&mut evaluator, &requests, false);
-                    (evaluator, requests, evaluated)
-                })
-                .await
-            }
-            Some(evaluated) => (evaluator, requests, evaluated),
-        };
-        self.evaluator = Some(evaluator);
-        let mut requests = requests.into_iter();
-        let evaluated = match evaluated {
-            Ok(Ok(evaluated)) => evaluated,
-            failed => {
-                let panicked = || {
-                    Ok(Failure::new(Reason::ExecutionFailed, "a command has panicked; nothing was done")
-                        .into())
-                };
-                let response =
-                    failed.ok().and_then(Result::err).map_or_else(panicked, |error| read_error(&error));
-                requests.for_each(|request| respond(request, response.clone()));
+    /// Responds to the proposals of an entry. Returns the writes that must be evaluated again.
+    pub(super) fn complete(&mut self, written: EntryResult, receivers: Receivers) -> Vec<QueuedProposal> {
+        let Receivers { proposals, responses, .. } = receivers;
+        let results = match written {
+            Ok(results) => results,
+            Err(error) => {
+                self.reset();
+                proposals.into_iter().for_each(|queued| queued.respond(Err(error.clone())));
                 return Vec::new();
             }
         };
-        let waiting = receivers.evaluated.insert(Vec::with_capacity(evaluated.responses.len()));
-        for (response, request) in evaluated.responses.into_iter().zip(&mut requests) {
+        match results.first() {
+            Some(CommandResult::EffectsRejected) => {
+                self.reset();
+                return proposals;
+            }
+            Some(CommandResult::EffectsApplied(collections)) => {
+                self.applied.waiters().wake(collections);
+                for (queued, response) in proposals.into_iter().zip(responses) {
+                    queued.respond(Ok(CommandResult::Operation(response)));
+                }
+            }
+            _ => proposals.into_iter().zip(results).for_each(|(queued, result)| queued.respond(Ok(result))),
+        }
+        Vec::new()
+    }
+
+    async fn evaluate(
+        &mut self,
+        writes: Vec<QueuedProposal>,
+        now_ms: u64,
+        max_bytes: usize,
+        mut large_turn: Option<Lease<()>>,
+    ) -> Result<NewEntry, Vec<QueuedProposal>> {
+        let Some(descriptor) = self.applied.descriptor() else {
+            writes.into_iter().for_each(|write| write.respond(not_done(&Interruption::NotOwned)));
+            return Err(Vec::new());
+        };
+        let tier = match large_turn {
+            Some(_) => Tier::Large,
+            None if self.engine.has_slow_reads() => Tier::Thread,
+            None => Tier::Inline,
+        };
+        let mut job = Job {
+            engine: Arc::clone(&self.engine),
+            applied: Arc::clone(&self.applied),
+            descriptor,
+            evaluator: self.evaluator.take().unwrap_or_else(|| Box::new(Evaluator::new(self.group))),
+            writes,
+            bounds: Bounds { now_ms, max_bytes, tier },
+        };
+        let failure = loop {
+            if job.bounds.tier == Tier::Large && large_turn.is_none() {
+                large_turn =
+                    self.large_turns.acquire((), LARGE_TURNS, LARGE_TURN_LIFETIME, || 1).now_or_never();
+                if large_turn.is_none() {
+                    // The proposer waits for the turn, so that it still completes the entries in flight.
+                    self.needs_large_turn = true;
+                    job.evaluator.reset();
+                    self.evaluator = Some(job.evaluator);
+                    return Err(job.writes);
+                }
+            }
+            let outcome;
+            (outcome, job) = match job.bounds.tier {
+                Tier::Inline => (job.run(), job),
+                Tier::Thread | Tier::Large => threads::blocking(move || (job.run(), job)).await,
+            };
+            match outcome {
+                Ok(Ok(entry)) => {
+                    self.evaluator = Some(job.evaluator);
+                    return Ok(NewEntry::of_writes(entry, job.writes, large_turn));
+                }
+                Ok(Err(Interruption::NeedsTier(tier))) => job.bounds.tier = tier,
+                Ok(Err(interruption)) => break not_done(&interruption),
+                Err(_) => {
+                    break Ok(failed(Reason::ExecutionFailed, "a command has panicked; nothing was done"));
+                }
+            }
+        };
+        job.writes.into_iter().for_each(|write| write.respond(failure.clone()));
+        Err(Vec::new())
+    }
+}
+
+impl NewEntry {
+    fn of_writes(
+        entry: EvaluatedEntry,
+        mut writes: Vec<QueuedProposal>,
+        large_turn: Option<Lease<()>>,
+    ) -> Self {
+        let large_turn =
+            large_turn.filter(|_| entry.size.total() + entry.response_bytes > MAX_SMALL_MEMORY_BYTES);
+        let rest = writes.split_off(entry.responses.len());
+        let mut responses = Vec::with_capacity(writes.len());
+        for response in entry.responses {
             match response {
-                Ok(response) => waiting.push((request, response)),
-                Err(Interruption::State(error)) => respond(request, read_error(&error)),
-                Err(_) => respond(request, Ok(wrong_epoch(b""))),
+                Ok(response) => responses.push(response),
+                Err(interruption) => writes.remove(responses.len()).respond(not_done(&interruption)),
             }
         }
-        entry.clock_ms = evaluated.clock_ms;
-        entry.commands.push(Command { command: Some(command::Command::Effects(evaluated.effects)) });
-        requests.collect()
+        let effects = Command { command: Some(command::Command::Effects(entry.effects)) };
+        Self {
+            batch: CommandBatch { clock_ms: entry.clock_ms, commands: vec![effects] },
+            receivers: Receivers { proposals: writes, responses, _large_turn: large_turn },
+            rest,
+            effect_bytes: entry.size.logged,
+        }
     }
 }
 
-fn are_cheap(requests: &[QueuedCommand]) -> bool {
-    let mut lines = requests.iter().filter_map(QueuedCommand::request).flat_map(|request| &request.commands);
-    let is_script =
-        |line: &CommandLine| find(&line.words).is_some_and(|command| command.access == Access::Script);
-    !lines.by_ref().take(MAX_CHEAP_COMMANDS).any(is_script) && lines.next().is_none()
-}
-
-fn respond(request: QueuedCommand, response: Result<OperationResult, ProposeError>) {
-    let _ = request.reply.reply.send(response.map(CommandResult::Operation));
-}
-
-/// Nothing was done. A replica with a damaged file transfers leadership, so the request can be sent again.
-fn read_error(error: &StateError) -> Result<OperationResult, ProposeError> {
-    match error {
-        StateError::Corrupt { .. } => Err(ProposeError::Unavailable),
-        StateError::Damaged { .. } => Ok(Failure::new(Reason::DataDamaged, error.to_string()).into()),
-        _ => Ok(Failure::new(Reason::ExecutionFailed, error.to_string()).into()),
+impl Job {
+    /// The effects are still private, so a bug in a command need not stop the partition.
+    fn run(&mut self) -> std::thread::Result<Result<EvaluatedEntry, Interruption>> {
+        let began = clock::now();
+        let host = Host {
+            scripts: self.writes.iter().rev().find_map(|write| write.scripts.as_deref()),
+            removals: &self.applied.removals(),
+            random: &runtime::random_u64,
+            elapsed: &|| began.elapsed(),
+            max_time: if self.bounds.tier == Tier::Inline { MAX_INLINE_TIME } else { MAX_EVALUATION_TIME },
+        };
+        let pin = || {
+            let state = self.engine.pin();
+            PinnedPartition { state, descriptor: self.descriptor, sessions: self.applied.shared_sessions() }
+        };
+        let requests = self.writes.iter().filter_map(|queued| queued.proposal.write());
+        catch_unwind(AssertUnwindSafe(|| self.evaluator.evaluate(requests, pin, self.bounds, host)))
     }
+}
+
+/// The response to a write that had no effect.
+fn not_done(interruption: &Interruption) -> Result<CommandResult, ProposeError> {
+    match interruption {
+        // A replica with a damaged file transfers leadership, so the request can be sent again.
+        Interruption::State(StateError::Corrupt { .. }) => Err(ProposeError::Unavailable),
+        Interruption::State(error @ StateError::Damaged { .. }) => {
+            Ok(failed(Reason::DataDamaged, &error.to_string()))
+        }
+        Interruption::State(error) => Ok(failed(Reason::ExecutionFailed, &error.to_string())),
+        _ => Ok(CommandResult::Operation(wrong_epoch())),
+    }
+}
+
+fn failed(reason: Reason, message: &str) -> CommandResult {
+    CommandResult::Operation(Failure::new(reason, message).into())
 }

@@ -8,13 +8,13 @@ use futures::FutureExt;
 use futures::stream::{FuturesOrdered, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver;
 use placement::TableId;
-use prost::Message;
 use proto::v1::effects::Base;
 use proto::v1::{CommandBatch, command};
 use tokio::time::{Instant, sleep_until};
 
-use super::pacer::{MAX_ENTRIES_IN_FLIGHT, Pacer};
-use super::{Evaluation, MAX_ENTRY_BYTES, Proposals, submit};
+use super::decision::{Decision, Inputs, OVERDUE_AFTER, decide};
+use super::pacer::Pacer;
+use super::{Evaluation, MAX_ENTRY_BYTES, Proposals, STALL_TIMEOUT, submit};
 use crate::fair_share::{Lease, MIN_SHARED_BYTES};
 use crate::observability::metrics::Metrics;
 use crate::raft::group::RaftHandle;
@@ -22,12 +22,6 @@ use crate::raft::network::peers::Peers;
 use crate::seams::clock;
 use crate::seams::simulation::{self, Rule};
 
-/// Without a majority, an entry stays in flight. Commands that wait behind it for this long are rejected: their
-/// clients have given up, and they occupy memory that writes to other partitions need.
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// No entry follows one that is this late, and it no longer counts towards the share of its table. Its group has
-/// probably lost its majority, and each further entry would have an unknown outcome.
-const OVERDUE_AFTER: Duration = Duration::from_millis(500);
 /// A table that has the node to itself keeps the disks and the network busy.
 const LIMITS_ALONE: Limits = Limits { entry_bytes: MAX_ENTRY_BYTES, in_flight_bytes: 2 * MAX_ENTRY_BYTES };
 /// The writes of other tables wait behind these bytes: in the peer connections, the logs and the state machines.
@@ -64,46 +58,36 @@ impl Proposer {
     /// Proposes entries until the queue is closed. Each entry waits until `ready` completes.
     pub async fn run<R: Future<Output = ()>>(self, mut evaluation: Evaluation, ready: impl Fn() -> R) {
         let proposals = &*self.proposals;
-        let (mut results, mut in_flight) =
-            (FuturesOrdered::new(), VecDeque::<(Instant, Option<Turn>)>::new());
-        let (mut pacer, mut next_lookup) = (Pacer::new(clock::now()), clock::now());
+        let mut results = FuturesOrdered::new();
+        let mut in_flight = VecDeque::<(Instant, Option<Turn>)>::new();
+        let mut pacer = Pacer::new(clock::now());
+        let mut next_lookup = clock::now();
         // The size of effects is known only after the turn. So that of the previous ones stands in for it.
         let mut effect_bytes = 0;
         let mut stall = Box::pin(sleep_until(clock::now()));
-        loop {
-            let (queued, now) = (proposals.ready_bytes(), clock::now());
-            if in_flight.is_empty() && proposals.is_closed() {
-                return;
-            }
+        while !in_flight.is_empty() || !proposals.is_closed() {
+            let now = clock::now();
             if now >= next_lookup {
-                (pacer.round_trip, next_lookup) = (self.round_trip(), now + ROUND_TRIP_INTERVAL);
+                pacer.round_trip = self.round_trip();
+                next_lookup = now + ROUND_TRIP_INTERVAL;
             }
-            let (round_trip, oldest) = (pacer.round_trip, in_flight.front().map(|(at, _)| *at));
-            let limits = self.limits(queued, now);
-            // Redis commands read the state, so they need the effects of all entries in flight.
-            let may_evaluate = in_flight.is_empty()
+            let backlog = proposals.backlog();
+            let limits = self.limits(backlog.map(|backlog| backlog.bytes), now);
+            let knows_effects = in_flight.is_empty()
                 || evaluation.can_continue()
                 || !simulation::is_enabled(Rule::EffectsNeedTheirBase);
-            let is_blocked = in_flight.len() >= MAX_ENTRIES_IN_FLIGHT as usize
-                || !may_evaluate && proposals.has_requests()
-                || oldest.is_some_and(|at| now > at + round_trip + OVERDUE_AFTER);
-            let start = match oldest {
-                _ if is_blocked => None,
-                // A full entry gains nothing by waiting.
-                Some(_) if queued.is_none_or(|bytes| bytes < limits.entry_bytes) => pacer.next_entry_at(),
-                _ => Some(now),
-            };
-            let is_due = queued.is_some() && start.is_some_and(|at| at <= now);
-            let due = async {
-                match (start, queued) {
-                    (None, _) => proposals.filled.notified().await,
-                    (Some(_), None) => proposals.wait().await,
-                    // The next command may arrive before the timer fires.
-                    (Some(at), Some(_)) => {
-                        drop(tokio::time::timeout_at(at, proposals.arrived.notified()).await);
-                    }
-                }
-            };
+            let decision = decide(Inputs {
+                now,
+                backlog,
+                entries_in_flight: in_flight.len(),
+                oldest: in_flight.front().map(|(at, _)| *at),
+                knows_effects,
+                max_entry_bytes: limits.entry_bytes,
+                pacer: &pacer,
+            });
+            let large_turn = evaluation.large_turn();
+            let turn = self.turn(limits, pacer.round_trip, effect_bytes);
+            let turns = async { (large_turn.await, turn.await) };
             tokio::select! {
                 biased;
                 Some((written, receivers)) = results.next() => {
@@ -115,17 +99,20 @@ impl Proposer {
                     }
                     stall.as_mut().reset(clock::now() + STALL_TIMEOUT);
                 }
-                turn = self.turn(limits, round_trip, effect_bytes), if is_due => {
-                    let Some(commands) = proposals.take(limits.entry_bytes, may_evaluate) else { continue };
+                (large_turn, turn) = turns, if decision == Decision::Propose => {
+                    let Some(taken) = proposals.take(limits.entry_bytes) else { continue };
                     ready().await;
-                    let count = commands.len();
-                    let (mut entry, receivers, rest) =
-                        evaluation.entry(commands, (self.stamp)(), limits.entry_bytes).await;
-                    effect_bytes = effect_bytes_of(&entry);
-                    inject_bugs(&mut entry, in_flight.len());
+                    let count = taken.len();
+                    let entry = evaluation.entry(taken, (self.stamp)(), limits.entry_bytes, large_turn).await;
+                    let Ok(mut entry) = entry.map_err(|waiting| proposals.put_back(waiting)) else {
+                        proposals.complete_entry();
+                        continue;
+                    };
+                    effect_bytes = entry.effect_bytes;
+                    inject_bugs(&mut entry.batch, in_flight.len());
                     self.metrics.entries_proposed.inc();
-                    self.metrics.commands_proposed.inc_by((count - rest.len()) as u64);
-                    proposals.put_back(rest);
+                    self.metrics.commands_proposed.inc_by((count - entry.rest.len()) as u64);
+                    proposals.put_back(entry.rest);
                     let now = clock::now();
                     if in_flight.is_empty() {
                         stall.as_mut().reset(now + STALL_TIMEOUT);
@@ -134,14 +121,27 @@ impl Proposer {
                     }
                     pacer.record_proposal(now);
                     in_flight.push_back((now, turn));
-                    results.push_back(submit(&self.raft, entry).await.map(|written| (written, receivers)));
+                    let result = submit(&self.raft, entry.batch).await;
+                    results.push_back(result.map(|written| (written, entry.receivers)));
                 }
-                () = due, if !is_due => {}
-                () = &mut stall, if oldest.is_some() => {
+                () = self.wait(decision) => {}
+                () = &mut stall, if !in_flight.is_empty() => {
                     proposals.reject_queued();
                     stall.as_mut().reset(clock::now() + STALL_TIMEOUT);
                 }
             }
+        }
+    }
+
+    /// Waits for the event that a decision names.
+    async fn wait(&self, decision: Decision) {
+        match decision {
+            Decision::AwaitProposal => self.proposals.wait().await,
+            Decision::AwaitTime(at) => {
+                drop(tokio::time::timeout_at(at, self.proposals.arrived.notified()).await);
+            }
+            Decision::AwaitFullEntry => self.proposals.filled.notified().await,
+            Decision::Propose | Decision::AwaitCompletion => std::future::pending().await,
         }
     }
 
@@ -157,7 +157,13 @@ impl Proposer {
     async fn turn(&self, limits: Limits, round_trip: Duration, effect_bytes: usize) -> Option<Turn> {
         let (table, lifetime) = (self.table?, round_trip + OVERDUE_AFTER);
         let threads = tokio::runtime::Handle::current().metrics().num_workers();
-        let bytes = || self.proposals.ready_bytes().unwrap_or(0).min(limits.entry_bytes).max(effect_bytes);
+        let bytes = || {
+            self.proposals
+                .backlog()
+                .map_or(0, |backlog| backlog.bytes)
+                .min(limits.entry_bytes)
+                .max(effect_bytes)
+        };
         let capacity = threads * limits.in_flight_bytes
             + round_trip.as_micros() as usize * NETWORK_BYTES_PER_MICROSECOND;
         let share = match bytes() >= MIN_SHARED_BYTES {
@@ -178,14 +184,6 @@ impl Proposer {
     }
 }
 
-/// The size of the effects in an entry. Small commands can have large ones.
-fn effect_bytes_of(entry: &CommandBatch) -> usize {
-    match entry.commands.first().and_then(|first| first.command.as_ref()) {
-        Some(command::Command::Effects(effects)) => effects.encoded_len(),
-        _ => 0,
-    }
-}
-
 /// Breaks the rule for effects that a simulation has disabled. It changes nothing on a real node.
 fn inject_bugs(entry: &mut CommandBatch, entries_in_flight: usize) {
     let first = entry.commands.first_mut().and_then(|first| first.command.as_mut());
@@ -196,6 +194,6 @@ fn inject_bugs(entry: &mut CommandBatch, entries_in_flight: usize) {
         *index = index.saturating_add(entries_in_flight as u64);
     }
     if !simulation::is_enabled(Rule::EffectsStoreResponses) {
-        effects.requests.iter_mut().for_each(|request| request.response = None);
+        effects.responses.clear();
     }
 }

@@ -10,14 +10,14 @@ use openraft::storage::RaftStateMachine;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::v1::history_settings::Keep;
-use proto::v1::{Command, CommandBatch, Configure, Expire, HistorySettings, TableSettings, command};
+use proto::v1::{BuildIndex, Command, CommandBatch, Configure, HistorySettings, TableSettings, command};
 use state_machine::engine::StateView;
 use state_machine::group_state::Bootstrap;
 use state_machine::memory::MemoryState;
 use state_machine::watch::interest::Interest;
 
 use super::eventually;
-use super::replica_node::{GROUP, descriptor, members, put};
+use super::replica_node::{GROUP, descriptor, logged_put, members};
 use crate::raft::raft_state_machine::{StateMachine, meta_of};
 use crate::raft::type_config::{Entry, EntryData, LogId, Membership, SnapshotMeta};
 use crate::storage::observed::{Access, ObservedState};
@@ -50,11 +50,11 @@ async fn written_entries_never_overtake_a_membership() {
     let mut machine = StateMachine::load(GROUP, bootstrap, engine).unwrap();
     let entries = [
         membership(0, 1),
-        commands(1, vec![put("a", "1")]),
+        commands(1, vec![logged_put(1, 1, "a", "1")]),
         membership(2, 3),
-        // Expiry writes pending changes before it searches the index.
-        commands(3, vec![command::Command::Expire(Expire { due_ms: u64::MAX, up_to: None })]),
-        commands(4, vec![put("b", "1")]),
+        // An index build writes pending changes before it reads the items.
+        commands(3, vec![command::Command::BuildIndex(BuildIndex::default())]),
+        commands(4, vec![logged_put(4, 2, "b", "1")]),
     ];
     machine.apply(stream::iter(entries.map(|entry| Ok((entry, None))))).await.unwrap();
     let seen = seen.lock();
@@ -76,15 +76,19 @@ async fn a_watch_notices_changes_that_were_not_recorded() {
     };
     let bootstrap = Bootstrap::Partition(descriptor());
     let mut machine = StateMachine::load(GROUP, bootstrap, MemoryState::new()).unwrap();
-    let kept = [membership(0, 1), commands(1, vec![configure(1, Keep::Default), put("a", "1")])];
+    let kept = [
+        membership(0, 1),
+        commands(1, vec![configure(1, Keep::Default)]),
+        commands(2, vec![logged_put(2, 1, "a", "1")]),
+    ];
     machine.apply(stream::iter(kept.map(|entry| Ok((entry, None))))).await.unwrap();
     let (feed, signal) = (Arc::clone(machine.applied().feed()), Arc::default());
     let followed = feed.subscribe(&Interest::Prefix(Bytes::new()), GROUP, &signal);
     let for_a_while = [
-        commands(2, vec![configure(2, Keep::Off)]),
-        commands(3, vec![put("a", "2")]),
-        commands(4, vec![configure(3, Keep::Default)]),
-        commands(5, vec![put("a", "3")]),
+        commands(3, vec![configure(2, Keep::Off)]),
+        commands(4, vec![logged_put(4, 2, "a", "2")]),
+        commands(5, vec![configure(3, Keep::Default)]),
+        commands(6, vec![logged_put(6, 3, "a", "3")]),
     ];
     machine.apply(stream::iter(for_a_while.map(|entry| Ok((entry, None))))).await.unwrap();
     eventually("all changes are sorted", || feed.dispatched_up_to() == 3).await;

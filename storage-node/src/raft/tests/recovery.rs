@@ -13,7 +13,7 @@ use proto::v1::{BecomeOnlyVoterRequest, Command, CommandBatch};
 use state_machine::LogPosition;
 
 use super::host::Host;
-use super::replica_node::put;
+use super::replica_node::{logged_put, put};
 use super::splitting::{PARENT, TestCluster};
 use super::{DEADLINE, eventually};
 use crate::raft::Group;
@@ -57,7 +57,7 @@ async fn lose_two_nodes() -> TestCluster {
     {
         let (_, mut log) = log_of(host);
         let last = position_of(&log.get_log_state().await.unwrap().last_log_id.unwrap());
-        let commands = vec![Command { command: Some(put("unconfirmed", "2")) }];
+        let commands = vec![Command { command: Some(logged_put(last.index + 1, 1_000, "unconfirmed", "2")) }];
         let data = EntryData(CommandBatch { clock_ms: 1, commands }.encode_to_vec().into());
         let next = log_id_of(LogPosition::new(last.term, last.index + 1));
         let (tell, told) = TypeConfig::oneshot();

@@ -1,5 +1,6 @@
 //! A node with one replica of one group, and its disks.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,9 +9,11 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::storage::RaftLogStorage;
 use placement::{Bucket, BucketCount, BucketRange, Epoch, PartitionId, ReplicaId, TableId};
-use proto::v1::{PutRequest, command};
+use proto::v1::effects::Base;
+use proto::v1::{Effects, ItemWrite, PutRequest, command};
 use state_machine::engine::StateEngine;
 use state_machine::group_state::Bootstrap;
+use state_machine::partition::execution::Proposal;
 use state_machine::partition::read::{ReadResult, read_key};
 use state_machine::partition::{CommandResult, Descriptor};
 
@@ -39,6 +42,11 @@ pub const TIMING: Timing = Timing {
     hibernate_after: Duration::from_millis(50),
 };
 
+thread_local! {
+    /// The time of new entries.
+    pub static CLOCK_MS: Cell<u64> = const { Cell::new(1) };
+}
+
 pub fn descriptor() -> Descriptor {
     Descriptor {
         table: TableId(1),
@@ -64,13 +72,20 @@ pub fn record(replica: u64) -> ReplicaRecord {
     }
 }
 
-pub fn put(key: &str, value: &str) -> command::Command {
+pub fn put(key: &str, value: &str) -> Proposal {
     let put = PutRequest {
         key: Bytes::copy_from_slice(key.as_bytes()),
         value: Bytes::copy_from_slice(value.as_bytes()),
         ..PutRequest::default()
     };
-    command::Command::Operation(put.into())
+    Proposal::operation(put)
+}
+
+/// The effects of a put, as the entry with this index.
+pub fn logged_put(index: u64, revision: u64, key: &'static str, value: &'static str) -> command::Command {
+    let write = ItemWrite { key: key.into(), revision, value: value.into(), ..ItemWrite::default() };
+    let base = Some(Base::AfterIndex(index - 1));
+    command::Command::Effects(Effects { base, writes: vec![write], counter: revision, ..Effects::default() })
 }
 
 /// All keys and values of a group, including its own records.
@@ -189,7 +204,7 @@ async fn start(
         engine: Arc::clone(engine),
         peers: Arc::clone(&node.peers),
         timing: TIMING,
-        stamp: Arc::new(|| 1),
+        stamp: Arc::new(|| CLOCK_MS.get()),
         guard,
         metrics: Arc::default(),
         split_children: None,

@@ -20,7 +20,6 @@ use proto::v1::{
 use state_machine::engine::StateResult;
 use state_machine::group_state::ranges_of;
 use state_machine::keys::KeyRange;
-use state_machine::partition::expiry::is_stale_expiry_entry;
 
 use crate::raft::health::{Health, PinnedEntry};
 use crate::raft::{Group, Groups};
@@ -168,18 +167,15 @@ fn read_range(
         let rest = KeyRange { start: range.start.max(start.clone()), end: range.end };
         let mut iterator = pinned.state.iterate_uncached(&rest)?;
         while let Some((key, value)) = iterator.current() {
-            let is_stale = pinned.owned.map(|owned| is_stale_expiry_entry(&*pinned.state, &owned, key));
-            if is_stale.transpose()? != Some(true) {
-                if bytes >= RANGE_BYTES {
-                    return Ok((Bytes::copy_from_slice(key), bytes));
-                }
-                bytes += (key.len() + value.len()) as u64;
-                visit(Item {
-                    key: Bytes::copy_from_slice(key),
-                    value: Bytes::copy_from_slice(value),
-                    ..Item::default()
-                });
+            if bytes >= RANGE_BYTES {
+                return Ok((Bytes::copy_from_slice(key), bytes));
             }
+            bytes += (key.len() + value.len()) as u64;
+            visit(Item {
+                key: Bytes::copy_from_slice(key),
+                value: Bytes::copy_from_slice(value),
+                ..Item::default()
+            });
             iterator.advance()?;
         }
     }

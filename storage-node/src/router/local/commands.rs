@@ -13,12 +13,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use prost::Message;
-use proto::v1::{ExecuteRequest, Operation, Reason, Tick, command::Command};
+use proto::v1::{ExecuteRequest, Failure, Reason};
 use proto::{OperationKind, ResultKind, failure};
-use state_machine::engine::{PinnedState, StateEngine, StateError, StateResult, StateView};
+use state_machine::engine::{PinnedState, StateEngine, StateResult, StateView};
 use state_machine::keys;
 use state_machine::partition::descriptor::Descriptor;
-use state_machine::partition::execution::{self, Host, Interruption, ReadView};
+use state_machine::partition::execution::{self, Host, Interruption, ReadView, Tier, WriteRequest};
 use state_machine::partition::read::Clocks;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
@@ -58,12 +58,10 @@ pub(super) fn begin(
     router: &Router,
     group: &Arc<Group>,
     request: Box<ExecuteRequest>,
+    no_space: Option<Box<Failure>>,
     deadline: Instant,
 ) -> PendingResult {
     let fail = |error| std::future::ready(Err(error)).boxed();
-    if !group.is_leader() {
-        return fail(LocalError::NotLeader(group.leader()));
-    }
     let Some(owned) = group.applied().descriptor() else { return fail(LocalError::WrongEpoch) };
     let writes = request.environment.as_ref().is_some_and(|environment| environment.writes);
     let reserved = writes.then(|| router.admission.admit(owned.table, request.encoded_len()));
@@ -103,9 +101,9 @@ pub(super) fn begin(
                     }
                 }
                 group.operations.count_commands(&owned, &request.commands, request.encoded_len());
-                let command = Command::Operation(Operation::from(OperationKind::Execute(request)));
+                let write = WriteRequest::Operation { operation: OperationKind::Execute(request), no_space };
                 let response =
-                    group.propose_with_scripts(command, Some(Box::new(reserved)), scripts.engine());
+                    group.propose_with_scripts(write.into(), Some(Box::new(reserved)), scripts.engine());
                 match write_result(response, deadline).await {
                     // It has only extended a TTL.
                     Err(LocalError::Failed(failure))
@@ -191,23 +189,19 @@ async fn read(
             max_time: MAX_READ_TIME,
         };
         let Snapshot { state, descriptor, clocks, revision } = &snapshot;
-        let view = ReadView {
-            state: &**state,
-            descriptor,
-            clocks: *clocks,
-            revision: *revision,
-            must_not_block: false,
-        };
+        let view =
+            ReadView { state: &**state, descriptor, clocks: *clocks, revision: *revision, tier: Tier::Large };
         execution::read(&copy, host, |run| run(view))
     });
     match response.await {
         Ok(response) => Ok(Some(counted(group, request, response.into()))),
         Err(Interruption::NeedsWrite) => Ok(None),
         Err(Interruption::NotOwned | Interruption::NoRoom) => Err(LocalError::WrongEpoch),
+        Err(Interruption::NeedsTier(_)) => Err(LocalError::NoLeader),
         Err(Interruption::State(error)) => Err(error.into()),
         // The router sends it again.
         Err(Interruption::Expiring) => {
-            group.propose(Command::Tick(Tick {}), None).await.map_err(LocalError::of_read)?;
+            group.advance_clock().await.map_err(LocalError::of_read)?;
             Err(LocalError::NoLeader)
         }
     }
@@ -233,12 +227,12 @@ fn try_read(
             let mut pinned = None;
             let response = execution::read(request, host, |run| {
                 let mut run_on = |state: &dyn StateView| {
-                    run(ReadView { state, descriptor, clocks, revision, must_not_block: true })
+                    run(ReadView { state, descriptor, clocks, revision, tier: Tier::Inline })
                 };
                 // Later commands must not see an earlier state than this one.
                 if pinned.is_none() {
                     match run_on(&SingleKey::new(engine)) {
-                        Err(Interruption::State(StateError::WouldBlock)) => {}
+                        Err(Interruption::NeedsTier(_)) => {}
                         result => return result,
                     }
                 }
@@ -249,7 +243,7 @@ fn try_read(
                 Err(Interruption::NeedsWrite) => Some(Read::NeedsWrite),
                 Err(Interruption::NotOwned | Interruption::NoRoom) => None,
                 Err(Interruption::Expiring) => return Ok(ReadOutcome::Due),
-                Err(Interruption::State(StateError::WouldBlock)) => Some(Read::WouldBlock(Snapshot {
+                Err(Interruption::NeedsTier(_)) => Some(Read::WouldBlock(Snapshot {
                     state: engine.pin(),
                     descriptor: *descriptor,
                     clocks,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use placement::{Bucket, BucketRange};
-use proto::v1::command::Command;
 use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::read::Clocks;
 use tokio::time::Instant;
@@ -90,7 +89,7 @@ async fn barrier(group: &Arc<Group>, stale: bool, deadline: Instant) -> Result<C
         // before a read may skip it. The entry that advances the partition's clock also serves as
         // the barrier.
         if group.has_expired_items(now_ms) {
-            group.propose(Command::Tick(proto::v1::Tick {}), None).await?;
+            group.advance_clock().await?;
         } else {
             group.read_barrier().await?;
         }

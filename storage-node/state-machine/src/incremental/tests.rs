@@ -6,15 +6,15 @@ use placement::{BucketCount, Epoch};
 use proptest::prelude::*;
 use proto::OperationKind;
 use proto::v1::{
-    Absorb, BatchRequest, ClearRequest, Command, CommandBatch, Configure, DeleteRequest, Expire, Freeze,
-    GetRequest, HistorySettings, Item, PutRequest, Split, TrimHistory, command,
+    Absorb, BatchRequest, ClearRequest, Configure, DeleteRequest, Freeze, GetRequest, HistorySettings, Item,
+    PutRequest, Split, TrimHistory, command,
 };
 
 use super::*;
-use crate::LogPosition;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
 use crate::partition::PartitionState;
+use crate::partition::execution::Proposal;
 use crate::partition::read::{ReadResult, read_key};
 
 const LOWER: PartitionId = PartitionId(4);
@@ -81,8 +81,8 @@ fn descriptor(table: TableId, first: u16, last: u16) -> Descriptor {
     }
 }
 
-fn operation(kind: impl Into<OperationKind>) -> command::Command {
-    command::Command::Operation(kind.into().into())
+fn operation(kind: impl Into<OperationKind>) -> Proposal {
+    Proposal::operation(kind)
 }
 
 fn name(key: u8) -> Bytes {
@@ -132,18 +132,13 @@ impl Table {
     fn configure(&mut self, version: u64, backup: bool) {
         let history = Some(HistorySettings { backup, ..HistorySettings::default() });
         let settings = TableSettings { version, history, unwatched: true, ..TableSettings::default() };
-        self.apply(LOWER, command::Command::Configure(Configure { settings: Some(settings) }));
+        self.apply(LOWER, command::Command::Configure(Configure { settings: Some(settings) }).into());
     }
 
-    fn apply(&mut self, group: PartitionId, command: command::Command) {
+    fn apply(&mut self, group: PartitionId, command: Proposal) {
         self.clock_ms += 1;
-        let batch =
-            CommandBatch { clock_ms: self.clock_ms, commands: vec![Command { command: Some(command) }] };
         let partition = self.partitions.get_mut(&group).unwrap();
-        let index = partition.progress.applied.map_or(0, |id| id.index) + 1;
-        let data = batch.encode_to_vec().into();
-        partition.apply_commands(LogPosition::new(1, index), data, &*self.engine).unwrap();
-        self.engine.write(partition.take_changes()).unwrap();
+        partition.propose(&[command], self.clock_ms, &*self.engine, &mut Vec::new()).unwrap();
     }
 
     /// The partition with a bucket.
@@ -193,8 +188,7 @@ impl Table {
             Step::Expire => {
                 let groups: Vec<_> = self.partitions.keys().copied().collect();
                 for group in groups {
-                    let expire = Expire { due_ms: u64::MAX, up_to: None };
-                    self.apply(group, command::Command::Expire(expire));
+                    self.apply(group, self.partitions[&group].expiry(u64::MAX, &*self.engine));
                 }
             }
             Step::Split if upper.is_none() => {
@@ -214,7 +208,7 @@ impl Table {
                     epoch,
                     map_revision: 1,
                 };
-                self.apply(LOWER, command::Command::Split(split));
+                self.apply(LOWER, command::Command::Split(split).into());
                 let partition = PartitionState::load(child, descriptor(TABLE, 2, 3), &*self.engine).unwrap();
                 assert_eq!(partition.descriptor.epoch.0, epoch, "the partition was not split");
                 self.partitions.insert(child, partition);
@@ -222,10 +216,10 @@ impl Table {
             Step::Merge => {
                 let Some(upper) = upper else { return };
                 let epoch = self.partitions[&upper].descriptor.epoch.0 + 1;
-                self.apply(upper, command::Command::Freeze(Freeze { into: LOWER.0, epoch }));
+                self.apply(upper, command::Command::Freeze(Freeze { into: LOWER.0, epoch }).into());
                 let epoch = self.partitions[&LOWER].descriptor.epoch.0 + 1;
                 let absorb = Absorb { source: upper.0, first_bucket: 2, last_bucket: 3, epoch };
-                self.apply(LOWER, command::Command::Absorb(absorb));
+                self.apply(LOWER, command::Command::Absorb(absorb).into());
                 assert_eq!(self.partitions[&LOWER].descriptor.buckets.last, Bucket(3), "not merged");
                 self.partitions.remove(&upper);
             }
@@ -421,7 +415,7 @@ fn large_records_in_all_buckets_are_read_in_order() {
     let in_bucket =
         |bucket| (0..=u8::MAX).find(|key| descriptor(TABLE, bucket, bucket).bucket_of(&name(*key)).is_some());
     let keys = [2, 0, 3, 1].map(|bucket| name(in_bucket(bucket).unwrap()));
-    let puts = [1, 5 << 20].into_iter().flat_map(|bytes| {
+    let puts = [1, 4_200 << 10].into_iter().flat_map(|bytes| {
         keys.clone()
             .map(|key| PutRequest { key, value: vec![0; bytes].into(), ..PutRequest::default() }.into())
     });
@@ -444,7 +438,7 @@ fn a_gap_is_noticed() {
 
     // The store was away for too long.
     (0..4).for_each(|key| put(&mut table, key));
-    table.apply(LOWER, command::Command::TrimHistory(TrimHistory { up_to: 6 }));
+    table.apply(LOWER, command::Command::TrimHistory(TrimHistory { up_to: 6 }).into());
     table.save(false);
     assert_eq!((table.saved[0].complete_after, table.saved[0].revision), (6, 8));
     assert_eq!(table.changes.len(), 6);

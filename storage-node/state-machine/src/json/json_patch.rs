@@ -11,7 +11,7 @@ use super::tree::{Tree, TreeBudget};
 /// The most operations of a patch.
 pub const MAX_OPERATIONS: usize = 1_000;
 /// The most bytes that the operations of one patch may read and move in total. This takes about 0.2
-/// seconds. The limit must never change: every replica must reject the same patches.
+/// seconds.
 const MAX_WORK_BYTES: usize = 512 << 20;
 /// The bytes that moving one array element counts as.
 const ELEMENT_MOVE_BYTES: usize = 32;
@@ -60,7 +60,7 @@ impl<'a> JsonPatch<'a> {
     }
 
     /// Applies the operations to a value and returns the result.
-    pub fn apply(&self, value: Json<'a>, max_bytes: usize) -> Result<Vec<u8>, PatchError> {
+    pub fn apply(&self, value: Json<'a>, max_bytes: usize, work: &mut usize) -> Result<Vec<u8>, PatchError> {
         let changes = |operation: &Operation<'_>| !matches!(operation, Operation::Test { .. });
         let mut execution = PatchExecution {
             root: Tree::Text(value),
@@ -74,7 +74,9 @@ impl<'a> JsonPatch<'a> {
         for (index, operation) in self.operations.iter().enumerate() {
             execution.index = index;
             execution.description = operation.describe();
-            execution.run(operation)?;
+            let result = execution.run(operation);
+            *work = execution.work;
+            result?;
         }
         // Tests open containers, which changes their whitespace. Without other operations the value
         // must stay unchanged.
@@ -82,6 +84,16 @@ impl<'a> JsonPatch<'a> {
             return Ok(value.text().as_bytes().to_vec());
         }
         encode(&execution.root, max_bytes)
+    }
+
+    /// The number of operations.
+    pub fn operations(&self) -> usize {
+        self.operations.len()
+    }
+
+    /// The number of operations that copy a part of the value.
+    pub fn copies(&self) -> usize {
+        self.operations.iter().filter(|operation| matches!(operation, Operation::Copy { .. })).count()
     }
 }
 
@@ -255,11 +267,11 @@ impl<'a> PatchExecution<'a> {
     fn open_path(&mut self, steps: &[Token]) -> Result<&mut Tree<'a>, PatchError> {
         let missing =
             |why| PatchError::NoSuchPath { operation: self.index, what: self.description.clone(), why };
-        let (mut tree, mut work) = (&mut self.root, self.work);
+        let mut tree = &mut self.root;
         let mut remaining = Some(steps);
         while let Some(steps) = remaining {
-            work = work.saturating_add(tree.bytes_to_open());
-            if work > MAX_WORK_BYTES {
+            self.work = self.work.saturating_add(tree.bytes_to_open());
+            if self.work > MAX_WORK_BYTES {
                 return Err(PatchError::TooMuchWork);
             }
             tree.open(&mut self.budget)?;
@@ -281,7 +293,6 @@ impl<'a> PatchExecution<'a> {
             };
             remaining = Some(rest);
         }
-        self.work = work;
         Ok(tree)
     }
 

@@ -9,7 +9,7 @@ use super::tree::quote;
 /// The most paths of a request.
 pub const MAX_PATHS: usize = 64;
 /// The most paths that may select the same part of a value. The result contains it once per path.
-const MAX_OVERLAPPING_PATHS: usize = 4;
+pub const MAX_OVERLAPPING_PATHS: usize = 4;
 
 /// Why a projection failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -12,8 +12,7 @@ use super::equal::equal;
 use super::patch::PatchError;
 use super::text::{Json, Kind};
 
-/// The most memory of a parsed value. A tree can be a hundred times as large as its text. This limit and
-/// the sizes below must never change: every replica must reject the same operations.
+/// The most memory of a parsed value. A tree can be a hundred times as large as its text.
 pub const MAX_TREE_BYTES: usize = 32 << 20;
 /// The memory of an array element.
 pub const ELEMENT_BYTES: usize = 32;
@@ -21,6 +20,17 @@ pub const ELEMENT_BYTES: usize = 32;
 pub const MEMBER_BYTES: usize = 128;
 /// The memory of an object without its members.
 pub const OBJECT_BYTES: usize = 512;
+
+/// An upper bound for the memory of the tree of a text, which is found without parsing it.
+pub fn max_tree_bytes(text: &[u8]) -> usize {
+    let sizes = text.iter().map(|byte| match byte {
+        b'{' => OBJECT_BYTES,
+        b':' => MEMBER_BYTES,
+        b'[' | b',' => ELEMENT_BYTES,
+        _ => 0,
+    });
+    sizes.sum::<usize>().min(MAX_TREE_BYTES)
+}
 
 /// Counts the memory of a tree.
 #[derive(Debug, Default)]

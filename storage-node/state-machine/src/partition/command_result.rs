@@ -1,18 +1,17 @@
 //! Results of commands.
 
 use bytes::Bytes;
-use proto::v1::{ExpireResult, Result as OperationResult};
+use proto::v1::Result as OperationResult;
 
 /// The result of one command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum CommandResult {
+    /// Of a write whose effects were applied. Only the leader has it.
     Operation(OperationResult),
     /// Of effects that were applied, and the collections that they changed, with their lengths.
     EffectsApplied(Vec<(Bytes, u64)>),
-    /// Of effects that changed nothing. Each request has its result, or must be evaluated again.
-    EffectsRejected(Vec<Option<OperationResult>>),
-    /// Of an expiry.
-    Expired(ExpireResult),
+    /// Of effects that changed nothing. Their requests must be evaluated again.
+    EffectsRejected,
     /// Of a meta command: an encoded `MetaResult`.
     Meta(Bytes),
     /// Of a split, freeze, thaw or absorb: whether the partition is now as the command says.

@@ -1,102 +1,177 @@
-//! Applies the effects of Redis commands, which only the leader has run: see [`super::execution`].
+//! Applies the effects of writes, which only the leader has evaluated: see [`super::execution`].
 //!
-//! The requests of an entry have read each other's writes. So if one of them is a duplicate, or if the state is not
-//! the one that the leader has read, the entry changes nothing, and the leader evaluates the requests again.
+//! If the state is not the one that the leader has read, the entry changes nothing, and the leader evaluates its
+//! requests again. Otherwise a replica decides nothing. It only derives the indexes, the expiry index and the history.
 
 use bytes::Bytes;
+use placement::Bucket;
 use proto::v1::effects::Base;
-use proto::v1::{ContentKind, Effects, Failure, ItemWrite, Result as OperationResult};
+use proto::v1::item_write::Kind;
+use proto::v1::{ClearBuckets, ContentKind, Effects, ItemWrite};
 
 use super::command_result::CommandResult;
-use super::operations::Evaluation;
-use super::overlay::damaged;
+use super::indexes::{PartitionView, Replacement};
+use super::overlay::PendingItems;
 use super::state::PartitionState;
+use crate::change::{ChangeKind, StoredChange};
 use crate::engine::{StateResult, StateView};
 use crate::item::StoredItem;
+use crate::keys;
+use crate::pages::PagesOf;
 
 impl PartitionState {
-    /// `last_effects` is the id of the effects that the previous entry has applied, or 0.
+    /// `last_effects` is the id of the effects that the previous entry has applied, or 0. None: this program does
+    /// not know one of the writes.
     pub(super) fn apply_effects(
         &mut self,
         effects: Effects,
         last_effects: u64,
         state: &dyn StateView,
-    ) -> StateResult<CommandResult> {
-        let clock_ms = self.progress.clock_ms;
-        let duplicates = effects.requests.iter().map(|request| {
-            request.retry.as_ref().and_then(|retry| self.sessions.judge(retry, clock_ms).into_result())
-        });
-        let duplicates: Vec<_> = duplicates.collect();
+    ) -> StateResult<Option<CommandResult>> {
         let has_base = match effects.base {
-            Some(Base::AfterIndex(index)) => self.progress.applied.is_some_and(|last| last.index == index),
+            Some(Base::AfterIndex(index)) => index == self.progress.applied_index(),
             Some(Base::AfterEffects(id)) => id > 0 && id == last_effects,
             None => false,
         };
         let revisions = self.progress.counter..=self.progress.counter.saturating_add(u32::MAX.into());
         let is_next = revisions.contains(&effects.counter)
             && effects.writes.iter().all(|write| write.revision <= effects.counter);
-        let owns_keys = effects.writes.iter().all(|write| self.descriptor.bucket_of(&write.key).is_some());
-        if !has_base || !is_next || !owns_keys || duplicates.iter().any(Option::is_some) {
-            return Ok(CommandResult::EffectsRejected(duplicates));
-        }
-        let (mut collections, mut earliest_ms) = (Vec::new(), u64::MAX);
-        let written = self.evaluation(state, 0).commit_or_roll_back(|evaluation| {
-            for write in effects.writes {
-                let item = decode(&write, evaluation)?;
-                if let Some(item) = &item {
-                    earliest_ms =
-                        earliest_ms.min(if item.expires_at_ms > 0 { item.expires_at_ms } else { u64::MAX });
-                    collections.extend(wake_count(item).map(|count| (write.key.clone(), count)));
-                }
-                if let Some(rejection) = evaluation.apply_write(write, item)? {
-                    return Ok(Err(rejection));
-                }
+        let buckets: Option<Vec<Bucket>> =
+            effects.writes.iter().map(|write| self.descriptor.bucket_of(&write.key)).collect();
+        let Some(buckets) = buckets.filter(|_| has_base && is_next) else {
+            return Ok(Some(CommandResult::EffectsRejected));
+        };
+        let mut collections = Vec::new();
+        for (write, bucket) in effects.writes.into_iter().zip(buckets) {
+            if Kind::try_from(write.kind).is_err() || ContentKind::try_from(write.content).is_err() {
+                return Ok(None);
             }
-            Ok(Ok(OperationResult::default()))
-        })?;
-        // The leader has checked the indexes too, so this needs a bug. But no write may be lost silently.
-        if let Err(rejection) = written {
-            return Ok(CommandResult::EffectsRejected(vec![Some(rejection.into()); effects.requests.len()]));
+            collections.extend(wake_count(&write).map(|count| (write.key.clone(), count)));
+            self.apply_write(write, bucket, state)?;
         }
-        for request in effects.requests {
-            if let Some((retry, response)) = request.retry.zip(request.response) {
-                self.sessions.remember(&retry, &response, clock_ms);
+        if let Some(clear) = &effects.clear {
+            self.apply_clear(clear, effects.counter);
+        }
+        let mut sessions = self.sessions.lock();
+        for write in &effects.responses {
+            if let Some(retry) = &write.retry {
+                sessions.remember(retry, &write.response, self.progress.clock_ms);
             }
         }
-        self.next_due_ms = self.next_due_ms.min(earliest_ms);
-        (self.progress.counter, self.progress.last_effects) = (effects.counter, effects.id);
-        Ok(CommandResult::EffectsApplied(collections))
+        self.progress.counter = effects.counter;
+        self.progress.last_effects = effects.id;
+        Ok(Some(CommandResult::EffectsApplied(collections)))
     }
-}
 
-impl Evaluation<'_> {
-    /// Returns why an index rejects the write.
-    fn apply_write(&mut self, write: ItemWrite, item: Option<StoredItem>) -> StateResult<Option<Failure>> {
-        let ItemWrite { key, revision, pages, replaced_page_count, .. } = write;
-        match item {
-            Some(item) if item.version != revision => {
-                // A renewal takes the next revision, if it needs one.
-                self.progress.counter = self.progress.counter.max(revision.saturating_sub(1));
-                if let Some(stored) = self.item(&key)? {
-                    self.renew_quietly(key, stored, item.expires_at_ms)?;
-                }
+    fn apply_write(
+        &mut self,
+        mut write: ItemWrite,
+        bucket: Bucket,
+        state: &dyn StateView,
+    ) -> StateResult<()> {
+        let kind = write.kind();
+        let has_indexes = self.indexes.has_active();
+        let before =
+            match has_indexes || self.history.keeps_before() || matches!(kind, Kind::Renew | Kind::Touch) {
+                true => self.overlay.get(&write.key, bucket, self.descriptor.table, state)?,
+                false => None,
+            };
+        let ItemWrite { revision: version, expires_at_ms, .. } = write;
+        let item = match kind {
+            Kind::Put => {
+                let value = std::mem::take(&mut write.value);
+                Some(StoredItem { version, expires_at_ms, content: write.content(), value })
             }
-            item => {
-                self.progress.counter = revision;
-                let pages = pages.into_iter().map(|page| (page.number, page.content));
-                self.set_with_pages(key, item, pages.collect(), replaced_page_count)?;
+            Kind::Renew => before.clone().map(|item| StoredItem { version, expires_at_ms, ..item }),
+            Kind::Touch => before.clone().map(|item| StoredItem { expires_at_ms, ..item }),
+            Kind::Delete | Kind::Expire => None,
+        };
+        if has_indexes {
+            let replacement =
+                Replacement { bucket, key: &write.key, before: before.as_ref(), after: item.as_ref() };
+            let clock_ms = self.progress.clock_ms;
+            let view =
+                PartitionView { descriptor: &self.descriptor, overlay: &self.overlay, state, clock_ms };
+            // The leader has got the same answer. It logs a rejected write only if that is a touch.
+            let _ = self.indexes.replace(&replacement, &view)?;
+        }
+        self.progress.has_pages_or_deadlines |= item.as_ref().is_some_and(StoredItem::has_pages_or_deadline);
+        if self.progress.has_pages_or_deadlines {
+            self.update_pages_and_deadline(&write, bucket, item.as_ref());
+        }
+        if self.history.is_on() && (kind != Kind::Touch || self.history.records_renewals()) {
+            self.record_change(&write, bucket, before, item.clone());
+        }
+        self.overlay.set(write.key, bucket, item);
+        Ok(())
+    }
+
+    fn update_pages_and_deadline(&mut self, write: &ItemWrite, bucket: Bucket, item: Option<&StoredItem>) {
+        let table = self.descriptor.table;
+        let changes = self.overlay.records();
+        let pages = PagesOf { table, bucket, key: &write.key };
+        pages.truncate(write.replaced_page_count, item.map_or(0, StoredItem::page_count), changes);
+        for page in &write.pages {
+            pages.change((page.number, page.content.clone()), changes);
+        }
+        if write.expires_at_ms == write.replaced_expires_at_ms {
+            return;
+        }
+        if write.replaced_expires_at_ms > 0 {
+            changes.delete(keys::expiry(table, bucket, write.replaced_expires_at_ms, &write.key));
+        }
+        if write.expires_at_ms > 0 {
+            changes.put(keys::expiry(table, bucket, write.expires_at_ms, &write.key), Bytes::new());
+            self.next_due_ms = self.next_due_ms.min(write.expires_at_ms);
+        }
+    }
+
+    fn record_change(
+        &mut self,
+        write: &ItemWrite,
+        bucket: Bucket,
+        before: Option<StoredItem>,
+        item: Option<StoredItem>,
+    ) {
+        let before = before.filter(|_| self.history.keeps_before()).filter(|before| match write.kind() {
+            Kind::Touch => false,
+            Kind::Expire => true,
+            Kind::Put | Kind::Delete | Kind::Renew => !before.is_due(self.progress.clock_ms),
+        });
+        // Only a continuous backup needs the pages.
+        let pages = write.pages.iter().filter(|_| self.history.records_renewals());
+        let pages = pages.map(|page| (page.number, page.content.clone())).collect();
+        let key = write.key.clone();
+        let kind = match item {
+            Some(item) => ChangeKind::Put { key, item, before, pages },
+            None => ChangeKind::Removed { key, expired: write.kind() == Kind::Expire, before },
+        };
+        self.history.record(bucket, StoredChange { revision: write.revision, kind });
+    }
+
+    fn apply_clear(&mut self, clear: &ClearBuckets, revision: u64) {
+        let table = self.descriptor.table;
+        let range = clear.first_bucket..=clear.last_bucket;
+        let mut occupied = Vec::new();
+        for bucket in self.descriptor.buckets.iter().filter(|bucket| range.contains(&bucket.0.into())) {
+            self.history.record(bucket, StoredChange { revision, kind: ChangeKind::Cleared });
+            if clear.occupied.binary_search(&bucket.0.into()).is_err() {
+                continue;
+            }
+            occupied.push(bucket);
+            self.indexes.clear(bucket, &self.descriptor);
+            if self.progress.has_pages_or_deadlines {
+                self.overlay.records().delete_range(keys::pages_of(table, bucket));
+                self.overlay.records().delete_range(keys::due_by(table, bucket, u64::MAX));
             }
         }
-        Ok(self.rejection.take())
+        self.overlay.clear(&occupied);
     }
-}
-
-fn decode(write: &ItemWrite, evaluation: &Evaluation<'_>) -> StateResult<Option<StoredItem>> {
-    let item = (!write.item.is_empty()).then(|| StoredItem::decode(Bytes::clone(&write.item)));
-    item.transpose().map_err(|why| damaged(evaluation.descriptor.table, &write.key, &why))
 }
 
 /// How many blocked clients a changed collection can serve. All of them may read a stream.
-fn wake_count(item: &StoredItem) -> Option<u64> {
-    item.collection().map(|header| if item.content == ContentKind::Stream { u64::MAX } else { header.length })
+fn wake_count(write: &ItemWrite) -> Option<u64> {
+    let content = Some(write.content()).filter(|content| content.is_collection())?;
+    let header = commands::collection::Header::of(&write.value)?;
+    Some(if content == ContentKind::Stream { u64::MAX } else { header.length })
 }

@@ -174,16 +174,6 @@ impl History {
         }
     }
 
-    /// The number of changes recorded for the entry.
-    pub fn recorded(&self) -> usize {
-        self.entry.len()
-    }
-
-    /// Drops the recorded changes after the first `noted` ones.
-    pub fn truncate(&mut self, noted: usize) {
-        self.entry.truncate(noted);
-    }
-
     /// Turns the changes of the entry into records.
     pub fn end_entry(&mut self, descriptor: &Descriptor, progress: &mut Progress, changes: &mut Changes) {
         let Some(entry_end) = self.entry.last().map(|(_, change)| change.revision) else { return };

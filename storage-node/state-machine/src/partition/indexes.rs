@@ -25,7 +25,7 @@ use proto::v1::{
 };
 
 use super::descriptor::Descriptor;
-use super::overlay::{Overlay, damaged};
+use super::overlay::{PendingItems, damaged};
 use crate::engine::{Changes, StateError, StateResult, StateView};
 use crate::index::Definition;
 use crate::index::extract::{MAX_VALUES, Values, extract};
@@ -66,6 +66,8 @@ struct Pending {
     claims: BTreeMap<Bytes, Claim>,
     /// The size of all changes of claims, also of those that were replaced.
     claim_bytes: usize,
+    /// The size of added entries, minus that of deleted ones.
+    growth: isize,
     /// Buckets whose stored claims are all deleted.
     cleared: BTreeSet<Bucket>,
     undo: Option<Undo>,
@@ -83,6 +85,7 @@ enum Claim {
 /// What is needed to roll back to the beginning of a command.
 #[derive(Debug)]
 struct Undo {
+    growth: isize,
     changes: usize,
     claims: Vec<(Bytes, Option<Claim>)>,
 }
@@ -92,7 +95,7 @@ pub struct PartitionView<'a> {
     /// What the partition owns.
     pub descriptor: &'a Descriptor,
     /// Pending changes.
-    pub overlay: &'a Overlay,
+    pub overlay: &'a dyn PendingItems,
     /// The stored state.
     pub state: &'a dyn StateView,
     /// The partition's clock.
@@ -147,12 +150,22 @@ impl Indexes {
 
     /// Begins changes that can be rolled back together.
     pub fn begin(&mut self) {
-        self.pending.undo = Some(Undo { changes: self.pending.changes.count(), claims: Vec::new() });
+        self.pending.undo = Some(Undo {
+            growth: self.pending.growth,
+            changes: self.pending.changes.count(),
+            claims: Vec::new(),
+        });
     }
 
     /// Keeps the changes since [`Indexes::begin`].
     pub fn commit(&mut self) {
         self.pending.undo = None;
+    }
+
+    /// By about how many bytes the entries have grown since [`Indexes::begin`].
+    pub fn growth(&self) -> isize {
+        let Some(undo) = &self.pending.undo else { return 0 };
+        self.pending.growth - undo.growth
     }
 
     /// Reverts the changes since [`Indexes::begin`].
@@ -202,6 +215,13 @@ impl Indexes {
                 keys::index_entry(table, replacement.bucket, definition.id, value, replacement.key)
             };
             let (old, new) = (entries(before, deadlines[0]), entries(after, deadlines[1]));
+            let size = |entries: &BTreeMap<Bytes, Bytes>| {
+                let sizes =
+                    entries.iter().map(|(value, entry)| value.len() + replacement.key.len() + entry.len());
+                // A unique value also has a claim.
+                (sizes.sum::<usize>() << u32::from(definition.unique)).cast_signed()
+            };
+            self.pending.growth += size(&new) - size(&old);
             for value in old.keys().filter(|value| !new.contains_key(*value)) {
                 self.pending.changes.delete(key(value));
             }
@@ -217,15 +237,13 @@ impl Indexes {
         Ok(Ok(()))
     }
 
-    /// Deletes everything in a bucket range. This cannot be rolled back.
-    pub fn clear(&mut self, buckets: BucketRange, descriptor: &Descriptor) {
+    /// Deletes everything in a bucket. This cannot be rolled back.
+    pub fn clear(&mut self, bucket: Bucket, descriptor: &Descriptor) {
         if self.list.is_empty() {
             return;
         }
-        for bucket in buckets.iter() {
-            self.pending.delete_range(keys::indexes_of(descriptor.table, bucket));
-            self.pending.cleared.insert(bucket);
-        }
+        self.pending.delete_range(keys::indexes_of(descriptor.table, bucket));
+        self.pending.cleared.insert(bucket);
     }
 
     /// Applies changed settings. If the partition has no items, new indexes are ready at once. An

@@ -14,11 +14,10 @@
 //! greater value, so that versions, resume tokens and deadlines of both partitions stay valid.
 
 use placement::{Bucket, BucketRange, Epoch, PartitionId};
-use proto::v1::{Absorb, Command, ExpireResult, Freeze, TableSettings, Thaw, command};
+use proto::v1::{Absorb, Command, Freeze, TableSettings, Thaw, command};
 
 use super::command_result::CommandResult;
 use super::descriptor::Descriptor;
-use super::operations::wrong_epoch;
 use super::state::PartitionState;
 use crate::engine::{StateError, StateResult, StateView};
 use crate::keys::{self, GroupRecord};
@@ -54,22 +53,15 @@ impl PartitionState {
     /// Applies a command to a frozen partition. `None`: the command is unknown.
     pub(super) fn apply_while_frozen(&mut self, command: Command, entry: u64) -> Option<CommandResult> {
         Some(match command.command? {
-            command::Command::Operation(operation) => {
-                let kind = operation.operation?;
-                let key = kind.first_key().map_or(&[][..], |key| &key[..]);
-                CommandResult::Operation(wrong_epoch(key))
-            }
-            command::Command::Effects(_) => CommandResult::EffectsRejected(Vec::new()),
+            command::Command::Effects(_) => CommandResult::EffectsRejected,
             command::Command::Freeze(freeze) => CommandResult::Reshaped(self.freeze(&freeze)),
             command::Command::Thaw(thaw) => CommandResult::Reshaped(self.thaw(thaw, entry)),
             command::Command::Split(_) | command::Command::Absorb(_) => CommandResult::Reshaped(false),
-            command::Command::Expire(_) => CommandResult::Expired(ExpireResult::default()),
             command::Command::SkipVersions(skip) => {
                 self.raise_version_floor(skip.time_ms);
                 CommandResult::Done
             }
-            command::Command::Tick(_)
-            | command::Command::Digest(_)
+            command::Command::Digest(_)
             | command::Command::Configure(_)
             | command::Command::EnableHistory(_)
             | command::Command::TrimHistory(_)
@@ -109,7 +101,7 @@ impl PartitionState {
             [self.history.floor(owned.buckets, &self.progress), other.history.floor(upper, &other.progress)];
         self.progress.absorb(&other.progress);
         self.removals.record_all(self.progress.counter);
-        self.sessions.absorb(other.sessions);
+        self.sessions.lock().absorb(std::mem::take(&mut other.sessions.lock()));
         let both = BucketRange { first: owned.buckets.first, last: upper.last };
         self.set_descriptor(Descriptor {
             buckets: both,
@@ -124,7 +116,6 @@ impl PartitionState {
             self.history.trim(u64::MAX, &self.descriptor, progress, changes);
         }
         self.next_due_ms = self.next_due_ms.min(other.next_due_ms);
-        self.nothing_due_before_ms = 0;
         self.feed_reset = true;
         Ok(true)
     }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
-use placement::{Bucket, BucketRange, TableId};
+use placement::{Bucket, TableId};
 
 use super::descriptor::Descriptor;
 use super::removals::Removals;
@@ -16,13 +16,8 @@ use crate::keys;
 #[derive(Debug, Default)]
 pub struct Overlay {
     pending: HashMap<Bytes, Pending>,
-    /// The pending items that were replaced since [`Overlay::begin`].
-    undo: HashMap<Bytes, Option<Pending>>,
-    /// Changes of pages, in their order. Replicas never read pages.
-    pages: Changes,
-    /// Their number at [`Overlay::begin`].
-    committed_pages: usize,
-    recording: bool,
+    /// Changes of pages and of the expiry index, in their order. Replicas never read those.
+    records: Changes,
     bytes: usize,
     /// Buckets whose stored items are all deleted.
     cleared: BTreeSet<Bucket>,
@@ -34,9 +29,20 @@ struct Pending {
     item: Option<StoredItem>,
 }
 
-impl Overlay {
+/// Items that take the place of stored ones.
+pub trait PendingItems {
     /// The item of a key, even if it has expired.
-    pub fn get(
+    fn get(
+        &self,
+        key: &[u8],
+        bucket: Bucket,
+        table: TableId,
+        state: &dyn StateView,
+    ) -> StateResult<Option<StoredItem>>;
+}
+
+impl PendingItems for Overlay {
+    fn get(
         &self,
         key: &[u8],
         bucket: Bucket,
@@ -49,31 +55,25 @@ impl Overlay {
             None => read_item(state, table, bucket, key),
         }
     }
+}
 
-    /// Removes all items of a bucket range. This cannot be rolled back.
-    pub fn clear(&mut self, buckets: BucketRange) {
-        self.pending.retain(|_, pending| !buckets.contains(pending.bucket));
-        self.cleared.extend(buckets.iter());
+impl Overlay {
+    /// Removes all items of these buckets, which are in ascending order.
+    pub fn clear(&mut self, buckets: &[Bucket]) {
+        self.pending.retain(|_, pending| buckets.binary_search(&pending.bucket).is_err());
+        self.cleared.extend(buckets);
         self.bytes += 64;
     }
 
     /// Sets the item of a key; `None` removes it.
     pub fn set(&mut self, key: Bytes, bucket: Bucket, item: Option<StoredItem>) {
         self.bytes += key.len() + item.as_ref().map_or(0, |item| item.value.len()) + 64;
-        let before = self.pending.insert(key.clone(), Pending { bucket, item });
-        if self.recording {
-            self.undo.entry(key).or_insert(before);
-        }
+        self.pending.insert(key, Pending { bucket, item });
     }
 
-    /// The pending items. None: the key is removed.
-    pub fn items(&self) -> impl Iterator<Item = (&Bytes, Option<&StoredItem>)> {
-        self.pending.iter().map(|(key, pending)| (key, pending.item.as_ref()))
-    }
-
-    /// The pending changes of pages.
-    pub fn pages(&mut self) -> &mut Changes {
-        &mut self.pages
+    /// The pending changes of pages and of the expiry index.
+    pub fn records(&mut self) -> &mut Changes {
+        &mut self.records
     }
 
     /// Records the pending removals.
@@ -81,32 +81,8 @@ impl Overlay {
         if !self.cleared.is_empty() {
             removals.record_all(revision);
         }
-        self.items().filter(|(_, item)| item.is_none()).for_each(|(key, _)| removals.record(key, revision));
-    }
-
-    /// Begins a group of changes that can be rolled back together.
-    pub fn begin(&mut self) {
-        self.undo.clear();
-        self.committed_pages = self.pages.count();
-        self.recording = true;
-    }
-
-    /// Keeps the changes since [`Overlay::begin`].
-    pub fn commit(&mut self) {
-        self.undo.clear();
-        self.recording = false;
-    }
-
-    /// Reverts the changes since [`Overlay::begin`].
-    pub fn roll_back(&mut self) {
-        self.recording = false;
-        self.pages.truncate(self.committed_pages);
-        for (key, before) in self.undo.drain() {
-            match before {
-                Some(before) => self.pending.insert(key, before),
-                None => self.pending.remove(&key),
-            };
-        }
+        let removed = self.pending.iter().filter(|(_, pending)| pending.item.is_none());
+        removed.for_each(|(key, _)| removals.record(key, revision));
     }
 
     /// Whether nothing is pending.
@@ -116,30 +92,22 @@ impl Overlay {
 
     /// The approximate size of the pending changes.
     pub fn bytes(&self) -> usize {
-        self.bytes + self.pages.bytes()
+        self.bytes + self.records.bytes()
     }
 
     /// Moves all pending changes into a write batch.
-    ///
-    /// The expiry entry of an older item of the same key stays. When it is due, the item has
-    /// another deadline, and only the entry is removed.
     pub fn drain_into(&mut self, descriptor: &Descriptor, changes: &mut Changes) {
         self.bytes = 0;
-        changes.append(std::mem::take(&mut self.pages));
+        changes.append(std::mem::take(&mut self.records));
         for bucket in std::mem::take(&mut self.cleared) {
             changes.delete_range(keys::items_of(descriptor.table, bucket));
-            changes.delete_range(keys::due_by(descriptor.table, bucket, u64::MAX));
         }
         for (key, Pending { bucket, item }) in self.pending.drain() {
             let stored = keys::item(descriptor.table, bucket, &key);
-            let Some(item) = item else {
-                changes.delete(stored);
-                continue;
-            };
-            if item.expires_at_ms > 0 {
-                changes.put(keys::expiry(descriptor.table, bucket, item.expires_at_ms, &key), Bytes::new());
+            match item {
+                Some(item) => changes.put(stored, item.encode()),
+                None => changes.delete(stored),
             }
-            changes.put(stored, item.encode());
         }
     }
 }

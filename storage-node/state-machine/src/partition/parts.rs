@@ -18,7 +18,7 @@ pub fn show(item: StoredItem, get: &GetRequest, clock_ms: u64, max_bytes: usize)
         return Ok(item.into_item_without_value(key, clock_ms));
     }
     if item.collection().is_some() {
-        return Err(super::modify::unsuitable(Reason::WrongType));
+        return Err(super::operations::unsuitable(Reason::WrongType));
     }
     let projection = projection_of(&get.paths)?;
     match projection {

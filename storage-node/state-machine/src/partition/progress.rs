@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! format u8 (1) │ applied? u8 │ term u64 │ index u64 │ clock u64 │ counter u64 │ session watermark u64
-//!               │ history from u64 │ history bytes u64 │ last effects u64 │ has pages? u8
+//!               │ history from u64 │ history bytes u64 │ last effects u64 │ has pages or deadlines? u8
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -31,10 +31,10 @@ pub struct Progress {
     /// How many bytes of history were ever written. It never decreases: how much is kept follows
     /// from the marks.
     pub history_bytes: u64,
-    /// The id of the effects in the last entry, if they were applied and it had nothing else. Otherwise 0.
+    /// The id of the effects in the last entry, if they were applied. Otherwise 0.
     pub last_effects: u64,
-    /// Whether a collection has ever had pages. Until then, a put need not read the item that it replaces.
-    pub has_pages: bool,
+    /// Whether an item has ever had pages or a deadline. Until then, a put need not read the item that it replaces.
+    pub has_pages_or_deadlines: bool,
 }
 
 impl Progress {
@@ -47,6 +47,11 @@ impl Progress {
             .map_err(|why| StateError::Damaged { what: format!("the progress of partition {group}"), why })
     }
 
+    /// The index of the last applied entry, as effects name it. `u64::MAX`: there is none.
+    pub fn applied_index(&self) -> u64 {
+        self.applied.map_or(u64::MAX, |last| last.index)
+    }
+
     /// Merges the progress of an absorbed partition, so that no version is used twice. The start of
     /// the history is not part of this.
     pub fn absorb(&mut self, other: &Self) {
@@ -54,7 +59,7 @@ impl Progress {
         self.counter = self.counter.max(other.counter);
         self.session_watermark_ms = self.session_watermark_ms.max(other.session_watermark_ms);
         self.history_bytes = self.history_bytes.saturating_add(other.history_bytes);
-        self.has_pages |= other.has_pages;
+        self.has_pages_or_deadlines |= other.has_pages_or_deadlines;
     }
 
     pub fn encode(&self) -> Bytes {
@@ -70,7 +75,7 @@ impl Progress {
         out.put_u64(self.history_from);
         out.put_u64(self.history_bytes);
         out.put_u64(self.last_effects);
-        out.put_u8(self.has_pages.into());
+        out.put_u8(self.has_pages_or_deadlines.into());
         out.freeze()
     }
 
@@ -93,7 +98,7 @@ impl Progress {
             history_from: bytes.get_u64(),
             history_bytes: bytes.get_u64(),
             last_effects: bytes.get_u64(),
-            has_pages: bytes.get_u8() != 0,
+            has_pages_or_deadlines: bytes.get_u8() != 0,
         })
     }
 }
@@ -112,7 +117,7 @@ mod tests {
             history_from: 7,
             history_bytes: 8,
             last_effects: 9,
-            has_pages: true,
+            has_pages_or_deadlines: true,
         };
         let bytes = progress.encode();
         assert_eq!(bytes.len(), LENGTH);

@@ -41,7 +41,6 @@ impl Clocks {
     }
 
     /// Both clocks at the same time.
-    #[cfg(test)]
     pub fn at(leader_ms: u64) -> Self {
         Self { partition_ms: leader_ms, leader_ms }
     }

@@ -96,10 +96,12 @@ pub fn restored_group(
     revision: u64,
     restore: &TableRestore,
 ) -> StateResult<[(Bytes, Bytes); 3]> {
-    let mut has_pages = false;
+    let mut has_pages_or_deadlines = false;
     for bucket in owned.buckets.iter() {
-        has_pages =
-            has_pages || view.iterate(&keys::pages_of(owned.table, bucket), false)?.current().is_some();
+        for range in [keys::pages_of(owned.table, bucket), keys::due_by(owned.table, bucket, u64::MAX)] {
+            has_pages_or_deadlines =
+                has_pages_or_deadlines || view.iterate(&range, false)?.current().is_some();
+        }
     }
     let counter = version_floor(revision, restore.started_ms);
     let progress = Progress {
@@ -107,7 +109,7 @@ pub fn restored_group(
         counter,
         // The backup has no history.
         history_from: counter,
-        has_pages,
+        has_pages_or_deadlines,
         ..Progress::default()
     };
     Ok(first_records(group, progress, owned, replicas))

@@ -20,8 +20,10 @@
 //! the oldest ones with a command, so that all replicas drop the same.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use placement::PartitionId;
 use prost::Message;
 use proto::v1::{
@@ -29,8 +31,11 @@ use proto::v1::{
     error_detail::Detail,
 };
 
+pub use self::pending::PendingSessions;
 use crate::engine::Changes;
 use crate::keys;
+
+mod pending;
 
 /// A session expires this long after its last use.
 pub const SESSION_TTL_MS: u64 = 10 * 60 * 1000;
@@ -55,6 +60,9 @@ type ClientId = [u8; 16];
 type WriteId = (u64, u32);
 /// Stands for several writes with the same number. It counts as equal to any fingerprint.
 const AMBIGUOUS_FINGERPRINT: u32 = 0;
+
+/// A replica changes the sessions, and as the leader it also reads them to detect duplicates.
+pub type SharedSessions = Arc<Mutex<Sessions>>;
 
 /// The sessions of a partition.
 #[derive(Debug, Default)]
@@ -92,6 +100,8 @@ pub struct SessionUsage {
     pub count: usize,
     /// Their approximate memory.
     pub bytes: usize,
+    /// When the last of them expires.
+    pub expires_at_ms: u64,
 }
 
 /// How to handle a write.
@@ -115,6 +125,20 @@ impl Verdict {
             Self::AlreadyApplied(answer) => Some(answer),
             Self::Unknown(why) => Some(unknown(why)),
             Self::Reused => Some(reused()),
+        }
+    }
+
+    fn replay(stored: &[u8]) -> Self {
+        OperationResult::decode(stored).map_or(Self::Unknown("its response is damaged"), Self::AlreadyApplied)
+    }
+
+    /// Clients never use an acknowledged sequence number again. A late first attempt is rejected as well: its
+    /// client has already received the response to a later attempt.
+    fn acknowledged(retry: &Retry) -> Self {
+        if retry.attempt > 0 {
+            Self::Unknown("the client has already acknowledged the response")
+        } else {
+            Self::Reused
         }
     }
 }
@@ -144,19 +168,10 @@ impl Sessions {
             return Verdict::Reused;
         }
         if let Some((_, answer)) = session.responses.get(&write) {
-            return match OperationResult::decode(&answer[..]) {
-                Ok(answer) => Verdict::AlreadyApplied(answer),
-                Err(_) => Verdict::Unknown("its response is damaged"),
-            };
+            return Verdict::replay(answer);
         }
         if retry.sequence < session.lowest_unacknowledged {
-            // Clients never use an acknowledged sequence number again. A late first attempt is
-            // rejected as well: its client has already received the response to a later attempt.
-            return if again {
-                Verdict::Unknown("the client has already acknowledged the response")
-            } else {
-                Verdict::Reused
-            };
+            return Verdict::acknowledged(retry);
         }
         if known.is_some() || retry.sequence <= session.dropped_up_to {
             return Verdict::Unknown("its response was dropped");
@@ -165,8 +180,8 @@ impl Sessions {
         if may_be_forgotten { forgotten } else { Verdict::Apply }
     }
 
-    /// Stores the response to a write.
-    pub fn remember(&mut self, retry: &Retry, answer: &OperationResult, clock_ms: u64) {
+    /// Stores the result of [`stored_response`].
+    pub fn remember(&mut self, retry: &Retry, stored: &[u8], clock_ms: u64) {
         let Ok(client) = ClientId::try_from(&retry.client[..]) else { return };
         let session = self.by_client.entry(client).or_default();
         self.by_use.remove(&(session.last_used_ms, client));
@@ -177,14 +192,8 @@ impl Sessions {
             session.responses = session.responses.split_off(&(retry.lowest_unacknowledged, 0));
             session.applied = session.applied.split_off(&(retry.lowest_unacknowledged, 0));
         }
-        let kept = if retry.of_node || answer.encoded_len() <= MAX_RESPONSE_BYTES {
-            answer.encode_to_vec()
-        } else {
-            unknown("its response was too large to store").encode_to_vec()
-        };
-        let is_large = is_large(&kept);
-        session.responses.insert((retry.sequence, retry.batch_index), (retry.fingerprint, kept.into()));
-        session.enforce_limits(is_large);
+        session.responses.insert((retry.sequence, retry.batch_index), (retry.fingerprint, stored.into()));
+        session.enforce_limits(is_large(stored));
         self.changed.insert(client);
     }
 
@@ -228,7 +237,9 @@ impl Sessions {
 
     /// The number of sessions, and their approximate memory.
     pub fn usage(&self) -> SessionUsage {
-        SessionUsage { count: self.by_client.len(), bytes: self.memory }
+        let expires_at_ms =
+            self.by_use.last().map_or(0, |(used_ms, _)| used_ms.saturating_add(SESSION_TTL_MS));
+        SessionUsage { count: self.by_client.len(), bytes: self.memory, expires_at_ms }
     }
 
     /// Adds the changed sessions to a write batch.
@@ -387,6 +398,15 @@ impl ClientSession {
             responses: answers,
         };
         session.encode_to_vec().into()
+    }
+}
+
+/// What a session stores of a response.
+pub fn stored_response(retry: &Retry, response: &OperationResult) -> Bytes {
+    if retry.of_node || response.encoded_len() <= MAX_RESPONSE_BYTES {
+        response.encode_to_vec().into()
+    } else {
+        unknown("its response was too large to store").encode_to_vec().into()
     }
 }
 

@@ -110,7 +110,7 @@ impl PartitionState {
     /// The group's records, including pending changes of this entry. Those of earlier entries are
     /// written already.
     fn records(&mut self, state: &dyn StateView) -> StateResult<BTreeMap<Bytes, Bytes>> {
-        self.sessions.drain_into(self.group, &mut self.direct);
+        self.sessions.lock().drain_into(self.group, &mut self.direct);
         let range = keys::records_of(self.group);
         let mut records = BTreeMap::new();
         let mut walk = state.iterate(&range, false)?;

@@ -5,25 +5,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use placement::PartitionId;
 use prost::Message;
-use proto::v1::{
-    BatchRequest, BatchResponse, BuildIndex, Command, CommandBatch, IndexReport, Result as OperationResult,
-    TableSettings, command,
-};
-use proto::{OperationKind, ResultKind};
+use proto::v1::{BuildIndex, Command, CommandBatch, IndexReport, TableSettings, command};
 
 use super::command_result::CommandResult;
 use super::descriptor::Descriptor;
-use super::expiry::{earliest_deadline, earliest_deadline_of};
+use super::expiry::earliest_deadline;
 use super::history::{FeedChanges, History};
 use super::indexes::{Indexes, PartitionView};
-use super::operations::{self, Evaluation, MAX_ENTRY_READ_BYTES, MAX_OPERATION_READ_BYTES};
 use super::overlay::Overlay;
 use super::progress::Progress;
 use super::removals::Removals;
-use super::rewrites::EntryRewrites;
-use super::sessions::{SessionUsage, Sessions};
+use super::sessions::{Sessions, SharedSessions};
 use super::split::SplitChild;
-use super::value_constraint::ValueConstraint;
 use crate::LogPosition;
 use crate::engine::{Changes, StateEngine, StateError, StateResult, StateView};
 use crate::keys::{self, GroupRecord};
@@ -38,26 +31,19 @@ pub struct PartitionState {
     pub progress: Progress,
     /// The settings of its table; `None` until the partition has received them.
     pub settings: Option<TableSettings>,
-    constraint: ValueConstraint,
     pub(super) history: History,
     pub(super) indexes: Indexes,
-    pub(super) sessions: Sessions,
+    pub sessions: SharedSessions,
     pub(super) overlay: Overlay,
     pub removals: Arc<Removals>,
-    /// Changes outside the items: removed expiry entries, settings, history.
+    /// Changes outside the items: settings and history.
     pub(super) direct: Changes,
     /// Partitions that were split off and are not published yet.
     pub(super) split_children: Vec<SplitChild>,
     /// Set after a merge, or when history is enabled: watchers must read older changes from disk.
     pub(super) feed_reset: bool,
-    /// How many bytes of values the operations of the current entry may still read.
-    entry_read_budget: usize,
-    entry_rewrites: EntryRewrites,
     /// The earliest deadline that may be due next; `u64::MAX`: none is known.
     pub next_due_ms: u64,
-    /// No expiry entry has an earlier deadline. Iterators start here: before it there are only the
-    /// tombstones of removed entries, which slow an iterator down.
-    pub(super) nothing_due_before_ms: u64,
 }
 
 /// Why an entry cannot be applied. The replica then stops, because it must not skip an entry.
@@ -98,7 +84,6 @@ impl PartitionState {
             None => None,
         };
         let history = History::load(group, settings.as_ref(), state)?;
-        let constraint = ValueConstraint::of(settings.as_ref());
         let indexes = Indexes::load(group, settings.as_ref(), state)?;
         let mut sessions = Sessions::from_watermark(progress.session_watermark_ms);
         let mut walk = state.iterate(&keys::sessions_of(group), false)?;
@@ -111,29 +96,25 @@ impl PartitionState {
             descriptor,
             progress,
             settings,
-            constraint,
             history,
             indexes,
-            sessions,
+            sessions: Arc::new(sessions.into()),
             overlay: Overlay::default(),
             removals: Arc::new(Removals::new(progress.counter)),
             direct: Changes::default(),
             split_children: Vec::new(),
             feed_reset: false,
-            entry_read_budget: MAX_ENTRY_READ_BYTES,
-            entry_rewrites: EntryRewrites::default(),
             next_due_ms: u64::MAX,
-            nothing_due_before_ms: 0,
         };
-        loaded.next_due_ms = earliest_deadline(state, &loaded.descriptor, 0)?;
+        loaded.next_due_ms = earliest_deadline(state, &loaded.descriptor, &(0..=u64::MAX))?;
         Ok(loaded)
     }
 
     /// Applies the commands of an entry, in their order.
     ///
-    /// Expiry, index builds and changed settings iterate over the stored state. So the pending
+    /// Index builds and changed settings iterate over the stored state. So the pending
     /// changes of earlier entries are written first. Otherwise the result would depend on how many
-    /// entries a replica happens to apply together. Expiry and index builds run before the other
+    /// entries a replica happens to apply together. Index builds run before the other
     /// commands of the entry.
     ///
     /// Splits and merges read the records of groups, so the same applies to them. They take effect
@@ -154,15 +135,8 @@ impl PartitionState {
             self.progress.applied = Some(id);
             return answers.ok_or_else(|| unknown("no known field is set".to_owned()));
         }
-        let (last_effects, command_count) =
-            (std::mem::take(&mut self.progress.last_effects), batch.commands.len());
-        self.entry_read_budget = MAX_ENTRY_READ_BYTES;
-        self.entry_rewrites = EntryRewrites::default();
-        let mut expired = None;
-        let expire = batch.commands.iter().find_map(|command| match &command.command {
-            Some(command::Command::Expire(expire)) => Some(expire.clone()),
-            _ => None,
-        });
+        let last_effects = std::mem::take(&mut self.progress.last_effects);
+        let command_count = batch.commands.len();
         let reads_stored_state = |command: &Command| {
             let command = command.command.as_ref();
             command.is_some_and(|command| {
@@ -175,16 +149,13 @@ impl PartitionState {
                 )
             })
         };
-        if expire.is_some() || batch.commands.iter().any(reads_stored_state) {
+        if batch.commands.iter().any(reads_stored_state) {
             state.write(self.take_changes())?;
         }
         // Advance the clock first: keys expire by the time of the entry.
         self.progress.clock_ms = self.progress.clock_ms.max(batch.clock_ms);
-        self.sessions.expire(self.progress.clock_ms);
+        self.sessions.lock().expire(self.progress.clock_ms);
         self.skip_to_version_floor();
-        if let Some(expire) = &expire {
-            expired = Some(self.expire(expire, state)?);
-        }
         for command in &batch.commands {
             if let Some(command::Command::BuildIndex(build)) = &command.command {
                 self.build_index(build, state)?;
@@ -203,15 +174,8 @@ impl PartitionState {
                     reshaping.push((answers.len(), command));
                     Some(CommandResult::Reshaped(false))
                 }
-                Some(command::Command::Expire(_)) => {
-                    Some(CommandResult::Expired(expired.unwrap_or_default()))
-                }
-                Some(command::Command::Effects(effects)) if answers.is_empty() && expire.is_none() => {
-                    let result = self.apply_effects(effects, last_effects, state)?;
-                    if command_count > 1 {
-                        self.progress.last_effects = 0;
-                    }
-                    Some(result)
+                Some(command::Command::Effects(effects)) if command_count == 1 => {
+                    self.apply_effects(effects, last_effects, state)?
                 }
                 _ => self.apply_command(command, state)?,
             };
@@ -219,7 +183,7 @@ impl PartitionState {
         }
         self.history.end_entry(&self.descriptor, &mut self.progress, &mut self.direct);
         self.skip_to_version_floor();
-        self.progress.session_watermark_ms = self.sessions.watermark_ms;
+        self.progress.session_watermark_ms = self.sessions.lock().watermark_ms;
         self.progress.applied = Some(id);
         for (position, command) in reshaping {
             let done = self.reshape(&command, id.index, state)?;
@@ -252,16 +216,8 @@ impl PartitionState {
         command: Command,
         state: &dyn StateView,
     ) -> Result<Option<CommandResult>, ApplyError> {
-        self.entry_rewrites.begin_command();
         Ok(match command.command {
-            Some(command::Command::Operation(operation)) => match operation.operation {
-                Some(OperationKind::Batch(batch)) if !batch.atomic => {
-                    Some(CommandResult::Operation(self.apply_each(batch, state)?))
-                }
-                Some(kind) => Some(CommandResult::Operation(self.apply_single(kind, state)?)),
-                None => None,
-            },
-            Some(command::Command::Tick(_) | command::Command::BuildIndex(_)) => Some(CommandResult::Done),
+            Some(command::Command::BuildIndex(_)) => Some(CommandResult::Done),
             Some(command::Command::Digest(digest)) => Some(CommandResult::Digest(digest.id)),
             Some(command::Command::Configure(configure)) => {
                 self.configure(configure.settings.unwrap_or_default(), state)?;
@@ -276,7 +232,7 @@ impl PartitionState {
                 Some(CommandResult::Done)
             }
             Some(command::Command::TrimSessions(trim)) => {
-                self.sessions.keep(trim.keep as usize, self.progress.clock_ms);
+                self.sessions.lock().keep(trim.keep as usize, self.progress.clock_ms);
                 Some(CommandResult::Done)
             }
             Some(command::Command::TrimHistory(trim)) => {
@@ -285,8 +241,7 @@ impl PartitionState {
                 Some(CommandResult::Done)
             }
             Some(
-                command::Command::Expire(_)
-                | command::Command::Effects(_)
+                command::Command::Effects(_)
                 | command::Command::Split(_)
                 | command::Command::Freeze(_)
                 | command::Command::Thaw(_)
@@ -306,7 +261,6 @@ impl PartitionState {
         if self.settings.as_ref().is_some_and(|known| known.version >= settings.version) {
             return Ok(());
         }
-        self.constraint = ValueConstraint::of(Some(&settings));
         let (descriptor, overlay) = (&self.descriptor, &self.overlay);
         self.indexes.configure(&settings, descriptor, || {
             Ok(overlay.is_empty() && !holds_items(state, descriptor)?)
@@ -349,7 +303,6 @@ impl PartitionState {
                 self.feed_reset = true;
             }
             (true, false) => {
-                self.history.truncate(0);
                 let (progress, changes) = (&mut self.progress, &mut self.direct);
                 self.history.trim(u64::MAX, &self.descriptor, progress, changes);
             }
@@ -364,105 +317,6 @@ impl PartitionState {
     fn build_index(&mut self, build: &BuildIndex, state: &dyn StateView) -> StateResult<()> {
         let (descriptor, overlay, clock_ms) = (&self.descriptor, &self.overlay, self.progress.clock_ms);
         self.indexes.build(build, &PartitionView { descriptor, overlay, state, clock_ms })
-    }
-
-    fn apply_deduplicated(
-        &mut self,
-        mut kind: OperationKind,
-        state: &dyn StateView,
-        room: &mut usize,
-    ) -> StateResult<OperationResult> {
-        let Some(retry) = kind.retry_mut().and_then(Option::take) else {
-            return self.evaluate(kind, state, room);
-        };
-        if let Some(answer) = self.sessions.judge(&retry, self.progress.clock_ms).into_result() {
-            return Ok(answer);
-        }
-        let answer = self.evaluate(kind, state, room)?;
-        // A failed write changed nothing, and may still be applied by another partition. But the rollback of a
-        // transaction is final.
-        let is_final = match &answer.result {
-            Some(ResultKind::Failure(failure)) => failure.failed_operation().is_some(),
-            result => result.is_some(),
-        };
-        if is_final {
-            self.sessions.remember(&retry, &answer, self.progress.clock_ms);
-        }
-        Ok(answer)
-    }
-
-    /// Applies the operations of a batch that is not atomic: each succeeds or fails by itself. If
-    /// the partition does not own all keys, none is applied, so that the operations can be sent
-    /// elsewhere.
-    fn apply_each(&mut self, batch: BatchRequest, state: &dyn StateView) -> StateResult<OperationResult> {
-        let whole = OperationKind::Batch(batch);
-        if let Some(refused) = operations::ownership_failure(&self.descriptor, &whole) {
-            return Ok(refused);
-        }
-        let OperationKind::Batch(batch) = whole else { return Ok(OperationResult::default()) };
-        let mut room = MAX_OPERATION_READ_BYTES;
-        let mut results = Vec::with_capacity(batch.operations.len());
-        for kind in batch.operations.into_iter().filter_map(|operation| operation.operation) {
-            results.push(self.apply_deduplicated(kind, state, &mut room)?);
-        }
-        Ok(BatchResponse { results, applied: true }.into())
-    }
-
-    fn apply_single(&mut self, kind: OperationKind, state: &dyn StateView) -> StateResult<OperationResult> {
-        self.apply_deduplicated(kind, state, &mut { MAX_OPERATION_READ_BYTES })
-    }
-
-    fn evaluate(
-        &mut self,
-        kind: OperationKind,
-        state: &dyn StateView,
-        room: &mut usize,
-    ) -> StateResult<OperationResult> {
-        let has_indexes = self.indexes.has_active();
-        if let Err(failure) = self.entry_rewrites.check(&kind, has_indexes || self.history.keeps_before()) {
-            return Ok(failure.into());
-        }
-        // Without a history and indexes, only the last value of a key stays in memory.
-        let replaced = match &kind {
-            OperationKind::Modify(modify) if !self.history.is_on() && !has_indexes => {
-                Some(modify.key.clone())
-            }
-            _ => None,
-        };
-        let earliest = earliest_deadline_of(&kind, self.progress.clock_ms);
-        self.next_due_ms = self.next_due_ms.min(earliest);
-        let mut evaluation = self.evaluation(state, *room);
-        let result = evaluation.run(kind);
-        *room = evaluation.read_budget;
-        let rewritten_bytes = evaluation.rewritten_bytes;
-        self.entry_rewrites.add(rewritten_bytes, replaced);
-        result
-    }
-
-    pub(super) fn evaluation<'a>(
-        &'a mut self,
-        state: &'a dyn StateView,
-        read_budget: usize,
-    ) -> Evaluation<'a> {
-        Evaluation {
-            descriptor: &self.descriptor,
-            state,
-            overlay: &mut self.overlay,
-            progress: &mut self.progress,
-            constraint: &self.constraint,
-            history: &mut self.history,
-            indexes: &mut self.indexes,
-            rejection: None,
-            has_unmet_condition: false,
-            read_budget,
-            entry_read_budget: &mut self.entry_read_budget,
-            rewritten_bytes: 0,
-        }
-    }
-
-    /// The number of client sessions, and their approximate memory.
-    pub fn session_usage(&self) -> SessionUsage {
-        self.sessions.usage()
     }
 
     /// The approximate size of the pending changes.
@@ -501,7 +355,7 @@ impl PartitionState {
         self.overlay.record_removals(&self.removals, self.progress.counter);
         self.overlay.drain_into(&self.descriptor, &mut changes);
         self.indexes.drain_into(&mut changes);
-        self.sessions.drain_into(self.group, &mut changes);
+        self.sessions.lock().drain_into(self.group, &mut changes);
         changes.put(keys::group_record(self.group, GroupRecord::Progress), self.progress.encode());
         changes
     }

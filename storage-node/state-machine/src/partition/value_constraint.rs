@@ -1,7 +1,4 @@
-//! A table's constraint on the values written to it, checked when a write is applied.
-//!
-//! Table settings arrive through the group's log, so all replicas check a write against the same
-//! constraint.
+//! A table's constraint on the values written to it. The leader checks it when it evaluates a write.
 
 use proto::v1::{Failure, Reason, TableSettings, value_settings};
 

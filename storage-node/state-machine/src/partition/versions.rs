@@ -47,7 +47,7 @@ mod tests {
     }
 
     fn recover(it: &mut Fixture, time_ms: u64) {
-        it.entry(0, vec![Command::SkipVersions(SkipVersions { time_ms })]);
+        it.entry(0, vec![Command::SkipVersions(SkipVersions { time_ms }).into()]);
         it.reload();
     }
 
@@ -65,10 +65,10 @@ mod tests {
     #[test]
     fn a_frozen_partition_skips_versions_after_its_thaw() {
         let mut it = fixture();
-        it.entry(1, vec![Command::Freeze(Freeze { into: 3, epoch: 2 })]);
+        it.entry(1, vec![Command::Freeze(Freeze { into: 3, epoch: 2 }).into()]);
         recover(&mut it, 5_000);
         assert_eq!(it.partition().progress.counter, 0);
-        it.entry(1, vec![Command::Thaw(Thaw { epoch: 3 })]);
+        it.entry(1, vec![Command::Thaw(Thaw { epoch: 3 }).into()]);
         assert_eq!(next_version(&mut it), 5_000_001);
     }
 }

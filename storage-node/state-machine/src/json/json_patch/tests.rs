@@ -5,7 +5,7 @@ const MAX_BYTES: usize = 1 << 20;
 fn patched_within(value: &str, patch: &str, max_bytes: usize) -> Result<String, PatchError> {
     let value = Json::parse(value.as_bytes()).unwrap();
     let patch = JsonPatch::parse(patch.as_bytes()).unwrap();
-    patch.apply(value, max_bytes).map(|bytes| String::from_utf8(bytes).unwrap())
+    patch.apply(value, max_bytes, &mut 0).map(|bytes| String::from_utf8(bytes).unwrap())
 }
 
 fn patched(value: &str, patch: &str) -> Result<String, PatchError> {

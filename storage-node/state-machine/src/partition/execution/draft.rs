@@ -1,31 +1,45 @@
 //! The changes that the leader has evaluated, and that its pinned state does not have.
 //!
 //! ```text
-//!   current command or transaction ─ commit ─▶ next entry ─ take ─▶ entries in flight ─▶ pinned state
+//!   current unit ─ commit ─▶ next entry ─ take ─▶ entries in flight ─▶ pinned state
 //! ```
 //!
 //! A read looks at them in this order. A page that changes several times within an entry is logged once.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::{AddAssign, SubAssign};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use placement::Bucket;
+use proto::v1::item_write::Kind;
 use proto::v1::{Failure, ItemWrite, PageWrite, Reason, TableSettings};
 
+use self::items::{Items, Keep, Write};
 use super::ReadView;
-use crate::engine::StateResult;
+use super::meter::{Cost, Meter, Metered};
 use crate::item::StoredItem;
+use crate::json::tree::max_tree_bytes;
+use crate::pages::truncation_bytes;
 use crate::partition::history::{effective_retention, has_continuous_backup};
 use crate::partition::indexes::{Indexes, PartitionView, Replacement};
-use crate::partition::overlay::Overlay;
+use crate::partition::progress::Progress;
 use crate::partition::value_constraint::ValueConstraint;
 
-/// The size of a write in an entry, without its key and contents. Its memory is a few times more.
-const WRITE_OVERHEAD_BYTES: usize = 48;
+mod growth;
+mod items;
+
+/// The work of finding a record.
+pub(super) const LOOKUP_BYTES: usize = 512;
+/// The work of parsing one byte of JSON.
+pub(super) const JSON_WORK_PER_BYTE: usize = 4;
 const PAGE_OVERHEAD_BYTES: usize = 24;
-/// An entry counts as at least this, so that entries without writes do not pin a state forever.
-const MIN_ENTRY_BYTES: usize = 4 << 10;
+/// A smaller value is logged again with a new deadline. That is cheaper than a read on each replica.
+const MIN_KEPT_VALUE_BYTES: usize = 1 << 10;
+
+/// The key of a collection, and the number of a page.
+type PageId = (Bytes, u64);
+/// None: the page is removed.
+type Pages = BTreeMap<PageId, Option<Bytes>>;
 
 /// The pending changes of a leader.
 #[derive(Debug)]
@@ -35,261 +49,272 @@ pub(super) struct Draft {
     committed_counter: u64,
     constraint: Arc<ValueConstraint>,
     indexes: Indexes,
-    /// The size of the index entries before the current unit.
-    committed_index_bytes: usize,
-    keeps: Keep,
-    renewals_have_revisions: bool,
-    /// Whether the history has the previous items, which replicas then copy.
+    touches_have_revisions: bool,
+    /// Whether the history has the replaced items.
     keeps_before: bool,
-    /// All changed items.
-    overlay: Overlay,
-    /// The revision of the last removal of each key, without those of the current unit.
-    removed: HashMap<Bytes, u64>,
-    current: Writes,
-    entry: Writes,
-    pages_in_flight: HashMap<(Bytes, u64), Option<Bytes>>,
-    bytes_in_flight: usize,
+    has_pages_or_deadlines: bool,
+    pub items: Items,
+    unit_pages: Pages,
+    entry_pages: Pages,
+    pages_in_flight: HashMap<PageId, Option<Bytes>>,
+    pub unit_size: EffectSize,
+    /// Without the current unit.
+    pub entry_size: EffectSize,
 }
 
-/// The writes that stay in an entry although a later one replaces their key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Keep {
-    None,
-    /// Watchers see each value and each removal. The events of a collection have no elements.
-    AllButCollections,
-    /// A write may release a unique value, which a later one takes.
-    All,
+/// What effects cost each replica.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct EffectSize {
+    /// The bytes in the log.
+    pub logged: usize,
+    /// The bytes that follow from them: index entries, deletes of pages, and stored values that are copied.
+    pub derived: usize,
 }
 
-#[derive(Debug, Default)]
-struct Writes {
-    /// In their order. None: a later write has replaced it.
-    items: Vec<Option<Write>>,
-    /// The position of the last write of each key.
-    last: HashMap<Bytes, usize>,
-    pages: BTreeMap<(Bytes, u64), Option<Bytes>>,
-    bytes: usize,
-}
-
+/// A change of a key.
 #[derive(Debug)]
-struct Write {
-    key: Bytes,
-    /// It differs from the version of the item if only the deadline changes.
-    revision: u64,
-    item: Option<StoredItem>,
-    /// The size of a stored value that replicas copy for this write.
-    copied_bytes: usize,
-    /// The page count of the item that it replaces, if that was read.
-    replaced_page_count: Option<u64>,
+pub(super) enum ItemChange {
+    /// The item gets the next version.
+    Put(StoredItem),
+    /// The same for the value of another key, which may be older than the table's constraint.
+    Copy(StoredItem),
+    /// The same item with another deadline.
+    Touch(StoredItem),
+    Delete,
+    Expire,
 }
 
 impl Draft {
     pub fn new(
-        counter: u64,
+        progress: &Progress,
         settings: Option<&TableSettings>,
         constraint: Arc<ValueConstraint>,
         indexes: Indexes,
     ) -> Self {
         let retention = settings.and_then(effective_retention);
-        let has_history = retention.is_some();
+        let keeps = match (indexes.has_active(), retention) {
+            (true, _) => Keep::All,
+            (false, Some(_)) => Keep::AllButCollections,
+            (false, None) => Keep::None,
+        };
         Self {
-            counter,
-            committed_counter: counter,
+            counter: progress.counter,
+            committed_counter: progress.counter,
             constraint,
-            keeps: match (indexes.has_active(), has_history) {
-                (true, _) => Keep::All,
-                (false, true) => Keep::AllButCollections,
-                (false, false) => Keep::None,
-            },
-            indexes,
-            committed_index_bytes: 0,
-            renewals_have_revisions: has_history && settings.is_some_and(has_continuous_backup),
+            touches_have_revisions: retention.is_some() && settings.is_some_and(has_continuous_backup),
             keeps_before: retention.is_some_and(|retention| retention.before),
-            overlay: Overlay::default(),
-            removed: HashMap::new(),
-            current: Writes::default(),
-            entry: Writes::default(),
+            has_pages_or_deadlines: progress.has_pages_or_deadlines,
+            indexes,
+            items: Items::new(keeps),
+            unit_pages: Pages::new(),
+            entry_pages: Pages::new(),
             pages_in_flight: HashMap::new(),
-            bytes_in_flight: 0,
+            unit_size: EffectSize::default(),
+            entry_size: EffectSize::default(),
         }
     }
 
-    pub fn overlay(&self) -> &Overlay {
-        &self.overlay
+    /// Whether a write must know the item that it replaces. Otherwise a put reads nothing.
+    pub fn needs_replaced_items(&self) -> bool {
+        self.has_pages_or_deadlines || self.keeps_before || self.indexes.has_active()
     }
 
     /// A page that has changed. The inner value is absent if it was removed.
-    #[expect(clippy::option_option, reason = "it is the result of a lookup")]
-    pub fn page(&self, key: &Bytes, number: u64) -> Option<Option<Bytes>> {
+    pub fn page(&self, key: &Bytes, number: u64) -> Option<&Option<Bytes>> {
         let page = (key.clone(), number);
-        let found = self.current.pages.get(&page).or_else(|| self.entry.pages.get(&page));
-        found.or_else(|| self.pages_in_flight.get(&page)).cloned()
-    }
-
-    /// Whether a key was removed after a revision.
-    pub fn has_removed(&self, key: &[u8], revision: u64) -> bool {
-        self.removed.get(key).is_some_and(|removed| *removed > revision)
-    }
-
-    /// What the current unit makes replicas write.
-    pub fn uncommitted_bytes(&self) -> usize {
-        self.current.bytes + self.indexes.bytes().saturating_sub(self.committed_index_bytes)
-    }
-
-    /// The size of the writes for the next entry.
-    pub fn entry_bytes(&self) -> usize {
-        self.entry.bytes
-    }
-
-    /// The approximate memory of the entries in flight.
-    pub fn bytes_in_flight(&self) -> usize {
-        self.bytes_in_flight + self.indexes.bytes()
+        self.unit_pages.get(&page).or_else(|| self.committed_page(&page))
     }
 
     /// Begins a unit.
     pub fn begin(&mut self) {
-        (self.committed_counter, self.committed_index_bytes) = (self.counter, self.indexes.bytes());
-        self.overlay.begin();
+        self.committed_counter = self.counter;
         self.indexes.begin();
     }
 
     pub fn commit(&mut self) {
-        self.overlay.commit();
         self.indexes.commit();
-        (self.current.bytes, self.committed_index_bytes) = (0, self.indexes.bytes());
-        self.current.last.clear();
-        for write in self.current.items.drain(..).flatten() {
-            if write.item.is_none() {
-                self.removed.insert(write.key.clone(), write.revision);
-            }
-            self.entry.add(write, self.keeps);
-        }
-        for (page, content) in std::mem::take(&mut self.current.pages) {
-            self.entry.add_page(page, content);
+        self.entry_size += std::mem::take(&mut self.unit_size);
+        self.items.commit(&mut self.entry_size);
+        while let Some((page, content)) = self.unit_pages.pop_first() {
+            self.entry_size.logged -= insert_page(&mut self.entry_pages, page, content);
         }
     }
 
     pub fn roll_back(&mut self) {
-        self.overlay.roll_back();
         self.indexes.roll_back();
-        (self.counter, self.current) = (self.committed_counter, Writes::default());
+        self.items.roll_back();
+        self.unit_pages.clear();
+        self.unit_size = EffectSize::default();
+        self.counter = self.committed_counter;
     }
 
-    /// Writes an item with a new version, or removes a key, unless the table rejects that.
+    /// Changes a key, unless the table rejects that. See [`Draft::needs_replaced_items`] for `before`.
     pub fn write(
         &mut self,
         key: &Bytes,
-        bucket: Bucket,
-        item: Option<StoredItem>,
-        replaced_page_count: Option<u64>,
+        change: ItemChange,
+        before: Option<&StoredItem>,
         view: ReadView<'_>,
-    ) -> StateResult<Result<(), Failure>> {
-        let checked = match &item {
-            None => Ok(()),
-            Some(item) if item.collection().is_none() => self.constraint.check(&item.value),
-            Some(_) if matches!(*self.constraint, ValueConstraint::Any) => Ok(()),
-            Some(_) => Err(collections_not_allowed()),
-        };
-        if checked.is_err() {
-            return Ok(checked);
-        }
-        let revision = self.counter + 1;
-        let item = item.map(|item| StoredItem { version: revision, ..item });
-        let mut copied_bytes = 0;
-        if self.indexes.has_active() || self.keeps_before {
-            let ReadView { state, descriptor, clocks, .. } = view;
-            let before = self.overlay.get(key, bucket, descriptor.table, state)?;
-            copied_bytes = before.as_ref().filter(|_| self.keeps_before).map_or(0, |item| item.value.len());
-            let replacement = Replacement { bucket, key, before: before.as_ref(), after: item.as_ref() };
-            let view =
-                PartitionView { descriptor, overlay: &self.overlay, state, clock_ms: clocks.partition_ms };
-            if let Err(rejection) = self.indexes.replace(&replacement, &view)? {
-                return Ok(Err(rejection));
+        meter: &mut Meter,
+    ) -> Metered<()> {
+        let has_revision = self.touches_have_revisions || !matches!(change, ItemChange::Touch(_));
+        let revision = self.counter + u64::from(has_revision);
+        let (kind, item) = match change {
+            ItemChange::Put(item) => {
+                (self.check_put(&item, before, meter)?, Some(StoredItem { version: revision, ..item }))
             }
+            ItemChange::Copy(item) => (Kind::Put, Some(StoredItem { version: revision, ..item })),
+            ItemChange::Touch(item) => (Kind::Touch, Some(item)),
+            ItemChange::Delete => (Kind::Delete, None),
+            ItemChange::Expire => (Kind::Expire, None),
+        };
+        if self.indexes.has_active() {
+            let replacement = Replacement { bucket: view.bucket_of(key), key, before, after: item.as_ref() };
+            self.update_indexes(kind, &replacement, view, meter)?;
         }
+        let replaced_page_count = before.map_or(0, StoredItem::page_count);
+        let page_count = item.as_ref().map_or(0, StoredItem::page_count);
+        self.unit_size.derived += truncation_bytes(key, replaced_page_count, page_count);
+        self.has_pages_or_deadlines |= item.as_ref().is_some_and(StoredItem::has_pages_or_deadline);
         self.counter = revision;
-        self.overlay.set(key.clone(), bucket, item.clone());
-        let write = Write { key: key.clone(), revision, item, copied_bytes, replaced_page_count };
-        self.current.add(write, self.keeps);
-        Ok(Ok(()))
-    }
-
-    /// Changes only the deadline of an item. Its version stays.
-    pub fn renew(&mut self, key: &Bytes, bucket: Bucket, item: StoredItem) {
-        self.counter += u64::from(self.renewals_have_revisions);
-        let revision = if self.renewals_have_revisions { self.counter } else { 0 };
-        self.overlay.set(key.clone(), bucket, Some(item.clone()));
-        // Replicas have the value.
-        let copied_bytes = item.value.len();
-        let item = Some(StoredItem { value: Bytes::new(), ..item });
-        let write = Write { key: key.clone(), revision, item, copied_bytes, replaced_page_count: None };
-        self.current.add(write, self.keeps);
+        let is_copied = self.keeps_before || matches!(kind, Kind::Renew | Kind::Touch);
+        let write = Write {
+            kind,
+            key: key.clone(),
+            revision,
+            item,
+            replaced_page_count,
+            replaced_expires_at_ms: before.map_or(0, |item| item.expires_at_ms),
+            copied_bytes: before.filter(|_| is_copied).map_or(0, |item| item.value.len()),
+            previous: None,
+        };
+        self.items.push(write, &mut self.unit_size);
+        Ok(())
     }
 
     pub fn write_page(&mut self, key: &Bytes, number: u64, content: Option<Bytes>) {
-        self.current.add_page((key.clone(), number), content);
+        self.unit_size.logged += page_bytes(key.len(), content.as_ref());
+        self.unit_size.logged -= insert_page(&mut self.unit_pages, (key.clone(), number), content);
     }
 
-    /// The writes for the next entry. The last write of a collection has its pages.
+    /// The writes for the next entry. The last put of a collection has its pages.
     pub fn take_entry(&mut self) -> Vec<ItemWrite> {
-        let Writes { items, last, pages, bytes } = std::mem::take(&mut self.entry);
-        let writes = items.into_iter().enumerate().filter_map(|(position, write)| {
-            let Write { key, revision, item, replaced_page_count, .. } = write?;
-            let page_count =
-                item.as_ref().filter(|_| last.get(&key) == Some(&position)).map_or(0, StoredItem::page_count);
-            let changed = pages.range((key.clone(), 0)..=(key.clone(), page_count));
-            let pages =
-                changed.map(|((_, number), content)| PageWrite { number: *number, content: content.clone() });
-            let item = item.as_ref().map(StoredItem::encode).unwrap_or_default();
-            Some(ItemWrite { pages: pages.collect(), key, revision, item, replaced_page_count })
-        });
-        let writes = writes.collect();
-        self.pages_in_flight.extend(pages);
-        self.bytes_in_flight += bytes.max(MIN_ENTRY_BYTES);
+        let pending = self.items.take_entry();
+        let mut writes = Vec::with_capacity(pending.len());
+        for write in pending.iter().rev().flatten() {
+            let item = write.item.as_ref();
+            let mut pages = Vec::new();
+            if !write.keeps_value() && !self.entry_pages.is_empty() {
+                let of_key = (write.key.clone(), 0)..=(write.key.clone(), u64::MAX);
+                let page_count = item.map_or(0, StoredItem::page_count);
+                let changed = self.entry_pages.extract_if(of_key, |_, _| true);
+                for (page, content) in changed.filter(|((_, number), _)| *number <= page_count) {
+                    pages.push(PageWrite { number: page.1, content: content.clone() });
+                    self.pages_in_flight.insert(page, content);
+                }
+            }
+            writes.push(ItemWrite {
+                kind: write.kind.into(),
+                key: write.key.clone(),
+                revision: write.revision,
+                value: write.logged_value().cloned().unwrap_or_default(),
+                content: item.map_or(0, |item| item.content.into()),
+                expires_at_ms: item.map_or(0, |item| item.expires_at_ms),
+                pages,
+                replaced_page_count: write.replaced_page_count,
+                replaced_expires_at_ms: write.replaced_expires_at_ms,
+            });
+        }
+        assert!(self.entry_pages.is_empty(), "a command that writes pages also sets their item");
+        self.entry_size = EffectSize::default();
+        writes.reverse();
         writes
     }
-}
 
-impl Writes {
-    fn add(&mut self, mut write: Write, keeps: Keep) {
-        self.bytes += write.bytes();
-        // A renewal needs the write before it, which also keeps the pages.
-        if !write.is_renewal()
-            && let Some(previous) = self.last.insert(write.key.clone(), self.items.len())
-            && let Some(replaced) =
-                self.items.get_mut(previous).and_then(|slot| slot.take_if(|write| !write.is_kept(keeps)))
-        {
-            self.bytes -= replaced.bytes();
-            write.replaced_page_count = replaced.replaced_page_count;
+    fn committed_page(&self, page: &PageId) -> Option<&Option<Bytes>> {
+        self.entry_pages.get(page).or_else(|| self.pages_in_flight.get(page))
+    }
+
+    /// Checks a new value against the table's constraint. Returns how the put is logged.
+    fn check_put(&self, item: &StoredItem, before: Option<&StoredItem>, meter: &mut Meter) -> Metered<Kind> {
+        let value = &item.value[..];
+        let is_string = !item.content.is_collection();
+        if before.is_some_and(|before| {
+            before.content == item.content && std::ptr::eq(&raw const *before.value, value)
+        }) {
+            return Ok(if is_string && value.len() >= MIN_KEPT_VALUE_BYTES {
+                Kind::Renew
+            } else {
+                Kind::Put
+            });
         }
-        self.items.push(Some(write));
+        match *self.constraint {
+            ValueConstraint::Any => return Ok(Kind::Put),
+            _ if !is_string => return Err(collections_not_allowed().into()),
+            ValueConstraint::Schema(_) => {
+                let tree_bytes = max_tree_bytes(value);
+                // Patterns and alternatives can take long for a short value.
+                meter.announce(Cost { work_bytes: usize::MAX, memory_bytes: tree_bytes + value.len() })?;
+            }
+            _ => {}
+        }
+        meter.charge(JSON_WORK_PER_BYTE * value.len())?;
+        self.constraint.check(value)?;
+        Ok(Kind::Put)
     }
 
-    fn add_page(&mut self, page: (Bytes, u64), content: Option<Bytes>) {
-        // Each replica writes the key with each page.
-        let overhead = PAGE_OVERHEAD_BYTES + page.0.len();
-        let size = |content: &Option<Bytes>| overhead + content.as_ref().map_or(0, Bytes::len);
-        self.bytes += size(&content);
-        self.bytes -= self.pages.insert(page, content).as_ref().map_or(0, size);
+    fn update_indexes(
+        &mut self,
+        kind: Kind,
+        replacement: &Replacement<'_>,
+        view: ReadView<'_>,
+        meter: &mut Meter,
+    ) -> Metered<()> {
+        let values = [replacement.before, replacement.after].into_iter().flatten();
+        meter.charge(values.map(|item| JSON_WORK_PER_BYTE * item.visible_value().len()).sum())?;
+        let ReadView { state, descriptor, clocks, .. } = view;
+        let view = PartitionView { descriptor, overlay: &self.items, state, clock_ms: clocks.partition_ms };
+        let before = self.indexes.bytes();
+        match self.indexes.replace(replacement, &view)? {
+            // An index that is being built may reject an existing value. Then the build fails.
+            Err(_) if kind == Kind::Touch => {}
+            result => result?,
+        }
+        let added = self.indexes.bytes() - before;
+        self.unit_size.derived += added;
+        meter.charge(added)
     }
 }
 
-impl Write {
-    fn bytes(&self) -> usize {
-        WRITE_OVERHEAD_BYTES
-            + self.copied_bytes
-            + self.key.len()
-            + self.item.as_ref().map_or(0, |item| item.value.len())
+impl EffectSize {
+    pub fn total(self) -> usize {
+        self.logged + self.derived
     }
+}
 
-    fn is_renewal(&self) -> bool {
-        self.item.as_ref().is_some_and(|item| item.version != self.revision)
+impl AddAssign for EffectSize {
+    fn add_assign(&mut self, other: Self) {
+        self.logged += other.logged;
+        self.derived += other.derived;
     }
+}
 
-    fn is_kept(&self, keeps: Keep) -> bool {
-        let is_collection = self.item.as_ref().is_some_and(|item| item.collection().is_some());
-        keeps == Keep::All || keeps == Keep::AllButCollections && !is_collection
+impl SubAssign for EffectSize {
+    fn sub_assign(&mut self, other: Self) {
+        self.logged -= other.logged;
+        self.derived -= other.derived;
     }
+}
+
+/// Returns the size of the change that it replaces.
+fn insert_page(pages: &mut Pages, page: PageId, content: Option<Bytes>) -> usize {
+    let key_bytes = page.0.len();
+    pages.insert(page, content).map_or(0, |replaced| page_bytes(key_bytes, replaced.as_ref()))
+}
+
+/// Each replica writes the key with each page.
+fn page_bytes(key_bytes: usize, content: Option<&Bytes>) -> usize {
+    PAGE_OVERHEAD_BYTES + key_bytes + content.map_or(0, Bytes::len)
 }
 
 fn collections_not_allowed() -> Failure {

@@ -1,47 +1,55 @@
-//! Evaluates the writing requests of an entry on the leader.
+//! Evaluates the writes of a leader, one entry at a time.
 //!
-//! An evaluation begins on a pinned state. While its entries are in flight, later ones continue it, and name the
-//! effects before them. So Redis commands need not wait for a round trip either.
+//! A chain of entries begins on a pinned state. While they are in flight, later ones continue the chain, and name
+//! the effects before them. So a write need not wait for the round trip of earlier ones.
 
-use std::collections::HashSet;
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use placement::PartitionId;
 use prost::Message;
 use proto::v1::effects::Base;
-use proto::v1::{Effects, EffectsRequest, ExecuteRequest, Result as OperationResult, TableSettings};
+use proto::v1::{ClearBuckets, Effects, Result as OperationResult, TableSettings};
 
-use super::draft::Draft;
-use super::store::PartitionStore;
-use super::{Host, Interruption, ReadView, run_units};
+use super::draft::{Draft, EffectSize};
+use super::entry::{EntryBuilder, RequestProgress};
+use super::meter::{Cost, Tier};
+use super::store::Writer;
+use super::{Host, Interruption, ReadView, WriteRequest};
 use crate::engine::{PinnedState, StateError, StateResult};
 use crate::keys::{self, GroupRecord};
 use crate::partition::descriptor::Descriptor;
 use crate::partition::indexes::Indexes;
 use crate::partition::progress::Progress;
 use crate::partition::read::Clocks;
+use crate::partition::sessions::{PendingSessions, SharedSessions};
 use crate::partition::value_constraint::ValueConstraint;
 
-/// An evaluation ends when it has this much pending data. The next one waits for its entries.
-const MAX_BYTES_IN_FLIGHT: usize = 4 << 20;
+/// A chain ends when its entries have this size. The next one waits until they are applied.
+const MAX_CHAIN_BYTES: usize = 4 << 20;
+/// An entry counts as at least this, so that entries without writes do not pin a state forever.
+const MIN_ENTRY_BYTES: usize = 4 << 10;
 
-/// The evaluations of a leader.
+/// Evaluates the writes of a partition.
 #[derive(Debug)]
 pub struct Evaluator {
     group: PartitionId,
     /// The constraint and the settings that it is from. Parsing a schema takes long.
     constraint: (Option<Bytes>, Arc<ValueConstraint>),
-    evaluation: Option<Evaluation>,
+    /// The growth of the partition since it has no space.
+    growth_bytes: Cell<usize>,
+    chain: Option<Chain>,
 }
 
+/// The state on which a chain begins.
 #[derive(Debug)]
-struct Evaluation {
-    state: Arc<dyn PinnedState>,
-    descriptor: Descriptor,
-    clock_ms: u64,
-    base: Base,
-    draft: Draft,
+pub struct PinnedPartition {
+    pub state: Arc<dyn PinnedState>,
+    /// It is used if the state has none yet.
+    pub descriptor: Descriptor,
+    /// They must not be older than the state.
+    pub sessions: SharedSessions,
 }
 
 /// The time and the limits of an entry.
@@ -50,109 +58,104 @@ pub struct Bounds {
     pub now_ms: u64,
     /// No further request begins once the effects and responses have this size.
     pub max_bytes: usize,
-    /// The entry ends before a request that needs much work. If that is the first, it fails with `WouldBlock`.
-    pub must_not_block: bool,
+    pub tier: Tier,
 }
 
-/// The requests of an entry after their evaluation.
+/// An entry, and the responses to its requests.
 #[derive(Debug)]
-pub struct Evaluated {
-    /// The time of the entry.
+pub struct EvaluatedEntry {
     pub clock_ms: u64,
-    /// They have a request for each response.
     pub effects: Effects,
     /// The responses of the first requests, which hold once the effects are applied. The other requests did not
     /// fit into the entry.
     pub responses: Vec<Result<OperationResult, Interruption>>,
+    pub response_bytes: usize,
+    /// What the leader has spent.
+    pub cost: Cost,
+    /// What each replica will spend.
+    pub size: EffectSize,
+}
+
+#[derive(Debug)]
+struct Chain {
+    state: Arc<dyn PinnedState>,
+    descriptor: Descriptor,
+    clock_ms: u64,
+    base: Base,
+    draft: Draft,
+    sessions: PendingSessions,
+    bytes: usize,
+    entry: OpenEntry,
+}
+
+/// The parts of the next entry that the draft does not have.
+#[derive(Debug, Default)]
+struct OpenEntry {
+    responses: Vec<Result<OperationResult, Interruption>>,
+    response_bytes: usize,
+    cost: Cost,
+    clear: Option<ClearBuckets>,
+    /// Present while a request waits for a higher tier.
+    interrupted: Option<RequestProgress>,
 }
 
 impl Evaluator {
     pub fn new(group: PartitionId) -> Self {
-        Self { group, constraint: (None, Arc::default()), evaluation: None }
+        Self { group, constraint: (None, Arc::default()), growth_bytes: Cell::new(0), chain: None }
     }
 
     /// Whether another entry can follow those in flight.
     pub fn can_continue(&self) -> bool {
-        self.evaluation.is_some()
+        self.chain.is_some()
     }
 
-    /// Ends the evaluation. Its entries are applied, or something else has come between them.
+    /// Ends the chain. Its entries are applied, or something else has come between them.
     pub fn reset(&mut self) {
-        self.evaluation = None;
+        self.chain = None;
     }
 
-    /// Evaluates the first requests. Without an evaluation to continue, it calls `pin` for the state, and for the
-    /// descriptor in case that has none.
+    /// Evaluates the first requests. Without a chain to continue, it calls `pin`.
+    ///
+    /// After [`Interruption::NeedsTier`], the next call must have that tier, and the same requests and time.
     pub fn evaluate<'r>(
         &mut self,
-        requests: impl Iterator<Item = &'r ExecuteRequest>,
-        pin: impl FnOnce() -> (Arc<dyn PinnedState>, Descriptor),
-        Bounds { now_ms, max_bytes, must_not_block }: Bounds,
+        requests: impl Iterator<Item = &'r WriteRequest>,
+        pin: impl FnOnce() -> PinnedPartition,
+        bounds: Bounds,
         host: Host<'_>,
-    ) -> StateResult<Evaluated> {
-        let evaluation = match self.evaluation.take() {
-            Some(evaluation) => evaluation,
-            None => self.begin(pin())?,
+    ) -> Result<EvaluatedEntry, Interruption> {
+        let chain = match &mut self.chain {
+            Some(chain) => chain,
+            None => {
+                let chain = self.begin(pin()).map_err(Interruption::State)?;
+                self.chain.insert(chain)
+            }
         };
-        let Evaluation { state, descriptor, clock_ms, base, draft } = self.evaluation.insert(evaluation);
-        *clock_ms = now_ms.max(*clock_ms);
-        let clocks = Clocks { partition_ms: *clock_ms, leader_ms: *clock_ms };
-        let (mut logged, mut responses, mut response_bytes) = (Vec::new(), Vec::new(), 0);
-        let mut numbers = HashSet::new();
-        for request in requests {
-            // A second attempt at the same write waits for the next entry, where replicas recognise it.
-            let is_repeated =
-                request.retry.as_ref().is_some_and(|retry| !numbers.insert((&retry.client, retry.sequence)));
-            let is_full = draft.entry_bytes() + response_bytes >= max_bytes || host.is_late();
-            if is_repeated || is_full && !responses.is_empty() {
+        chain.clock_ms = chain.clock_ms.max(bounds.now_ms);
+        for request in requests.skip(chain.entry.responses.len()) {
+            chain.add(request, &self.growth_bytes, bounds.tier, host)?;
+            let bytes = chain.draft.entry_size.total() + chain.entry.response_bytes;
+            if bytes >= bounds.max_bytes || chain.entry.clear.is_some() || host.is_late() {
                 break;
             }
-            let counter = draft.counter;
-            let response = run_units(request, host, |unit, response| {
-                let view =
-                    ReadView { state: &**state, descriptor, clocks, revision: draft.counter, must_not_block };
-                unit.run(&mut PartitionStore::for_write(view, unit, draft)?, host, response)
-            });
-            let response = match response {
-                Err(Interruption::State(error @ StateError::WouldBlock)) if responses.is_empty() => {
-                    return Err(error);
-                }
-                Err(Interruption::State(StateError::WouldBlock)) => break,
-                response => response.map(OperationResult::from),
-            };
-            if let Ok(response) = &response {
-                response_bytes += response.encoded_len();
-                // A request without effects may run again. But once a retry has its response, the first attempt
-                // must not run, however late it arrives.
-                let is_final =
-                    request.retry.as_ref().is_some_and(|retry| retry.attempt > 0 || draft.counter > counter);
-                logged.push(EffectsRequest {
-                    retry: request.retry.clone(),
-                    response: is_final.then(|| response.clone()),
-                });
-            }
-            responses.push(response);
         }
-        let id = (host.random)().max(1);
-        let base = Some(std::mem::replace(base, Base::AfterEffects(id)));
-        let effects =
-            Effects { id, base, requests: logged, writes: draft.take_entry(), counter: draft.counter };
-        let evaluated = Evaluated { clock_ms: *clock_ms, effects, responses };
-        self.evaluation.take_if(|evaluation| evaluation.draft.bytes_in_flight() >= MAX_BYTES_IN_FLIGHT);
-        Ok(evaluated)
+        let entry = chain.take_entry((host.random)().max(1));
+        // The draft does not know the effect of a clear.
+        if chain.bytes >= MAX_CHAIN_BYTES || entry.effects.clear.is_some() {
+            self.reset();
+        }
+        Ok(entry)
     }
 
-    fn begin(
-        &mut self,
-        (state, first_descriptor): (Arc<dyn PinnedState>, Descriptor),
-    ) -> StateResult<Evaluation> {
+    fn begin(&mut self, pinned: PinnedPartition) -> StateResult<Chain> {
         let group = self.group;
+        let state = pinned.state;
         let damaged =
             |why: String| StateError::Damaged { what: format!("a record of partition {group}"), why };
         let record = |record| state.get(&keys::group_record(group, record));
-        let progress = Progress::read(&*state, group)?;
+        let mut progress = Progress::read(&*state, group)?;
         let descriptor = record(GroupRecord::Descriptor)?.map(|bytes| Descriptor::decode(&bytes));
-        let descriptor = descriptor.transpose().map_err(damaged)?.unwrap_or(first_descriptor);
+        let descriptor = descriptor.transpose().map_err(damaged)?.unwrap_or(pinned.descriptor);
         let encoded = record(GroupRecord::Settings)?;
         let settings =
             encoded.clone().map(TableSettings::decode).transpose().map_err(|why| damaged(why.to_string()))?;
@@ -160,9 +163,81 @@ impl Evaluator {
             self.constraint = (encoded, Arc::new(ValueConstraint::of(settings.as_ref())));
         }
         let indexes = Indexes::load(group, settings.as_ref(), &*state)?;
-        let counter = progress.counter.max(descriptor.version_floor);
-        let draft = Draft::new(counter, settings.as_ref(), Arc::clone(&self.constraint.1), indexes);
-        let base = Base::AfterIndex(progress.applied.map_or(u64::MAX, |last| last.index));
-        Ok(Evaluation { state, descriptor, clock_ms: progress.clock_ms, base, draft })
+        progress.counter = progress.counter.max(descriptor.version_floor);
+        Ok(Chain {
+            state,
+            descriptor,
+            clock_ms: progress.clock_ms,
+            base: Base::AfterIndex(progress.applied_index()),
+            draft: Draft::new(&progress, settings.as_ref(), Arc::clone(&self.constraint.1), indexes),
+            sessions: PendingSessions::new(pinned.sessions),
+            bytes: 0,
+            entry: OpenEntry::default(),
+        })
+    }
+}
+
+impl Chain {
+    /// Adds a request to the next entry, unless it needs a higher tier.
+    fn add(
+        &mut self,
+        request: &WriteRequest,
+        growth_bytes: &Cell<usize>,
+        tier: Tier,
+        host: Host<'_>,
+    ) -> Result<(), Interruption> {
+        let no_space = match request {
+            WriteRequest::Operation { no_space: None, .. } => {
+                growth_bytes.set(0);
+                None
+            }
+            WriteRequest::Operation { no_space, .. } => no_space.as_deref(),
+            WriteRequest::Expire(_) => None,
+        };
+        let entry = &mut self.entry;
+        let mut progress = entry.interrupted.take().unwrap_or_else(|| RequestProgress {
+            earlier_size: self.draft.entry_size,
+            earlier_work_bytes: entry.cost.work_bytes,
+            ..RequestProgress::default()
+        });
+        let clocks = Clocks::at(self.clock_ms);
+        let mut builder = EntryBuilder {
+            view: ReadView {
+                state: &*self.state,
+                descriptor: &self.descriptor,
+                clocks,
+                revision: self.draft.counter,
+                tier,
+            },
+            host,
+            writer: Writer { draft: &mut self.draft, no_space, growth_bytes, cost: &mut entry.cost },
+            sessions: &mut self.sessions,
+            request: &mut progress,
+            clear: &mut entry.clear,
+        };
+        let response = builder.add(request);
+        if let Err(Interruption::NeedsTier(higher)) = response {
+            assert!(higher > tier, "an evaluation in {tier:?} asks for {higher:?}");
+            entry.interrupted = Some(progress);
+            return Err(Interruption::NeedsTier(higher));
+        }
+        entry.response_bytes += response.as_ref().map_or(0, Message::encoded_len);
+        entry.responses.push(response);
+        Ok(())
+    }
+
+    fn take_entry(&mut self, id: u64) -> EvaluatedEntry {
+        let OpenEntry { responses, response_bytes, cost, clear, .. } = std::mem::take(&mut self.entry);
+        let size = self.draft.entry_size;
+        self.bytes += (size.total() + response_bytes).max(MIN_ENTRY_BYTES);
+        let effects = Effects {
+            id,
+            base: Some(std::mem::replace(&mut self.base, Base::AfterEffects(id))),
+            responses: self.sessions.take_entry(),
+            writes: self.draft.take_entry(),
+            counter: self.draft.counter,
+            clear,
+        };
+        EvaluatedEntry { clock_ms: self.clock_ms, effects, responses, response_bytes, cost, size }
     }
 }

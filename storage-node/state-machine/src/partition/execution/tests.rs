@@ -1,10 +1,11 @@
+use bytes::Bytes;
 use placement::PartitionId;
-use proto::ResultKind;
 use proto::v1::command::Command as LogCommand;
 use proto::v1::{
-    ClearRequest, Configure, DeleteRequest, Expire, IndexSettings, PutRequest, Result as OperationResult,
-    Retry, TableSettings, Tick,
+    ClearRequest, CommandLine, Configure, DeleteRequest, ExecuteEnvironment, ExecuteRequest, ExecuteResponse,
+    Failure, IndexSettings, PutRequest, Result as OperationResult, Retry, TableSettings,
 };
+use proto::{OperationKind, ResultKind};
 
 use super::*;
 use crate::change::ChangeKind;
@@ -12,18 +13,22 @@ use crate::keys;
 use crate::partition::CommandResult;
 use crate::partition::state::tests::{Fixture, fixture};
 
+mod limits;
+mod space;
+mod write_path;
+
 /// A leader, and the replica that applies its entries.
 struct Leader {
     replica: Fixture,
     evaluator: Evaluator,
     now_ms: u64,
-    last_id: std::cell::Cell<u64>,
+    no_space: Option<Box<Failure>>,
 }
 
 fn leader() -> Leader {
     let mut replica = fixture();
-    replica.entry(1, vec![LogCommand::Tick(Tick {})]);
-    Leader { replica, evaluator: Evaluator::new(PartitionId(4)), now_ms: 1, last_id: 0.into() }
+    replica.entry(1, vec![Proposal::TICK]);
+    Leader { replica, evaluator: Evaluator::new(PartitionId(4)), now_ms: 1, no_space: None }
 }
 
 /// Commands are separated by semicolons.
@@ -61,23 +66,26 @@ fn text(response: &ExecuteResponse) -> String {
 }
 
 impl Leader {
-    fn evaluate(&mut self, requests: &[ExecuteRequest]) -> Evaluated {
-        let (partition, engine) = (self.replica.partition(), self.replica.engine());
-        let random = || self.last_id.replace(self.last_id.get() + 1) + 1;
-        let host = Host {
-            scripts: None,
-            removals: &partition.removals,
-            random: &random,
-            elapsed: &|| Duration::ZERO,
-            max_time: Duration::MAX,
-        };
-        let pin = || (engine.pin(), partition.descriptor);
-        let bounds = Bounds { now_ms: self.now_ms, max_bytes: 1 << 20, must_not_block: false };
-        self.evaluator.evaluate(requests.iter(), pin, bounds, host).unwrap()
+    fn evaluate(&mut self, requests: &[ExecuteRequest]) -> EvaluatedEntry {
+        self.evaluate_operations(requests.iter().cloned().map(Into::into))
     }
 
-    fn apply(&mut self, evaluated: &Evaluated) -> CommandResult {
-        self.replica.entry(evaluated.clock_ms, vec![LogCommand::Effects(evaluated.effects.clone())]).remove(0)
+    fn evaluate_operations(&mut self, operations: impl IntoIterator<Item = OperationKind>) -> EvaluatedEntry {
+        let write = |operation| WriteRequest::Operation { operation, no_space: self.no_space.clone() };
+        let requests: Vec<_> = operations.into_iter().map(write).collect();
+        self.replica.partition().evaluate(
+            &mut self.evaluator,
+            &requests,
+            self.now_ms,
+            self.replica.engine(),
+            None,
+        )
+    }
+
+    fn apply(&mut self, evaluated: &EvaluatedEntry) -> CommandResult {
+        self.replica
+            .entry(evaluated.clock_ms, vec![LogCommand::Effects(evaluated.effects.clone()).into()])
+            .remove(0)
     }
 
     fn execute(&mut self, request: ExecuteRequest) -> ExecuteResponse {
@@ -94,7 +102,7 @@ impl Leader {
 
     fn configure(&mut self, settings: TableSettings) {
         let settings = Some(TableSettings { version: 1, ..settings });
-        self.replica.entry(1, vec![LogCommand::Configure(Configure { settings })]);
+        self.replica.entry(1, vec![LogCommand::Configure(Configure { settings }).into()]);
     }
 
     fn stored_pages(&self) -> usize {
@@ -129,7 +137,10 @@ fn entries_in_flight_read_the_effects_before_them() {
 fn effects_change_nothing_if_another_entry_came_between() {
     for position in 0..2 {
         let mut it = leader();
-        let entries = ["INCR n", "INCR n", "INCR n"].map(|lines| it.evaluate(&[request(lines)]));
+        let entries = [2, 3, 4].map(|now_ms| {
+            it.now_ms = now_ms;
+            it.evaluate(&[request("INCR n")])
+        });
         for (index, entry) in entries.iter().enumerate() {
             if index == position {
                 it.replica
@@ -147,19 +158,16 @@ fn a_retried_pop_gets_its_element_and_takes_no_other() {
     it.run(&format!("RPUSH l {} second third", "x".repeat(5_000)));
     let first = it.execute(numbered("LPOP l", 0));
     it.replica.reload();
-    let again = it.evaluate(&[numbered("LPOP l", 1), request("LPOP l")]);
-    assert_eq!(it.apply(&again), CommandResult::EffectsRejected(vec![Some(first.into()), None]));
+    assert_eq!(it.execute(numbered("LPOP l", 1)), first);
     assert_eq!(it.run("LLEN l"), ":2");
 }
 
 #[test]
 fn a_late_first_attempt_does_not_run_after_its_retry_found_nothing() {
     let mut it = leader();
-    assert_eq!(it.evaluate(&[numbered("LPOP l", 1), numbered("LPOP l", 0)]).responses.len(), 1);
     assert_eq!(text(&it.execute(numbered("LPOP l", 1))), "$-1");
     it.run("RPUSH l a");
-    let late = it.evaluate(&[numbered("LPOP l", 0)]);
-    assert!(matches!(it.apply(&late), CommandResult::EffectsRejected(_)));
+    assert_eq!(text(&it.execute(numbered("LPOP l", 0))), "$-1");
     assert_eq!(it.run("LLEN l"), ":1");
 }
 
@@ -172,7 +180,7 @@ fn no_way_of_replacing_a_collection_leaves_pages() {
         |it| drop(it.replica.run(1, PutRequest { key: "l".into(), ..PutRequest::default() })),
         |it| drop(it.replica.run(1, DeleteRequest { key: "l".into(), ..DeleteRequest::default() })),
         |it| drop(it.replica.run(1, ClearRequest { last_bucket: 3, ..ClearRequest::default() })),
-        |it| drop(it.replica.entry(9_000, vec![LogCommand::Expire(Expire { due_ms: 9_000, up_to: None })])),
+        |it| assert_eq!(it.replica.expire(9_000), 1),
     ];
     for (way, elements) in ways.iter().flat_map(|way| [(way, 20), (way, 1_500)]) {
         let mut it = leader();

@@ -1,13 +1,15 @@
 use proptest::prelude::*;
 use proto::v1::query_request::Which;
 use proto::v1::{
-    BatchRequest, ClearRequest, CommandBatch, Configure, CopyRequest, DeleteRequest, Expire,
-    IndexPageRequest, IndexSettings, IndexType, Operation, PutRequest, ScanPageRequest, TxnRequest, command,
+    BatchRequest, ClearRequest, CommandBatch, Configure, CopyRequest, DeleteRequest, IndexPageRequest,
+    IndexSettings, IndexType, Operation, PutRequest, ScanPageRequest, TxnRequest, command,
 };
 use proto::{OperationKind, ResultKind};
 
 use super::*;
 use crate::index::bounds::ranges_of;
+use crate::partition::execution::Proposal;
+use crate::partition::expiry::is_exact;
 use crate::partition::query::{IndexQuery, index_page};
 use crate::partition::read::{Clocks, scan_page};
 use crate::partition::state::tests::{Fixture, fixture, operation};
@@ -24,13 +26,13 @@ fn unique(id: u32, path: &str) -> IndexSettings {
     IndexSettings { unique: true, ..index(id, path, IndexType::String) }
 }
 
-fn configure(version: u64, indexes: Vec<IndexSettings>) -> command::Command {
+fn configure(version: u64, indexes: Vec<IndexSettings>) -> Proposal {
     let settings = TableSettings { version, indexes, ..TableSettings::default() };
-    command::Command::Configure(Configure { settings: Some(settings) })
+    command::Command::Configure(Configure { settings: Some(settings) }).into()
 }
 
-fn build(index: u32, items: u32) -> command::Command {
-    command::Command::BuildIndex(BuildIndex { index, items, bytes: u32::MAX })
+fn build(index: u32, items: u32) -> Proposal {
+    command::Command::BuildIndex(BuildIndex { index, items, bytes: u32::MAX }).into()
 }
 
 fn put(key: &str, value: &str) -> OperationKind {
@@ -131,11 +133,6 @@ fn entries_follow_their_items() {
     assert!(ask(&it, 1, None, false, 9).is_empty());
 }
 
-/// Removes all expired items.
-fn expire() -> command::Command {
-    command::Command::Expire(Expire { due_ms: u64::MAX, up_to: None })
-}
-
 #[test]
 fn expired_items_are_not_found_and_are_removed_with_their_entries() {
     let mut it = fixture();
@@ -144,10 +141,10 @@ fn expired_items_are_not_found_and_are_removed_with_their_entries() {
         PutRequest { key: "a".into(), value: r#"{"c":"x"}"#.into(), ttl_ms: 10, ..PutRequest::default() };
     it.run(1, short);
     assert_eq!(ask(&it, 1, None, false, 9), ["a"]);
-    it.entry(11, vec![]);
+    it.entry(11, vec![Proposal::TICK]);
     assert!(ask(&it, 1, None, false, 9).is_empty());
     assert_eq!(entries_on_disk(&it).len(), 1);
-    it.entry(12, vec![expire()]);
+    it.expire(12);
     assert!(entries_on_disk(&it).is_empty());
 }
 
@@ -197,7 +194,7 @@ fn a_unique_value_is_free_when_its_item_has_expired() {
     it.run(1, short);
     assert_eq!(clash(it.run(10, put("{t}2", r#"{"m":"x"}"#))).1, Some("{t}1".into()));
     it.run(11, put("{t}2", r#"{"m":"x"}"#));
-    it.entry(12, vec![expire()]);
+    it.expire(12);
     assert_eq!(
         clash(it.run(13, put("{t}3", r#"{"m":"x"}"#))).1,
         Some("{t}2".into()),
@@ -357,7 +354,7 @@ struct Proposer {
 }
 
 impl Proposer {
-    fn commands(&mut self, step: &Step) -> Vec<command::Command> {
+    fn commands(&mut self, step: &Step, it: &Fixture) -> Vec<Proposal> {
         match step {
             Step::Put(key, value, ttl_ms) => {
                 // Some items expire.
@@ -375,7 +372,7 @@ impl Proposer {
                     CopyRequest { from, to, remove_source: true, replace: true, ..CopyRequest::default() };
                 vec![operation(copy)]
             }
-            Step::Expire => vec![expire()],
+            Step::Expire => vec![it.partition().expiry(u64::MAX, it.engine())],
             Step::Clear => {
                 let clear = ClearRequest { first_bucket: 1, last_bucket: 2, ..ClearRequest::default() };
                 vec![operation(clear)]
@@ -392,7 +389,7 @@ impl Proposer {
                 vec![configure(self.version, self.declared.iter().map(|(_, index)| index.clone()).collect())]
             }
             Step::Build(items) => self.declared.iter().map(|(_, index)| build(index.id, *items)).collect(),
-            Step::Wait(_) => vec![command::Command::Tick(proto::v1::Tick {})],
+            Step::Wait(_) => vec![Proposal::TICK],
         }
     }
 }
@@ -466,14 +463,14 @@ proptest! {
         let mut commands = Vec::new();
         for (step, joined, written) in steps {
             clock_ms += if let Step::Wait(time) = step { time } else { 1 };
-            commands.extend(proposer.commands(&step));
+            commands.extend(proposer.commands(&step, &one));
             // Some steps share an entry.
             if joined {
                 continue;
             }
             let entry = std::mem::take(&mut commands);
-            let answers = one.entry(clock_ms, entry.clone());
-            prop_assert_eq!(answers, other.apply(clock_ms, entry));
+            one.entry(clock_ms, entry);
+            while other.follow(&one) {}
             assert_indexes_match_items(&one);
             if written {
                 other.write();
@@ -482,22 +479,18 @@ proptest! {
         }
         other.write();
         one.write();
-        // Stale expiry entries depend on how many entries were applied together.
-        let everything = |it: &Fixture| {
-            let range = KeyRange { start: Bytes::new(), end: Bytes::from_static(&[255; 8]) };
-            let mut all = all_in(it, &range);
-            all.retain(|(key, _)| key.get(6) != Some(&2));
-            all
-        };
-        prop_assert_eq!(everything(&one), everything(&other));
+        prop_assert_eq!(one.records(), other.records());
+        prop_assert!(is_exact(one.engine(), &one.partition().descriptor).unwrap());
     }
 }
 
 #[test]
 fn the_bytes_of_index_commands_are_pinned() {
     // Nodes must always be able to read existing logs.
-    let bytes =
-        CommandBatch { clock_ms: 0, commands: vec![proto::v1::Command { command: Some(build(3, 4)) }] };
+    let bytes = CommandBatch {
+        clock_ms: 0,
+        commands: vec![proto::v1::Command { command: build(3, 4).command().cloned() }],
+    };
     assert_eq!(&bytes.encode_to_vec()[..7], [18, 12, 58, 10, 8, 3, 16]);
 }
 
@@ -508,21 +501,23 @@ fn no_entry_writes_index_entries_without_a_limit() {
         let key = format!("{{t}}{key:04000}").into();
         OperationKind::Put(PutRequest { key, value: value.clone(), ttl_ms: 10, ..PutRequest::default() })
     });
-    let mut apply = |clock_ms, commands| {
-        let results = it.apply(clock_ms, commands);
-        assert!(it.partition().pending_bytes() < 20 << 20);
-        it.write();
-        format!("{:?}", results.last())
-    };
+    let mut apply = |clock_ms, proposals| format!("{:?}", it.entry(clock_ms, proposals).last());
     apply(1, puts.clone().map(operation).collect());
     apply(1, vec![configure(1, vec![index(1, "$[*]", IndexType::Number)])]);
     for _ in 0..7 {
-        apply(1, vec![command::Command::BuildIndex(BuildIndex { index: 1, items: 1000, bytes: 8 << 20 })]);
+        apply(
+            1,
+            vec![command::Command::BuildIndex(BuildIndex { index: 1, items: 1000, bytes: 8 << 20 }).into()],
+        );
     }
     assert!(apply(2, vec![operation(atomic(puts.clone().collect()))]).contains("OverLimit"));
-    assert!(apply(2, puts.map(operation).collect()).contains("WriteDeferred"));
-    for more in [true, true, true, false] {
-        let expired = apply(20, vec![command::Command::Expire(Expire { due_ms: 20, up_to: None })]);
-        assert!(expired.contains(&format!("more: {more}")), "{expired}");
+    let batch = BatchRequest { operations: puts.map(Into::into).collect(), ..BatchRequest::default() };
+    assert!(apply(2, vec![operation(batch)]).contains("WriteDeferred"));
+    let expired: Vec<u64> = (0..4).map(|_| it.expire(20)).collect();
+    assert!(expired.iter().all(|count| *count > 0), "{expired:?}");
+    let mut follower = fixture();
+    while follower.follow(&it) {
+        assert!(follower.partition().pending_bytes() < 20 << 20);
+        follower.write();
     }
 }

@@ -5,19 +5,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use placement::{BucketCount, TableId};
-use prost::Message;
 use proto::ResultKind;
 use proto::v1::index_record::State;
 use proto::v1::{
-    BuildIndex, CommandBatch, Configure, Expire, HistorySettings, IndexSettings, PutRequest, Reason, Retry,
-    TableSettings, Tick, TrimHistory, TrimSessions, history_settings::Keep,
+    BuildIndex, Configure, HistorySettings, IndexSettings, PutRequest, Reason, Retry, TableSettings,
+    TrimHistory, TrimSessions, history_settings::Keep,
 };
 
 use super::*;
-use crate::LogPosition;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
 use crate::partition::Progress;
+use crate::partition::execution::Proposal;
 use crate::partition::indexes::read_record;
 use crate::partition::read::{ReadResult, read_key};
 use crate::partition::state::tests::operation;
@@ -40,12 +39,12 @@ fn owned(first: u16, last: u16) -> Descriptor {
     }
 }
 
-fn freeze() -> command::Command {
-    command::Command::Freeze(Freeze { into: LOWER.0, epoch: 2 })
+fn freeze() -> Proposal {
+    command::Command::Freeze(Freeze { into: LOWER.0, epoch: 2 }).into()
 }
 
-fn absorb() -> command::Command {
-    command::Command::Absorb(Absorb { source: UPPER.0, first_bucket: 2, last_bucket: 3, epoch: 2 })
+fn absorb() -> Proposal {
+    command::Command::Absorb(Absorb { source: UPPER.0, first_bucket: 2, last_bucket: 3, epoch: 2 }).into()
 }
 
 fn bucket(key: &str) -> Bucket {
@@ -58,7 +57,7 @@ fn names(upper: bool, count: usize) -> Vec<String> {
     all.filter(|key| (bucket(key) >= Bucket(2)) == upper).take(count).collect()
 }
 
-fn put(key: &str, value: &str, sequence: u64) -> command::Command {
+fn put(key: &str, value: &str, sequence: u64) -> Proposal {
     let retry = Retry { client: Bytes::from_static(&[7; 16]), sequence, ..Retry::default() };
     operation(PutRequest {
         key: Bytes::copy_from_slice(key.as_bytes()),
@@ -69,8 +68,8 @@ fn put(key: &str, value: &str, sequence: u64) -> command::Command {
     })
 }
 
-fn configure(settings: TableSettings) -> command::Command {
-    command::Command::Configure(Configure { settings: Some(settings) })
+fn configure(settings: TableSettings) -> Proposal {
+    command::Command::Configure(Configure { settings: Some(settings) }).into()
 }
 
 fn with_history(version: u64) -> TableSettings {
@@ -100,26 +99,9 @@ impl Both {
         self.of(group).progress.applied.map_or(0, |id| id.index) + 1
     }
 
-    /// Applies an entry. Its changes are written now, or with later ones.
-    fn apply(
-        &mut self,
-        group: PartitionId,
-        clock_ms: u64,
-        commands: Vec<command::Command>,
-        write: bool,
-    ) -> Vec<CommandResult> {
-        let commands = commands.into_iter().map(|command| Command { command: Some(command) }).collect();
-        let data = CommandBatch { clock_ms, commands }.encode_to_vec().into();
-        let (id, engine) = (LogPosition::new(1, self.next(group)), Arc::clone(&self.engine));
-        let answers = self.of(group).apply_commands(id, data, &*engine).unwrap();
-        if write {
-            self.write(group);
-        }
-        answers
-    }
-
-    fn entry(&mut self, group: PartitionId, clock_ms: u64, command: command::Command) -> CommandResult {
-        self.apply(group, clock_ms, vec![command], true).pop().unwrap()
+    fn entry(&mut self, group: PartitionId, clock_ms: u64, proposal: Proposal) -> CommandResult {
+        let engine = Arc::clone(&self.engine);
+        self.of(group).propose(&[proposal], clock_ms, &*engine, &mut Vec::new()).unwrap().remove(0)
     }
 
     fn write(&mut self, group: PartitionId) {
@@ -195,13 +177,10 @@ fn the_surviving_partition_serves_the_data_of_both() {
     // Items of both partitions expire at their deadline, whichever clock was ahead.
     let due = it.lower.next_due_ms;
     assert!(due <= 3_500, "{due}");
-    let expired = it.entry(LOWER, 9_000, command::Command::Expire(Expire { due_ms: u64::MAX, up_to: None }));
+    it.entry(LOWER, 9_000, it.lower.expiry(9_000, &*it.engine));
     let ended = lower.iter().enumerate().filter(|(at, _)| at % 4 == 0).count()
         + (100..130).filter(|sequence| sequence % 4 == 0).count();
-    assert!(
-        matches!(expired, CommandResult::Expired(answer) if answer.removed as usize == ended),
-        "{expired:?}"
-    );
+    assert_eq!(it.lower.progress.counter, counter + 1 + ended as u64);
 
     // The merged partition can be loaded again.
     let again = PartitionState::load(LOWER, owned(0, 1), &*it.engine).unwrap();
@@ -213,24 +192,23 @@ fn a_frozen_partition_does_not_change_until_it_is_thawed() {
     let mut it = Both::new(MemoryState::new());
     let key = &names(true, 1)[0];
     it.entry(UPPER, 1_000, put(key, "before", 1));
-    let freeze_in = |epoch| command::Command::Freeze(Freeze { into: LOWER.0, epoch });
-    let thaw = |epoch| command::Command::Thaw(Thaw { epoch });
+    let freeze_in = |epoch| command::Command::Freeze(Freeze { into: LOWER.0, epoch }).into();
+    let thaw = |epoch| command::Command::Thaw(Thaw { epoch }).into();
     assert_eq!(it.entry(UPPER, 1_000, freeze_in(3)), CommandResult::Reshaped(false), "not the next epoch");
-    // Commands in the same entry are applied before the freeze.
-    let answers = it.apply(UPPER, 1_000, vec![freeze_in(2), put(key, "with it", 2)], true);
-    assert_eq!(answers[0], CommandResult::Reshaped(true));
+    it.entry(UPPER, 1_000, put(key, "with it", 2));
+    assert_eq!(it.entry(UPPER, 1_000, freeze_in(2)), CommandResult::Reshaped(true));
     assert_eq!(it.entry(UPPER, 1_000, freeze_in(2)), CommandResult::Reshaped(true), "repeated");
     let progress = it.upper.progress;
     let refused = of_operation(it.entry(UPPER, 5_000, put(key, "after", 3)));
     let ResultKind::Failure(refused) = refused else { panic!("{refused:?}") };
     assert_eq!(refused.reason(), Reason::WrongEpoch, "{refused:?}");
     for command in [
-        command::Command::Tick(Tick {}),
-        command::Command::Expire(Expire { due_ms: u64::MAX, up_to: None }),
+        Proposal::TICK,
+        it.upper.expiry(9_000, &*it.engine),
         configure(with_history(7)),
-        command::Command::TrimHistory(TrimHistory { up_to: 1 }),
-        command::Command::TrimSessions(TrimSessions { keep: 0 }),
-        command::Command::BuildIndex(BuildIndex { index: 1, items: 1, bytes: 1 }),
+        command::Command::TrimHistory(TrimHistory { up_to: 1 }).into(),
+        command::Command::TrimSessions(TrimSessions { keep: 0 }).into(),
+        command::Command::BuildIndex(BuildIndex { index: 1, items: 1, bytes: 1 }).into(),
         absorb(),
     ] {
         it.entry(UPPER, 9_000, command);
@@ -258,7 +236,7 @@ fn a_frozen_partition_does_not_change_until_it_is_thawed() {
 fn only_a_frozen_neighbour_is_absorbed_and_only_once() {
     let mut it = Both::new(MemoryState::new());
     let absorb_with = |first_bucket, epoch| {
-        command::Command::Absorb(Absorb { source: UPPER.0, first_bucket, last_bucket: 3, epoch })
+        command::Command::Absorb(Absorb { source: UPPER.0, first_bucket, last_bucket: 3, epoch }).into()
     };
     it.entry(UPPER, 1, freeze());
     for bad in [absorb_with(3, 2), absorb_with(2, 3), absorb_with(70_000, 2), absorb_with(1, 2)] {
@@ -273,14 +251,12 @@ fn only_a_frozen_neighbour_is_absorbed_and_only_once() {
     // Continuing without the data of the other partition would lose it.
     let mut it = Both::new(MemoryState::new());
     it.entry(UPPER, 1, put(&names(true, 1)[0], "x", 1));
-    let commands = vec![Command { command: Some(absorb()) }];
-    let data = CommandBatch { clock_ms: 1, commands }.encode_to_vec().into();
-    let error = it.lower.apply_commands(LogPosition::new(1, 1), data, &*it.engine).unwrap_err();
+    let error = it.lower.propose(&[absorb()], 1, &*it.engine, &mut Vec::new()).unwrap_err();
     assert!(error.to_string().contains("not frozen here"), "{error}");
 }
 
 /// The log of the lower partition, which includes the merge.
-fn log() -> Vec<(u64, Vec<command::Command>)> {
+fn log() -> Vec<Bytes> {
     let (lower, upper) = (names(false, 8), names(true, 8));
     let mut entries = vec![(1_000, vec![configure(with_history(1))])];
     for (at, key) in lower.iter().enumerate() {
@@ -289,8 +265,14 @@ fn log() -> Vec<(u64, Vec<command::Command>)> {
     entries.push((1_400, vec![put(&lower[0], "with it", 30), absorb(), put(&lower[1], "with it", 31)]));
     entries.push((1_450, vec![put(&upper[2], "after", 40)]));
     entries.push((1_460, vec![put(&lower[2], "after", 41), put(&upper[3], "after", 42)]));
-    entries.push((60_000, vec![command::Command::Expire(Expire { due_ms: u64::MAX, up_to: None })]));
-    entries
+    let mut leader = ready();
+    let mut log = Vec::new();
+    for (clock_ms, proposals) in entries {
+        leader.lower.propose(&proposals, clock_ms, &*leader.engine, &mut log).unwrap();
+    }
+    let expiry = leader.lower.expiry(60_000, &*leader.engine);
+    leader.lower.propose(&[expiry], 60_000, &*leader.engine, &mut log).unwrap();
+    log
 }
 
 /// Both partitions, with the upper one frozen and flushed.
@@ -310,8 +292,11 @@ fn replicas_reach_the_same_state_however_they_apply_and_wherever_they_crash() {
     let log = log();
     let run = |it: &mut Both, up_to: usize, write: &dyn Fn(usize) -> bool| {
         let applied = it.next(LOWER) as usize - 1;
-        for (at, (clock_ms, commands)) in log.iter().enumerate().take(up_to).skip(applied) {
-            it.apply(LOWER, *clock_ms, commands.clone(), write(at));
+        for (at, entry) in log.iter().enumerate().take(up_to).skip(applied) {
+            it.lower.apply_next(entry.clone(), &*it.engine).unwrap();
+            if write(at) {
+                it.write(LOWER);
+            }
         }
     };
     let mut plain = ready();
@@ -350,7 +335,7 @@ fn watchers_continue_after_a_merge_and_learn_which_history_is_missing() {
     for (at, key) in upper.iter().enumerate() {
         it.entry(UPPER, 1_000, put(key, "upper", 101 + 4 * at as u64));
     }
-    it.entry(UPPER, 1_000, command::Command::TrimHistory(TrimHistory { up_to: 5 }));
+    it.entry(UPPER, 1_000, command::Command::TrimHistory(TrimHistory { up_to: 5 }).into());
     it.entry(UPPER, 1_000, freeze());
     it.entry(LOWER, 1_000, absorb());
     it.entry(LOWER, 1_001, put(&lower[0], "new", 201));
@@ -371,7 +356,7 @@ fn watchers_continue_after_a_merge_and_learn_which_history_is_missing() {
     assert!(matches!(gone, HistoryError::Compacted { wanted: 4, oldest: 5 }), "{gone:?}");
 
     // One mark covers all existing history. Trimming it removes the floor too.
-    it.entry(LOWER, 1_002, command::Command::TrimHistory(TrimHistory { up_to: 9 }));
+    it.entry(LOWER, 1_002, command::Command::TrimHistory(TrimHistory { up_to: 9 }).into());
     let floors = keys::group_record(LOWER, GroupRecord::HistoryFloors);
     assert!(it.engine.get(&floors).unwrap().is_none());
     let page = read(&*it.engine, LOWER, TableId(1), &[run(0, 3, 9)], &[], usize::MAX).unwrap();
@@ -437,7 +422,7 @@ fn an_index_is_ready_when_it_is_built_for_both_parts() {
     let index = IndexSettings { id: 1, name: "city".into(), path: "$.c".into(), ..IndexSettings::default() };
     let settings = |version, indexes| TableSettings { version, indexes, ..TableSettings::default() };
     let declared = || configure(settings(1, vec![index.clone()]));
-    let build = |items| command::Command::BuildIndex(BuildIndex { index: 1, items, bytes: u32::MAX });
+    let build = |items| command::Command::BuildIndex(BuildIndex { index: 1, items, bytes: u32::MAX }).into();
     // The state of the index in each partition: unknown, partly built or complete.
     for of_lower in [None, Some(0), Some(3), Some(100)] {
         for of_upper in [None, Some(0), Some(3), Some(100)] {

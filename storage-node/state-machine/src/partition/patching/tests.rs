@@ -50,7 +50,7 @@ fn get(it: &mut Fixture, clock_ms: u64, get: GetRequest) -> Option<proto::v1::It
 
 fn configure(it: &mut Fixture, version: u64, values: ValueSettings) {
     let settings = TableSettings { version, values: Some(values), ..TableSettings::default() };
-    it.entry(1, vec![command::Command::Configure(Configure { settings: Some(settings) })]);
+    it.entry(1, vec![command::Command::Configure(Configure { settings: Some(settings) }).into()]);
 }
 
 fn json_only(schema: &'static str) -> ValueSettings {
@@ -101,7 +101,7 @@ fn a_patch_that_fails_changes_nothing() {
     // Invalid patches are rejected before they are proposed. One that is in the log anyway does no
     // harm.
     for request in [merge("k", "{"), patch("k", "{}")] {
-        assert!(check(request.change.as_ref().unwrap()).is_err());
+        assert!(Patch::parse(request.change.as_ref().unwrap()).is_err());
         assert!(matches!(it.run(1, request), ResultKind::Failure(_)));
     }
 }

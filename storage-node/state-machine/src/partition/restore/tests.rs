@@ -1,8 +1,7 @@
 use std::collections::BTreeSet;
 
 use placement::{BucketCount, BucketRange, Epoch, NodeId, ReplicaId, Role, TableId};
-use prost::Message;
-use proto::v1::{Command, CommandBatch, ContentKind, Expire, command};
+use proto::v1::ContentKind;
 use uuid::Uuid;
 
 use super::*;
@@ -10,8 +9,8 @@ use crate::LogPosition;
 use crate::engine::{Changes, StateEngine};
 use crate::membership::MembershipRecord;
 use crate::memory::MemoryState;
+use crate::partition::PartitionState;
 use crate::partition::read::{ReadResult, read_key};
-use crate::partition::{CommandResult, PartitionState};
 
 const GROUP: PartitionId = PartitionId(4);
 /// The clock of the partition at the moment of the backup, and at the start of the restore.
@@ -88,7 +87,7 @@ fn expired_items_and_keys_outside_of_the_range_are_left_out() {
 
 #[test]
 fn a_partition_has_pages_only_if_one_is_in_the_restored_range() {
-    for (restore, has_pages) in [(restore("", ""), true), (restore("l", ""), false)] {
+    for (restore, has_pages_or_deadlines) in [(restore("", ""), true), (restore("l", ""), false)] {
         let (engine, mut changes) = (MemoryState::new(), Changes::default());
         let page = Item::backup_page("k".into(), 7, "page".into());
         if let Some(page) = restored_item(page, &owned(), Bucket(2), SAVED_MS, &restore) {
@@ -101,7 +100,7 @@ fn a_partition_has_pages_only_if_one_is_in_the_restored_range() {
             changes.put(key, value);
         }
         engine.write(changes).unwrap();
-        assert_eq!(Progress::read(&*engine, GROUP).unwrap().has_pages, has_pages);
+        assert_eq!(Progress::read(&*engine, GROUP).unwrap().has_pages_or_deadlines, has_pages_or_deadlines);
     }
 }
 
@@ -166,12 +165,7 @@ fn a_restored_partition_serves_reads_and_removes_expired_items() {
     assert_eq!(read("has expired", STARTED_MS), None);
 
     let clock_ms = STARTED_MS + 7;
-    let expire = command::Command::Expire(Expire { due_ms: clock_ms, up_to: None });
-    let batch = CommandBatch { clock_ms, commands: vec![Command { command: Some(expire) }] };
-    let data = batch.encode_to_vec().into();
-    let results = partition.apply_commands(LogPosition::new(1, 1), data, &*engine).unwrap();
-    assert!(matches!(&results[..], [CommandResult::Expired(expired)] if expired.removed == 1), "{results:?}");
-    engine.write(partition.take_changes()).unwrap();
+    partition.propose(&[partition.expiry(clock_ms, &*engine)], clock_ms, &*engine, &mut Vec::new()).unwrap();
     let expires = keys::item(owned.table, owned.bucket_count.bucket_of_key(b"expires"), b"expires");
     assert_eq!(engine.get(&expires).unwrap(), None);
     assert_eq!(read("stays", clock_ms), Some((3, 0)));

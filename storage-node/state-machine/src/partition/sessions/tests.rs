@@ -24,11 +24,17 @@ fn response(version: u64) -> OperationResult {
     PutResponse { applied: true, version }.into()
 }
 
+impl Sessions {
+    fn store(&mut self, retry: &Retry, response: &OperationResult, clock_ms: u64) {
+        self.remember(retry, &stored_response(retry, response), clock_ms);
+    }
+}
+
 #[test]
 fn a_retried_write_gets_its_first_response() {
     let mut sessions = Sessions::default();
     assert_eq!(sessions.judge(&write(1, 0), 1000), Verdict::Apply);
-    sessions.remember(&write(1, 0), &response(5), 1000);
+    sessions.store(&write(1, 0), &response(5), 1000);
     assert_eq!(sessions.judge(&write(1, 1), 2000), Verdict::AlreadyApplied(response(5)));
     // Even the first attempt, arriving after the second.
     assert_eq!(sessions.judge(&write(1, 0), 2000), Verdict::AlreadyApplied(response(5)));
@@ -38,7 +44,7 @@ fn a_retried_write_gets_its_first_response() {
 #[test]
 fn another_write_under_the_same_number_is_rejected() {
     let mut sessions = Sessions::default();
-    sessions.remember(&one_of_several(7, 0), &response(5), 1000);
+    sessions.store(&one_of_several(7, 0), &response(5), 1000);
     let mut sessions = reloaded(&mut sessions);
     for attempt in [0, 1] {
         assert_eq!(sessions.judge(&one_of_several(7, attempt), 1000), Verdict::AlreadyApplied(response(5)));
@@ -46,7 +52,7 @@ fn another_write_under_the_same_number_is_rejected() {
     }
     // Also when only its fingerprint is left.
     for sequence in 2..=MAX_RESPONSES as u64 + 1 {
-        sessions.remember(&write(sequence, 0), &response(sequence), 1000);
+        sessions.store(&write(sequence, 0), &response(sequence), 1000);
     }
     let sessions = reloaded(&mut sessions);
     assert!(matches!(sessions.judge(&one_of_several(7, 1), 1000), Verdict::Unknown(_)));
@@ -57,7 +63,7 @@ fn another_write_under_the_same_number_is_rejected() {
 fn different_writes_with_the_same_number_are_unknown_after_a_merge() {
     let of = |fingerprint, version| {
         let mut sessions = Sessions::default();
-        sessions.remember(&one_of_several(fingerprint, 0), &response(version), 1000);
+        sessions.store(&one_of_several(fingerprint, 0), &response(version), 1000);
         sessions
     };
     let mut merged = of(7, 5);
@@ -77,9 +83,9 @@ fn different_writes_with_the_same_number_are_unknown_after_a_merge() {
 fn the_parts_of_a_batch_are_distinguished() {
     let mut sessions = Sessions::default();
     let part = |part| Retry { batch_index: part, ..write(1, 0) };
-    sessions.remember(&part(0), &response(5), 1000);
+    sessions.store(&part(0), &response(5), 1000);
     assert_eq!(sessions.judge(&part(1), 1000), Verdict::Apply);
-    sessions.remember(&part(1), &response(6), 1000);
+    sessions.store(&part(1), &response(6), 1000);
     assert_eq!(sessions.judge(&part(0), 1000), Verdict::AlreadyApplied(response(5)));
     assert_eq!(sessions.judge(&part(1), 1000), Verdict::AlreadyApplied(response(6)));
     assert_eq!(sessions.judge(&write(2, 0), 1000), Verdict::Apply);
@@ -88,8 +94,8 @@ fn the_parts_of_a_batch_are_distinguished() {
 #[test]
 fn an_acknowledged_write_is_never_applied_again() {
     let mut sessions = Sessions::default();
-    sessions.remember(&write(1, 0), &response(5), 1000);
-    sessions.remember(&Retry { lowest_unacknowledged: 2, ..write(2, 0) }, &response(6), 1000);
+    sessions.store(&write(1, 0), &response(5), 1000);
+    sessions.store(&Retry { lowest_unacknowledged: 2, ..write(2, 0) }, &response(6), 1000);
     assert_eq!(sessions.judge(&write(1, 0), 1000), Verdict::Reused);
     assert!(matches!(sessions.judge(&write(1, 1), 1000), Verdict::Unknown(_)));
 }
@@ -99,10 +105,10 @@ fn a_write_with_a_dropped_response_is_unknown_and_not_applied_again() {
     let mut sessions = Sessions::default();
     // The first attempt arrives late, and again after its retry.
     for sequence in (2..=MAX_RESPONSES as u64 + 2).filter(|sequence| *sequence != 5) {
-        sessions.remember(&write(sequence, 0), &response(sequence), 1000);
+        sessions.store(&write(sequence, 0), &response(sequence), 1000);
     }
     assert_eq!(sessions.judge(&write(1, 0), 1000), Verdict::Apply);
-    sessions.remember(&write(1, 1), &response(1), 1000);
+    sessions.store(&write(1, 1), &response(1), 1000);
     let mut sessions = reloaded(&mut sessions);
     for attempt in [0, 1] {
         assert!(matches!(sessions.judge(&write(1, attempt), 1000), Verdict::Unknown(_)));
@@ -110,7 +116,7 @@ fn a_write_with_a_dropped_response_is_unknown_and_not_applied_again() {
         assert_eq!(sessions.judge(&write(5, attempt), 1000), Verdict::Apply, "it was never applied");
     }
     for sequence in 10_000..10_000 + (MAX_RESPONSES + MAX_APPLIED_WRITES) as u64 {
-        sessions.remember(&write(sequence, 0), &response(sequence), 1000);
+        sessions.store(&write(sequence, 0), &response(sequence), 1000);
     }
     for sequence in [1, 2, 5] {
         assert!(matches!(sessions.judge(&write(sequence, 0), 1000), Verdict::Unknown(_)));
@@ -120,7 +126,7 @@ fn a_write_with_a_dropped_response_is_unknown_and_not_applied_again() {
 #[test]
 fn a_write_from_before_a_dropped_session_is_unknown_in_a_new_one() {
     let mut sessions = Sessions::from_watermark(2000);
-    sessions.remember(&one_of_several(7, 0), &response(1), 2500);
+    sessions.store(&one_of_several(7, 0), &response(1), 2500);
     // First sent at 1500, when the dropped session may have included it.
     let old = Retry { sequence: 2, age_ms: 1500, ..one_of_several(8, 1) };
     assert!(matches!(sessions.judge(&old, 3000), Verdict::Unknown(_)));
@@ -141,7 +147,7 @@ fn reloaded(sessions: &mut Sessions) -> Sessions {
 #[test]
 fn a_session_expires_after_its_ttl_and_is_deleted() {
     let mut sessions = Sessions::default();
-    sessions.remember(&write(1, 0), &response(5), 1000);
+    sessions.store(&write(1, 0), &response(5), 1000);
     sessions.expire(1000 + SESSION_TTL_MS - 1);
     assert_eq!(sessions.judge(&write(1, 1), 1000), Verdict::AlreadyApplied(response(5)));
     sessions.expire(1000 + SESSION_TTL_MS);
@@ -156,7 +162,7 @@ fn the_oldest_sessions_are_dropped_to_free_memory() {
     let mut sessions = Sessions::default();
     let of = |client: u8| Retry { client: Bytes::copy_from_slice(&[client; 16]), ..write(1, 1) };
     for client in 0..10 {
-        sessions.remember(&of(client), &response(5), 1000 + u64::from(client));
+        sessions.store(&of(client), &response(5), 1000 + u64::from(client));
     }
     let mut changes = Changes::default();
     sessions.drain_into(PartitionId(1), &mut changes);
@@ -171,7 +177,7 @@ fn the_oldest_sessions_are_dropped_to_free_memory() {
     assert_eq!(reloaded.usage(), full);
 
     sessions.keep(4, 1010);
-    assert_eq!(sessions.usage(), SessionUsage { count: 4, bytes: full.bytes / 10 * 4 });
+    assert_eq!(sessions.usage(), SessionUsage { count: 4, bytes: full.bytes / 10 * 4, ..full });
     let dropped = Retry { age_ms: 5, ..of(5) };
     assert!(matches!(sessions.judge(&dropped, 1010), Verdict::Unknown(_)), "it is not applied again");
     assert_eq!(sessions.judge(&of(6), 1010), Verdict::AlreadyApplied(response(5)));
@@ -186,7 +192,7 @@ fn too_old_a_write_is_unknown() {
 #[test]
 fn sessions_survive_a_restart() {
     let mut sessions = Sessions::default();
-    sessions.remember(&write(1, 0), &response(5), 1000);
+    sessions.store(&write(1, 0), &response(5), 1000);
     let again = reloaded(&mut sessions);
     assert_eq!(again.judge(&write(1, 1), 1000), Verdict::AlreadyApplied(response(5)));
 }
@@ -220,12 +226,12 @@ fn a_large_response_is_written_once_and_deleted_when_it_is_not_needed() {
     let mut sessions = Sessions::default();
     let mut records = BTreeMap::new();
     for sequence in 1..=20 {
-        sessions.remember(&pop(sequence), &job(sequence), 1000);
+        sessions.store(&pop(sequence), &job(sequence), 1000);
         let bytes = store(&mut sessions, &mut records);
         assert!(bytes < JOB_BYTES + 1000, "pop {sequence} writes {bytes} bytes");
     }
     let mut absorbed = Sessions::default();
-    absorbed.remember(&pop(21), &job(21), 1000);
+    absorbed.store(&pop(21), &job(21), 1000);
     store(&mut absorbed, &mut BTreeMap::new());
     sessions.absorb(absorbed);
     store(&mut sessions, &mut records);
@@ -237,7 +243,7 @@ fn a_large_response_is_written_once_and_deleted_when_it_is_not_needed() {
         (1..=21).all(|sequence| loaded.judge(&pop(sequence), 1000) == Verdict::AlreadyApplied(job(sequence)))
     );
 
-    loaded.remember(&Retry { lowest_unacknowledged: 21, ..pop(22) }, &response(1), 1000);
+    loaded.store(&Retry { lowest_unacknowledged: 21, ..pop(22) }, &response(1), 1000);
     assert!(store(&mut loaded, &mut records) < 1000);
     assert_eq!(records.len(), 2, "the session and one response");
     loaded.expire(1000 + SESSION_TTL_MS);

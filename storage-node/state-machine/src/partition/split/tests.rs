@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use placement::TableId;
 use proto::ResultKind;
 use proto::v1::{
-    BuildIndex, ClearRequest, ClearResponse, Command, CommandBatch, Configure, Expire, PutRequest, Retry,
-    Session, TableSettings, Tick, command, index_record::State,
+    BuildIndex, ClearRequest, ClearResponse, Configure, PutRequest, Retry, Session, TableSettings, command,
+    index_record::State,
 };
 
 use super::*;
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
 use crate::partition::CommandResult;
+use crate::partition::execution::{Proposal, WriteRequest};
 use crate::partition::indexes::read_record;
 use crate::partition::read::{ReadResult, read_key};
 use crate::partition::state::tests::operation;
@@ -52,7 +53,7 @@ fn split() -> Split {
     }
 }
 
-fn put(key: &str, value: &str, sequence: u64) -> command::Command {
+fn put(key: &str, value: &str, sequence: u64) -> Proposal {
     let retry = Retry { client: Bytes::from_static(&[7; 16]), sequence, ..Retry::default() };
     operation(PutRequest {
         key: Bytes::copy_from_slice(key.as_bytes()),
@@ -72,24 +73,35 @@ fn key_of(upper: bool) -> String {
 }
 
 /// The log of a partition, which includes a split: alone in its entry, or among other commands.
-fn log(alone: bool) -> Vec<(u64, Vec<command::Command>)> {
+fn log(alone: bool) -> Vec<Bytes> {
     let settings = proto::v1::TableSettings { version: 1, ..proto::v1::TableSettings::default() };
-    let configure = command::Command::Configure(Configure { settings: Some(settings) });
+    let configure = Proposal::from(command::Command::Configure(Configure { settings: Some(settings) }));
     let mut entries = vec![(1_000, vec![configure])];
     for number in 0..20_u64 {
         entries.push((1_000 + number * 20, vec![put(&format!("key-{number}"), "first", number)]));
     }
-    let cut = command::Command::Split(split());
+    let cut = command::Command::Split(split()).into();
     if alone {
         entries.push((2_000, vec![cut]));
     } else {
-        let upper = key_of(true);
-        entries.push((2_000, vec![put("key-1", "again", 40), cut, put(&upper, "in the same entry", 41)]));
+        let trim = command::Command::TrimHistory(proto::v1::TrimHistory { up_to: 3 }).into();
+        entries.push((2_000, vec![cut, trim]));
     }
-    entries.push((2_100, vec![command::Command::Tick(Tick {})]));
+    entries.push((2_100, vec![Proposal::TICK]));
     entries.push((2_200, vec![put(&key_of(false), "after", 50)]));
-    entries.push((60_000, vec![command::Command::Expire(Expire { due_ms: u64::MAX, up_to: None })]));
-    entries
+    let keys = (0..20).map(|number| format!("key-{number}").into());
+    entries.push((60_000, vec![WriteRequest::Expire(keys.collect()).into()]));
+    log_of(&entries)
+}
+
+/// The entries that a leader creates from proposals and their times.
+fn log_of(proposals: &[(u64, Vec<Proposal>)]) -> Vec<Bytes> {
+    let mut leader = Replicated::new(MemoryState::new());
+    let mut log = Vec::new();
+    for (clock_ms, proposals) in proposals {
+        leader.partition.propose(proposals, *clock_ms, &*leader.engine, &mut log).unwrap();
+    }
+    log
 }
 
 /// A replica of the partition.
@@ -109,17 +121,16 @@ impl Replicated {
     }
 
     /// Applies the next entry. Its changes are written now, or with later ones.
-    fn apply(&mut self, log: &[(u64, Vec<command::Command>)], write: bool) -> Vec<CommandResult> {
-        let next = self.next();
-        let (clock_ms, commands) = log[next].clone();
-        let commands = commands.into_iter().map(|command| Command { command: Some(command) }).collect();
-        let data = CommandBatch { clock_ms, commands }.encode_to_vec().into();
-        let id = LogPosition::new(1, next as u64 + 1);
-        let answers = self.partition.apply_commands(id, data, &*self.engine).unwrap();
+    fn apply(&mut self, log: &[Bytes], write: bool) -> Vec<CommandResult> {
+        let answers = self.partition.apply_next(log[self.next()].clone(), &*self.engine).unwrap();
         if write {
             self.write();
         }
         answers
+    }
+
+    fn propose(&mut self, proposal: Proposal) -> CommandResult {
+        self.partition.propose(&[proposal], 1, &*self.engine, &mut Vec::new()).unwrap().remove(0)
     }
 
     fn write(&mut self) {
@@ -178,16 +189,8 @@ fn the_child_continues_from_the_state_of_the_parent() {
     // A client whose response was lost retries with the child.
     let upper = (0..20).find(|number| is_upper(&format!("key-{number}"))).unwrap();
     let mut child = child;
-    let Some(command::Command::Operation(again)) = Some(put(&format!("key-{upper}"), "sent again", upper))
-    else {
-        panic!()
-    };
-    let batch = CommandBatch {
-        clock_ms: 2_500,
-        commands: vec![Command { command: Some(command::Command::Operation(again)) }],
-    };
-    let data = batch.encode_to_vec().into();
-    let answers = child.apply_commands(LogPosition::new(1, 1), data, &*it.engine).unwrap();
+    let again = put(&format!("key-{upper}"), "sent again", upper);
+    let answers = child.propose(&[again], 2_500, &*it.engine, &mut Vec::new()).unwrap();
     let [CommandResult::Operation(answer)] = &answers[..] else { panic!("{answers:?}") };
     assert!(matches!(&answer.result, Some(ResultKind::Put(put)) if put.version == upper + 1), "{answer:?}");
     assert_eq!(child.progress.counter, before.counter, "it is not applied again");
@@ -201,15 +204,10 @@ fn a_split_takes_effect_at_the_end_of_its_entry_and_once() {
         it.apply(&log, true);
     }
     let answers = it.apply(&log, true);
-    assert_eq!(answers[1], CommandResult::Reshaped(true));
-    assert_eq!(read(&it.engine, &it.child().descriptor, &key_of(true)).unwrap(), "in the same entry");
+    assert_eq!(answers[0], CommandResult::Reshaped(true));
+    assert_eq!(it.child().progress.history_from, 3);
     assert_eq!(it.child().progress.counter, it.partition.progress.counter);
-    let answer = |it: &mut Replicated, split: Split| {
-        let commands = vec![Command { command: Some(command::Command::Split(split)) }];
-        let data = CommandBatch { clock_ms: 0, commands }.encode_to_vec().into();
-        let id = LogPosition::new(1, it.next() as u64 + 1);
-        it.partition.apply_commands(id, data, &*it.engine).unwrap().pop().unwrap()
-    };
+    let answer = |it: &mut Replicated, split: Split| it.propose(command::Command::Split(split).into());
     let before = it.partition.descriptor;
     assert_eq!(answer(&mut it, split()), CommandResult::Reshaped(true), "repeated");
     for bad in [
@@ -287,18 +285,18 @@ fn a_child_that_has_a_newer_state_is_not_replaced() {
 }
 
 #[test]
-fn sessions_are_copied_also_when_they_changed_in_the_same_entry() {
+fn sessions_are_copied_also_when_they_are_not_written_yet() {
     let log = log(false);
     let mut it = Replicated::new(MemoryState::new());
-    for _ in 0..22 {
-        it.apply(&log, true);
+    for entry in 1..=22 {
+        it.apply(&log, entry == 22);
     }
     let session = |group| {
         let stored = it.engine.get(&keys::session(group, &[7; 16])).unwrap().unwrap();
         Session::decode(stored).unwrap()
     };
     assert_eq!(session(PARENT), session(CHILD));
-    assert!(session(CHILD).responses.iter().any(|answer| answer.sequence == 41));
+    assert!(session(CHILD).responses.iter().any(|answer| answer.sequence == 19));
 }
 
 #[test]
@@ -310,9 +308,9 @@ fn an_index_build_continues_in_both_partitions() {
         ..proto::v1::IndexSettings::default()
     };
     let settings = TableSettings { version: 1, indexes: vec![index], ..TableSettings::default() };
-    let configure = command::Command::Configure(Configure { settings: Some(settings) });
-    let build = |items| command::Command::BuildIndex(BuildIndex { index: 1, items, bytes: u32::MAX });
-    let cut = || command::Command::Split(split());
+    let configure: Proposal = command::Command::Configure(Configure { settings: Some(settings) }).into();
+    let build = |items| command::Command::BuildIndex(BuildIndex { index: 1, items, bytes: u32::MAX }).into();
+    let cut = || command::Command::Split(split()).into();
     let puts = (0..20).map(|number| {
         let put = PutRequest {
             key: format!("key-{number}").into(),
@@ -329,7 +327,7 @@ fn an_index_build_continues_in_both_partitions() {
         vec![(1_001, vec![configure.clone()]), (1_002, vec![build(13)]), (1_003, vec![build(3), cut()])],
         vec![(1_001, vec![configure.clone()]), (1_002, vec![build(100), cut()])],
     ] {
-        let log = [puts.clone(), cutting].concat();
+        let log = log_of(&[puts.clone(), cutting].concat());
         let mut it = Replicated::new(MemoryState::new());
         while it.next() < log.len() {
             it.apply(&log, true);
@@ -337,15 +335,10 @@ fn an_index_build_continues_in_both_partitions() {
         let record = |group| read_record(group, 1, &*it.engine).unwrap().unwrap();
         assert_eq!(record(PARENT), record(CHILD));
         let mut child = it.child();
-        let step = |it: &mut PartitionState, engine: &MemoryState, index: u64| {
-            let commands = vec![Command { command: Some(build(4)) }];
-            let data = CommandBatch { clock_ms: 2_000, commands }.encode_to_vec().into();
-            it.apply_commands(LogPosition::new(2, index), data, engine).unwrap();
-            engine.write(it.take_changes()).unwrap();
-        };
-        for index in 100..110 {
-            step(&mut it.partition, &it.engine, index);
-            step(&mut child, &it.engine, index);
+        for _ in 0..10 {
+            for partition in [&mut it.partition, &mut child] {
+                partition.propose(&[build(4)], 2_000, &*it.engine, &mut Vec::new()).unwrap();
+            }
         }
         for group in [PARENT, CHILD] {
             let record = read_record(group, 1, &*it.engine).unwrap().unwrap();
@@ -373,14 +366,12 @@ fn a_clear_is_applied_once_and_says_which_buckets_it_has_cleared() {
         let retry = Some(Retry { client: Bytes::from_static(&[7; 16]), sequence, ..Retry::default() });
         operation(ClearRequest { last_bucket: 3, retry, ..ClearRequest::default() })
     };
-    let cleared = |last_bucket| [CommandResult::Operation(ClearResponse { last_bucket }.into())];
-    let log =
-        [clear(1), command::Command::Split(split()), clear(1), clear(2)].map(|command| (1, vec![command]));
+    let cleared = |last_bucket| CommandResult::Operation(ClearResponse { last_bucket }.into());
     let mut it = Replicated::new(MemoryState::new());
-    assert_eq!(it.apply(&log, true), cleared(3));
-    it.apply(&log, true);
+    assert_eq!(it.propose(clear(1)), cleared(3));
+    it.propose(command::Command::Split(split()).into());
     let revision = it.partition.progress.counter;
-    assert_eq!(it.apply(&log, true), cleared(3));
+    assert_eq!(it.propose(clear(1)), cleared(3));
     assert_eq!(it.partition.progress.counter, revision, "the retry has changed nothing");
-    assert_eq!(it.apply(&log, true), cleared(1));
+    assert_eq!(it.propose(clear(2)), cleared(1));
 }

@@ -1,22 +1,27 @@
 use placement::{Bucket, BucketCount, BucketRange, Epoch, TableId};
 use proto::v1::{
-    BatchRequest, Compare, Condition, DeleteRequest, Expire, ExpireResult, GetRequest, Operation, PutRequest,
-    Reason, Retry, ScanPage, ScanPageRequest, Tick, TrimSessions, TxnRequest, compare::That, condition::Is,
+    BatchRequest, Compare, Condition, DeleteRequest, GetRequest, Operation, PutRequest, Reason,
+    Result as OperationResult, Retry, ScanPage, ScanPageRequest, TrimSessions, TxnRequest, compare::That,
+    condition::Is,
 };
+use proto::{OperationKind, ResultKind};
 
 use super::*;
 use crate::change::{ChangeKind, StoredChange};
 use crate::engine::StateEngine;
 use crate::memory::MemoryState;
-use crate::partition::expiry::due_items;
+use crate::partition::execution::Proposal;
+use crate::partition::expiry::is_exact;
+use crate::partition::operations::MAX_OPERATION_READ_BYTES;
 use crate::partition::read::{Clocks, ReadResult, read_key, scan_page};
+use crate::partition::sessions::SessionUsage;
 
 const GROUP: PartitionId = PartitionId(4);
 
 pub(in crate::partition) struct Fixture {
     engine: std::sync::Arc<dyn StateEngine>,
     partition: PartitionState,
-    index: u64,
+    pub log: Vec<Bytes>,
 }
 
 fn descriptor() -> Descriptor {
@@ -36,32 +41,44 @@ fn descriptor() -> Descriptor {
 pub(in crate::partition) fn fixture() -> Fixture {
     let engine = MemoryState::new();
     let partition = PartitionState::load(GROUP, descriptor(), &*engine).unwrap();
-    Fixture { engine, partition, index: 0 }
+    Fixture { engine, partition, log: Vec::new() }
 }
 
 impl Fixture {
-    /// Applies one entry with these commands at this time, and writes the changes.
+    /// Applies proposals at this time, and writes the changes.
+    #[expect(clippy::needless_pass_by_value, reason = "tests build the list for this call")]
     pub(in crate::partition) fn entry(
         &mut self,
         clock_ms: u64,
-        commands: Vec<command::Command>,
+        proposals: Vec<Proposal>,
     ) -> Vec<CommandResult> {
-        let answers = self.apply(clock_ms, commands);
-        self.write();
-        answers
+        self.partition.propose(&proposals, clock_ms, &*self.engine, &mut self.log).unwrap()
     }
 
-    /// The same, but writes only what applying the entry requires.
-    pub(in crate::partition) fn apply(
-        &mut self,
-        clock_ms: u64,
-        commands: Vec<command::Command>,
-    ) -> Vec<CommandResult> {
-        let commands = commands.into_iter().map(|command| Command { command: Some(command) }).collect();
-        let data = CommandBatch { clock_ms, commands }.encode_to_vec().into();
-        self.index += 1;
-        let id = LogPosition::new(1, self.index);
-        self.partition.apply_commands(id, data, &*self.engine).unwrap()
+    /// Applies the next entry of a leader, if there is one. It writes only what applying requires.
+    pub(in crate::partition) fn follow(&mut self, leader: &Self) -> bool {
+        let Some(entry) = leader.log.get(self.log.len()) else { return false };
+        self.log.push(entry.clone());
+        self.partition.apply_next(entry.clone(), &*self.engine).unwrap();
+        true
+    }
+
+    /// Removes expired items. Returns their number.
+    pub(in crate::partition) fn expire(&mut self, clock_ms: u64) -> u64 {
+        let before = self.partition.progress.counter;
+        self.entry(clock_ms, vec![self.partition.expiry(clock_ms, &*self.engine)]);
+        self.partition.progress.counter - before
+    }
+
+    /// All written records.
+    pub(in crate::partition) fn records(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let mut all = Vec::new();
+        let mut records = self.engine.iterate(&keys::all(), false).unwrap();
+        while let Some((key, value)) = records.current() {
+            all.push((key.to_vec(), value.to_vec()));
+            records.advance().unwrap();
+        }
+        all
     }
 
     pub(in crate::partition) fn write(&mut self) {
@@ -105,8 +122,8 @@ impl Fixture {
     }
 }
 
-pub(in crate::partition) fn operation(kind: impl Into<OperationKind>) -> command::Command {
-    command::Command::Operation(kind.into().into())
+pub(in crate::partition) fn operation(kind: impl Into<OperationKind>) -> Proposal {
+    Proposal::operation(kind)
 }
 
 fn put(key: &'static str, value: &'static str) -> PutRequest {
@@ -118,7 +135,7 @@ fn when(is: Is) -> Condition {
 }
 
 #[test]
-fn conditions_are_checked_when_a_write_is_applied() {
+fn conditions_are_checked_when_a_write_is_evaluated() {
     let mut it = fixture();
     let applied = |outcome| match outcome {
         ResultKind::Put(put) => (put.applied, put.version),
@@ -245,32 +262,29 @@ fn a_key_expires_at_its_deadline_by_the_clock_of_the_entries() {
     let mut it = fixture();
     it.run(1000, PutRequest { ttl_ms: 500, ..put("a", "1") });
     assert_eq!(it.partition.next_due_ms, 1500);
-    it.entry(1499, vec![command::Command::Tick(Tick {})]);
+    it.entry(1499, vec![Proposal::TICK]);
     assert!(it.value(b"a").is_some());
     // The leader's clock may be ahead. Then the key must not be reported as absent yet.
     let found = read_key(&*it.engine, &it.partition.descriptor, b"a", 1499, 1500).unwrap();
     assert_eq!(found, ReadResult::Expiring);
-    it.entry(1500, vec![command::Command::Tick(Tick {})]);
+    it.entry(1500, vec![Proposal::TICK]);
     assert!(it.value(b"a").is_none());
     // A clock that goes back has no effect.
-    it.entry(1, vec![command::Command::Tick(Tick {})]);
+    it.entry(1, vec![Proposal::TICK]);
     assert!(it.value(b"a").is_none());
     // An expired key is absent to conditions, and its removal is a change.
-    let answers = it.entry(1500, vec![command::Command::Expire(Expire { due_ms: u64::MAX, up_to: None })]);
-    assert_eq!(answers, [CommandResult::Expired(ExpireResult { removed: 1, more: false })]);
-    // The next leader may have an earlier clock.
-    let answers = it.entry(1500, vec![command::Command::Expire(Expire { due_ms: 900, up_to: None })]);
-    assert_eq!(answers, [CommandResult::Expired(ExpireResult { removed: 0, more: false })]);
-    assert_eq!(earliest_deadline(&*it.engine, &it.partition.descriptor, 0).unwrap(), u64::MAX);
+    assert_eq!(it.expire(1500), 1);
+    assert_eq!(it.expire(1500), 0);
+    assert_eq!(earliest_deadline(&*it.engine, &it.partition.descriptor, &(0..=u64::MAX)).unwrap(), u64::MAX);
 }
 
 #[test]
 fn a_key_that_was_put_again_outlives_its_old_deadline() {
     let mut it = fixture();
     it.run(1000, PutRequest { ttl_ms: 500, ..put("a", "1") });
+    let expiry = it.partition.expiry(2000, &*it.engine);
     it.run(1100, put("a", "2"));
-    let answers = it.entry(2000, vec![command::Command::Expire(Expire { due_ms: u64::MAX, up_to: None })]);
-    assert_eq!(answers, [CommandResult::Expired(ExpireResult { removed: 0, more: false })]);
+    it.entry(2000, vec![expiry]);
     assert_eq!(it.value(b"a").unwrap(), "2");
 }
 
@@ -296,10 +310,10 @@ fn a_dropped_session_makes_the_outcome_of_a_retry_unknown() {
         PutRequest { retry: Some(retry), ..put("a", "1") }
     };
     it.run(1_000, write(0));
-    assert_eq!(it.partition().session_usage().count, 1);
-    it.entry(1_000, vec![command::Command::TrimSessions(TrimSessions { keep: 0 })]);
+    assert_eq!(it.partition().sessions.lock().usage().count, 1);
+    it.entry(1_000, vec![command::Command::TrimSessions(TrimSessions { keep: 0 }).into()]);
     it.reload();
-    assert_eq!(it.partition().session_usage(), SessionUsage::default());
+    assert_eq!(it.partition().sessions.lock().usage(), SessionUsage::default());
     let ResultKind::Failure(unknown) = it.run(1_000, write(1)) else { panic!("the write was repeated") };
     assert_eq!(unknown.reason(), Reason::OutcomeUnknown);
 }
@@ -378,100 +392,26 @@ fn an_unknown_command_stops_the_replica() {
     assert!(matches!(refused, Err(ApplyError::UnknownCommand { .. })));
 }
 
-/// The state does not depend on how many entries a replica applies together.
 #[test]
-fn expiry_does_not_depend_on_how_many_entries_are_applied_together() {
-    let entries = || {
-        let with_ttl = |key, ttl_ms| operation(PutRequest { ttl_ms, ..put(key, "1") });
-        let expire = || command::Command::Expire(Expire { due_ms: u64::MAX, up_to: None });
-        vec![
-            (10, vec![with_ttl("a", 5), with_ttl("b", 500), with_ttl("d", 100_000)]),
-            (20, vec![operation(put("c", "1")), expire()]),
-            (30, vec![with_ttl("c", 1), operation(put("b", "2"))]),
-            (600, vec![expire()]),
-            (601, vec![expire()]),
-        ]
-    };
-    let run = |together: usize| {
-        let mut it = fixture();
-        for (at, (clock_ms, commands)) in entries().into_iter().enumerate() {
-            let commands = commands.into_iter().map(|command| Command { command: Some(command) }).collect();
-            let data = CommandBatch { clock_ms, commands }.encode_to_vec().into();
-            let id = LogPosition::new(1, at as u64 + 1);
-            it.partition.apply_commands(id, data, &*it.engine).unwrap();
-            if (at + 1) % together == 0 {
-                it.engine.write(it.partition.take_changes()).unwrap();
-            }
-        }
-        it.engine.write(it.partition.take_changes()).unwrap();
-        let mut all = Vec::new();
-        let whole = keys::KeyRange { start: Bytes::new(), end: Bytes::from_static(&[255]) };
-        let mut walk = it.engine.iterate(&whole, false).unwrap();
-        while let Some((key, value)) = walk.current() {
-            all.push((key.to_vec(), value.to_vec()));
-            walk.advance().unwrap();
-        }
-        all
-    };
-    let one_by_one = run(1);
-    assert!(one_by_one.len() > 3);
-    assert_eq!(run(2), one_by_one);
-    assert_eq!(run(5), one_by_one);
-}
-
-/// If an item is replaced by a later entry that is applied together with the first one, a replica
-/// writes no expiry entry for it. Other replicas do. All of them must remove the same items.
-#[test]
-fn expiry_does_not_depend_on_stale_entries_of_the_expiry_index() {
-    let with_ttl = |key, ttl_ms| vec![operation(PutRequest { ttl_ms, ..put(key, "1") })];
-    let mut entries: Vec<(u64, Vec<command::Command>)> = vec![];
-    for (at, key) in ["a", "b", "c", "a", "b", "d", "a", "e"].into_iter().enumerate() {
-        entries.push((10 + at as u64, with_ttl(key, 20 - at as u64)));
-    }
-    // The leader expires two index entries at a time, with writes in between.
+fn the_state_does_not_depend_on_how_many_entries_are_applied_together() {
     let mut leader = fixture();
-    for (clock_ms, commands) in &entries {
-        leader.entry(*clock_ms, commands.clone());
+    for (key, at) in ["a", "b", "c", "a", "b", "d", "a", "e"].into_iter().zip(0..) {
+        leader.run(10 + at, PutRequest { ttl_ms: 20 - 2 * at, ..put(key, "1") });
     }
-    for clock_ms in 40.. {
-        let descriptor = leader.partition.descriptor;
-        let expire = due_items(&*leader.engine, &descriptor, (0, clock_ms), 2).unwrap();
-        let more = expire.up_to.is_some();
-        let mut commands = vec![command::Command::Expire(expire)];
-        commands.extend(with_ttl("f", 1_000_000));
-        leader.entry(clock_ms, commands.clone());
-        entries.push((clock_ms, commands));
-        if !more {
-            break;
-        }
-    }
-    assert!(entries.len() > 10, "{} entries", entries.len());
-    let items = |it: &Fixture| {
-        let mut items = Vec::new();
-        for bucket in it.partition.descriptor.buckets.iter() {
-            let mut walk = it.engine.iterate(&keys::items_of(TableId(1), bucket), false).unwrap();
-            while let Some((key, value)) = walk.current() {
-                items.push((key.to_vec(), value.to_vec()));
-                walk.advance().unwrap();
-            }
-        }
-        (items, it.partition.progress.counter)
-    };
-    let wanted = items(&leader);
-    assert_eq!(wanted.0.len(), 1, "only f is left");
+    leader.run(20, put("b", "2"));
+    assert_eq!(leader.expire(24), 2);
+    leader.run(24, PutRequest { ttl_ms: 1_000, ..put("c", "2") });
+    assert_eq!(leader.expire(600), 1);
+    assert!(is_exact(leader.engine(), &descriptor()).unwrap());
     for together in [2, 5, 8, 100] {
         let mut it = fixture();
-        for (at, (clock_ms, commands)) in entries.iter().enumerate() {
-            let commands =
-                commands.iter().cloned().map(|command| Command { command: Some(command) }).collect();
-            let data = CommandBatch { clock_ms: *clock_ms, commands }.encode_to_vec().into();
-            it.partition.apply_commands(LogPosition::new(1, at as u64 + 1), data, &*it.engine).unwrap();
-            if (at + 1) % together == 0 {
-                it.engine.write(it.partition.take_changes()).unwrap();
+        while it.follow(&leader) {
+            if it.log.len().is_multiple_of(together) {
+                it.write();
             }
         }
-        it.engine.write(it.partition.take_changes()).unwrap();
-        assert_eq!(items(&it), wanted, "{together} together");
+        it.write();
+        assert_eq!(it.records(), leader.records(), "{together} together");
     }
 }
 

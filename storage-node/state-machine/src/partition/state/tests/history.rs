@@ -7,14 +7,14 @@ use crate::watch::interest::Interest;
 use crate::watch::reader::{HistoryError, read};
 use crate::watch::resume_token::RangePosition;
 
-fn configure(version: u64, keep: Keep, before: bool) -> command::Command {
+fn configure(version: u64, keep: Keep, before: bool) -> Proposal {
     let history = HistorySettings { keep: keep.into(), before, ..HistorySettings::default() };
     let settings = TableSettings { version, history: Some(history), ..TableSettings::default() };
-    command::Command::Configure(Configure { settings: Some(settings) })
+    command::Command::Configure(Configure { settings: Some(settings) }).into()
 }
 
-fn trim(up_to: u64) -> command::Command {
-    command::Command::TrimHistory(TrimHistory { up_to })
+fn trim(up_to: u64) -> Proposal {
+    command::Command::TrimHistory(TrimHistory { up_to }).into()
 }
 
 /// The changes after a revision, and the revision up to which they are complete. The error is the
@@ -70,7 +70,7 @@ fn every_change_is_kept_once_in_order_and_with_the_previous_item() {
         ],
     );
     it.run(3, PutRequest { ttl_ms: 10, ..put("short", "4") });
-    it.entry(13, vec![command::Command::Expire(Expire { due_ms: u64::MAX, up_to: None })]);
+    it.expire(13);
     let from = |from: &'static str, to: &'static str| CopyRequest {
         from: from.into(),
         to: to.into(),
@@ -142,13 +142,14 @@ fn trimmed_history_is_reported_and_disabled_history_is_deleted() {
 #[test]
 fn there_is_no_history_before_the_first_watcher() {
     let unwatched = |version: u64, keep: Keep| {
-        let command::Command::Configure(mut configure) = configure(version, keep, false) else {
+        let Proposal::Command(command::Command::Configure(mut configure)) = configure(version, keep, false)
+        else {
             unreachable!()
         };
         configure.settings.as_mut().unwrap().unwatched = true;
-        command::Command::Configure(configure)
+        command::Command::Configure(configure).into()
     };
-    let watch = || command::Command::EnableHistory(EnableHistory {});
+    let watch = || command::Command::EnableHistory(EnableHistory {}).into();
     let mut it = fixture();
     it.entry(1, vec![unwatched(1, Keep::Default)]);
     it.run(2, put("a", "1"));

@@ -15,8 +15,8 @@ public enum Limit {
     BATCH_BYTES,
     /** The size of the values that a batch or transaction reads in bytes. */
     READ_BYTES,
-    /** The size of the rewritten values and index entries in bytes. */
-    REWRITTEN_BYTES,
+    /** The size of the written data and the replies in bytes. */
+    WRITTEN_BYTES,
     /** The size of the request in bytes. */
     REQUEST_BYTES,
     /** The memory of the decoded request in bytes. */
@@ -65,4 +65,10 @@ public enum Limit {
     IDENTITY_BYTES,
     /** The number of bytes of a token issuer. */
     TOKEN_ISSUER_BYTES,
+    /** The size of the changed index entries and the replaced data in bytes. */
+    DERIVED_BYTES,
+    /** The work of the command or transaction in bytes. */
+    WORK_BYTES,
+    /** The memory of the command in bytes. */
+    MEMORY_BYTES,
 }

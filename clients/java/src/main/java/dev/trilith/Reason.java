@@ -92,10 +92,8 @@ public enum Reason {
     FORWARD_QUEUE_FULL(Verdict.BUSY, Kind.UNAVAILABLE),
     /** The node holds too many large requests and responses. */
     MEMORY_LIMIT(Verdict.BUSY, Kind.UNAVAILABLE),
-    /** The partition is changing too many large values. */
+    /** The earlier operations of the batch have filled a log entry. */
     WRITE_DEFERRED(Verdict.BUSY, Kind.UNAVAILABLE),
-    /** Concurrent batches and transactions read too many bytes of the partition. */
-    READ_DEFERRED(Verdict.BUSY, Kind.UNAVAILABLE),
     /** A node holds its maximum number of read snapshots. */
     TOO_MANY_SNAPSHOTS(Verdict.BUSY, Kind.UNAVAILABLE),
     /** The node has too many passwords to check. */
@@ -219,7 +217,6 @@ public enum Reason {
             case REASON_FORWARD_QUEUE_FULL -> FORWARD_QUEUE_FULL;
             case REASON_MEMORY_LIMIT -> MEMORY_LIMIT;
             case REASON_WRITE_DEFERRED -> WRITE_DEFERRED;
-            case REASON_READ_DEFERRED -> READ_DEFERRED;
             case REASON_TOO_MANY_SNAPSHOTS -> TOO_MANY_SNAPSHOTS;
             case REASON_TOO_MANY_LOGINS -> TOO_MANY_LOGINS;
             case REASON_NOT_LEADER -> NOT_LEADER;

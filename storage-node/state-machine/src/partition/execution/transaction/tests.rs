@@ -1,7 +1,8 @@
 use proto::v1::modify_request::Change;
 use proto::v1::{
-    Condition, Configure, CopyRequest, DeleteRequest, IndexSettings, ModifyRequest, Operation, PutRequest,
-    PutResponse, Reason, Renew, Replace, Retry, TableSettings, command, condition::Is, renew::Only,
+    Condition, Configure, CopyRequest, DeleteRequest, Failure, IndexSettings, ModifyRequest, Operation,
+    PutRequest, PutResponse, Reason, Renew, Replace, Retry, TableSettings, command, condition::Is,
+    renew::Only,
 };
 
 use super::*;
@@ -34,7 +35,7 @@ fn bank() -> Fixture {
         ..IndexSettings::default()
     };
     let settings = Some(TableSettings { version: 1, indexes: vec![index], ..TableSettings::default() });
-    it.entry(1, vec![command::Command::Configure(Configure { settings })]);
+    it.entry(1, vec![command::Command::Configure(Configure { settings }).into()]);
     it.run(1, put("{b}a", "100"));
     it.run(1, put("{b}b", "12.50"));
     it

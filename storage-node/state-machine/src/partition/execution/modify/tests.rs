@@ -1,4 +1,5 @@
 use proto::OperationKind;
+use proto::ResultKind;
 use proto::v1::{
     BatchRequest, ClearRequest, GetRequest, ModifyResponse, Operation, Overwrite, PutRequest, Reason,
     TxnRequest,

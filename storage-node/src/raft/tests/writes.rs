@@ -1,0 +1,47 @@
+//! The turns of large writes, and the sessions of an idle partition.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use proto::v1::{PutRequest, Retry};
+use state_machine::memory::MemoryState;
+use state_machine::partition::execution::{MAX_SMALL_MEMORY_BYTES, Proposal};
+use state_machine::partition::sessions::SESSION_TTL_MS;
+
+use super::replica_node::{CLOCK_MS, ReplicaNode, TIMING, members, put, write};
+use super::{DEADLINE, eventually};
+
+async fn leader() -> ReplicaNode {
+    let site = ReplicaNode::start(1, &Arc::default(), MemoryState::new()).await;
+    site.group.initialize(members([1])).await.unwrap();
+    write(&site, "key", "first").await;
+    site
+}
+
+#[tokio::test]
+async fn a_large_write_waits_for_its_turn_and_keeps_its_place() {
+    let site = leader().await;
+    let all_turns = site.node.peers.large_turns.acquire((), 1, 2 * DEADLINE, || 100).await;
+    write(&site, "key", "small").await;
+    let mut large = pin!(site.group.propose(put("key", &"x".repeat(MAX_SMALL_MEMORY_BYTES)), None));
+    let later = site.group.propose(put("key", "later"), None);
+    assert!(tokio::time::timeout(2 * TIMING.heartbeat_interval, large.as_mut()).await.is_err());
+    assert_eq!(site.value("key").unwrap(), "small");
+    drop(all_turns);
+    tokio::try_join!(large, later).unwrap();
+    assert_eq!(site.value("key").unwrap(), "later");
+}
+
+#[tokio::test]
+async fn the_sessions_of_an_idle_partition_are_dropped_once_they_have_expired() {
+    let site = leader().await;
+    for client in 0..200 {
+        let retry = Some(Retry { client: vec![client; 16].into(), sequence: 1, ..Retry::default() });
+        let put = PutRequest { key: "key".into(), retry, ..PutRequest::default() };
+        site.group.propose(Proposal::operation(put), None).await.unwrap();
+    }
+    assert_eq!(site.group.applied().sessions().count, 200);
+    CLOCK_MS.set(1 + SESSION_TTL_MS);
+    site.group.trim_sessions(u64::MAX);
+    eventually("the sessions are dropped", || site.group.applied().sessions().count == 0).await;
+}

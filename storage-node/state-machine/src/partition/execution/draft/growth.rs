@@ -1,0 +1,69 @@
+//! By how much the effects of a unit make the stored data grow. Only a table without space needs to know.
+
+use bytes::Bytes;
+
+use super::Draft;
+use crate::item::StoredItem;
+use crate::keys;
+use crate::partition::execution::ReadView;
+use crate::partition::execution::meter::{Meter, Metered, Tier};
+use crate::partition::overlay::read_item;
+
+/// The size of a record without the key of its item and without its contents.
+const RECORD_OVERHEAD_BYTES: usize = 24;
+
+impl Draft {
+    /// The growth in bytes, which is negative if the data shrinks. Dropped pages count only until it is.
+    pub fn growth(&self, view: ReadView<'_>, meter: &mut Meter) -> Metered<isize> {
+        // The reads are not charged, so that a delete has the same limits as with space. The unit has read or
+        // written about as much.
+        meter.require(Tier::Thread)?;
+        let mut growth = self.indexes.growth();
+        let mut dropped = Vec::new();
+        for (write, previous) in self.items.changed_by_unit() {
+            let key = &write.key;
+            let before = match previous {
+                Some(previous) => previous.item.clone(),
+                None => read_item(view.state, view.descriptor.table, view.bucket_of(key), key)?,
+            };
+            growth += item_bytes(key, write.item.as_ref()) - item_bytes(key, before.as_ref());
+            let old_count = before.as_ref().map_or(0, StoredItem::page_count);
+            let new_count = write.item.as_ref().map_or(0, StoredItem::page_count);
+            for ((_, number), content) in self.unit_pages.range((key.clone(), 0)..=(key.clone(), new_count)) {
+                growth += record_bytes(key, content.as_deref());
+                if *number <= old_count {
+                    growth -= self.committed_page_bytes(key, *number, view)?;
+                }
+            }
+            dropped.push((key, new_count + 1..=old_count));
+        }
+        for (key, numbers) in dropped {
+            // The pages of a queue have the highest numbers, and the others no longer exist.
+            for number in numbers.rev() {
+                if growth <= 0 {
+                    return Ok(growth);
+                }
+                meter.charge(super::LOOKUP_BYTES)?;
+                growth -= self.committed_page_bytes(key, number, view)?;
+            }
+        }
+        Ok(growth)
+    }
+
+    fn committed_page_bytes(&self, key: &Bytes, number: u64, view: ReadView<'_>) -> Metered<isize> {
+        let content = match self.committed_page(&(key.clone(), number)) {
+            Some(pending) => pending.clone(),
+            None => view.state.get(&keys::page(view.descriptor.table, view.bucket_of(key), key, number))?,
+        };
+        Ok(record_bytes(key, content.as_deref()))
+    }
+}
+
+/// An entry in the expiry index does not count: a TTL is a way to free space, and each item has at most one.
+fn item_bytes(key: &[u8], item: Option<&StoredItem>) -> isize {
+    record_bytes(key, item.map(|item| &item.value[..]))
+}
+
+fn record_bytes(key: &[u8], content: Option<&[u8]>) -> isize {
+    content.map_or(0, |content| RECORD_OVERHEAD_BYTES + key.len() + content.len()).cast_signed()
+}

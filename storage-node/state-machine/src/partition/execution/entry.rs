@@ -1,0 +1,228 @@
+//! Adds one request to the next entry: detects duplicates, runs its units, and stores their responses.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use placement::{Bucket, BucketRange};
+use proto::OperationKind;
+use proto::v1::{
+    BatchResponse, ClearBuckets, ClearRequest, ClearResponse, ExecuteRequest, Failure, Limit, Reason,
+    Result as OperationResult, Retry,
+};
+
+use super::draft::{EffectSize, LOOKUP_BYTES};
+use super::meter::{MAX_DERIVED_BYTES, MAX_WORK_BYTES, MAX_WRITTEN_BYTES, Metered, Stop, Tier, check_limit};
+use super::native::NativeUnit;
+use super::store::Writer;
+use super::{Host, Interruption, ReadView, WriteRequest, redis};
+use crate::keys;
+use crate::partition::sessions::{PendingSessions, stored_response};
+
+/// A batch or an expiry begins no further operation after this much work, so that other requests get their turn.
+const MAX_BATCH_WORK_BYTES: usize = MAX_WORK_BYTES / 4;
+/// The size of a stored response in an entry, without its contents.
+const RESPONSE_OVERHEAD_BYTES: usize = 80;
+
+pub(super) struct EntryBuilder<'a> {
+    pub view: ReadView<'a>,
+    pub host: Host<'a>,
+    pub writer: Writer<'a>,
+    pub sessions: &'a mut PendingSessions,
+    pub request: &'a mut RequestProgress,
+    /// A clear ends the entry.
+    pub clear: &'a mut Option<ClearBuckets>,
+}
+
+/// What a request has done so far. After an interruption, it continues from here in a higher tier.
+#[derive(Debug, Default)]
+pub(super) struct RequestProgress {
+    /// The size and the work of the entry before this request.
+    pub earlier_size: EffectSize,
+    pub earlier_work_bytes: usize,
+    /// The results of the first operations of a batch.
+    pub results: Vec<OperationResult>,
+    pub read_bytes: usize,
+}
+
+type Response = Result<OperationResult, Interruption>;
+
+impl EntryBuilder<'_> {
+    /// Returns the response, which holds once the entry is applied. An operation with an error has done nothing,
+    /// unless it continues in a higher tier.
+    pub fn add(&mut self, request: &WriteRequest) -> Response {
+        if self.view.descriptor.frozen_for.is_some() {
+            return Err(Interruption::NotOwned);
+        }
+        let operation = match request {
+            WriteRequest::Operation { operation, .. } => operation,
+            WriteRequest::Expire(keys) => return self.expire(keys),
+        };
+        if let Some(response) = self.duplicate(operation) {
+            return Ok(response);
+        }
+        match operation {
+            OperationKind::Execute(request) => self.execute(request),
+            OperationKind::Clear(clear) => self.clear(clear),
+            _ if !self.owns_keys(operation) => Err(Interruption::NotOwned),
+            _ if operation.may_span_partitions() => self.batch(operation),
+            _ => self.operation(operation),
+        }
+    }
+
+    fn execute(&mut self, request: &ExecuteRequest) -> Response {
+        let counter = self.writer.draft.counter;
+        let response = redis::write(request, self.view, &mut self.writer, self.host)?.into();
+        // A request without effects may run again. But once a retry has its response, the first attempt must not
+        // run, however late it arrives.
+        let has_effects = self.writer.draft.counter > counter;
+        self.remember(request.retry.as_ref().filter(|retry| retry.attempt > 0 || has_effects), &response);
+        Ok(response)
+    }
+
+    /// Runs the first operations of a batch that is not atomic. The node of the client sends the others again.
+    fn batch(&mut self, batch: &OperationKind) -> Response {
+        for operation in batch.inner().skip(self.request.results.len()) {
+            let is_first = self.request.results.is_empty();
+            if !is_first && !self.has_room()? {
+                break;
+            }
+            match self.duplicate(operation).map_or_else(|| self.operation(operation), Ok) {
+                // The earlier operations have effects. So an error is reported when this one is sent again.
+                Err(Interruption::NoRoom | Interruption::State(_)) if !is_first => break,
+                result => self.request.results.push(result?),
+            }
+        }
+        for operation in batch.inner().skip(self.request.results.len()) {
+            let result = self.duplicate(operation).unwrap_or_else(deferred);
+            self.request.results.push(result);
+        }
+        Ok(BatchResponse { results: std::mem::take(&mut self.request.results), applied: true }.into())
+    }
+
+    /// Runs an operation, an atomic batch or a transaction.
+    fn operation(&mut self, operation: &OperationKind) -> Response {
+        match self.run_and_commit(operation) {
+            Ok(response) => Ok(response),
+            Err(Stop::Interrupted(interruption)) => Err(interruption),
+            Err(Stop::Rejected(failure)) => {
+                // A failed write changed nothing, and may run again. But the rollback of a transaction is final.
+                let retry = operation.retry().filter(|_| failure.failed_operation().is_some());
+                let response = failure.into();
+                self.remember(retry, &response);
+                Ok(response)
+            }
+        }
+    }
+
+    fn run_and_commit(&mut self, operation: &OperationKind) -> Metered<OperationResult> {
+        let earlier_bytes =
+            self.writer.draft.entry_size.logged.saturating_sub(self.request.earlier_size.logged);
+        let store = self.writer.begin(self.view);
+        let mut unit = NativeUnit { store, has_unmet_condition: false, read_bytes: self.request.read_bytes };
+        if unit.read_bytes > 0 {
+            unit.store.add_reply(unit.read_bytes)?;
+        }
+        let response = unit.run(operation)?.into();
+        let stored = operation.retry().map(|retry| (retry, stored_response(retry, &response)));
+        let bytes = unit.store.effect_size().logged + stored.as_ref().map_or(0, |(_, stored)| stored.len());
+        check_limit(Limit::WrittenBytes, MAX_WRITTEN_BYTES, bytes)?;
+        if earlier_bytes + bytes > MAX_WRITTEN_BYTES {
+            return Err(Interruption::NoRoom.into());
+        }
+        unit.store.commit()?;
+        self.request.read_bytes = unit.read_bytes;
+        drop(unit);
+        if let Some((retry, stored)) = stored {
+            self.log_response(retry, stored);
+        }
+        Ok(response)
+    }
+
+    /// An item that cannot be read or removed does not keep the others. Its error is the response.
+    fn expire(&mut self, keys: &[Bytes]) -> Response {
+        let descriptor = self.view.descriptor;
+        let mut response = Ok(OperationResult::default());
+        for key in keys.iter().filter(|key| descriptor.bucket_of(key).is_some()) {
+            let mut store = self.writer.begin(self.view);
+            match store.expire(key).and_then(|()| store.commit()) {
+                Ok(()) => {}
+                Err(Stop::Rejected(failure)) => response = Ok(failure.into()),
+                Err(Stop::Interrupted(error @ Interruption::State(_))) => response = Err(error),
+                Err(Stop::Interrupted(interruption)) => return Err(interruption),
+            }
+            drop(store);
+            if !self.has_room()? {
+                break;
+            }
+        }
+        response
+    }
+
+    /// Removes everything in a bucket range, as far as the partition owns it. It must own the first bucket.
+    fn clear(&mut self, clear: &ClearRequest) -> Response {
+        let ReadView { descriptor, state, tier, .. } = self.view;
+        let owned = |bucket: u32| {
+            let bucket = u16::try_from(bucket).ok().map(Bucket);
+            bucket.filter(|bucket| descriptor.buckets.contains(*bucket)).ok_or(Interruption::NotOwned)
+        };
+        let last_bucket = clear.last_bucket.min(descriptor.buckets.last.0.into());
+        let buckets = BucketRange { first: owned(clear.first_bucket)?, last: owned(last_bucket)? };
+        if tier == Tier::Inline {
+            return Err(Interruption::NeedsTier(Tier::Thread));
+        }
+        let pending: BTreeSet<Bucket> =
+            self.writer.draft.items.all_last().map(|write| self.view.bucket_of(&write.key)).collect();
+        let mut occupied = Vec::new();
+        for bucket in buckets.iter() {
+            self.writer.cost.work_bytes += LOOKUP_BYTES;
+            // A clear must also remove data that cannot be read.
+            let items = state.iterate(&keys::items_of(descriptor.table, bucket), false);
+            if pending.contains(&bucket) || !items.is_ok_and(|items| items.current().is_none()) {
+                occupied.push(bucket.0.into());
+            }
+        }
+        self.writer.draft.counter += 1;
+        *self.clear = Some(ClearBuckets { first_bucket: clear.first_bucket, last_bucket, occupied });
+        let response = ClearResponse { last_bucket }.into();
+        self.remember(clear.retry.as_ref(), &response);
+        Ok(response)
+    }
+
+    /// Whether the request may begin a further operation. That does not depend on the time, but its thread does.
+    fn has_room(&self) -> Result<bool, Interruption> {
+        if self.view.tier == Tier::Inline && self.host.is_late() {
+            return Err(Interruption::NeedsTier(Tier::Thread));
+        }
+        let size = self.writer.draft.entry_size;
+        Ok(self.writer.cost.work_bytes <= self.request.earlier_work_bytes + MAX_BATCH_WORK_BYTES
+            && size.logged <= self.request.earlier_size.logged + MAX_WRITTEN_BYTES
+            && size.derived <= self.request.earlier_size.derived + MAX_DERIVED_BYTES)
+    }
+
+    fn owns_keys(&self, operation: &OperationKind) -> bool {
+        let is_owned = |key: &Bytes| self.view.descriptor.bucket_of(key).is_some();
+        // Most operations have one key, and need no list.
+        operation.key().map_or_else(|| operation.keys().into_iter().all(is_owned), is_owned)
+    }
+
+    /// The response to a write that must not run, because it may have been applied.
+    fn duplicate(&self, operation: &OperationKind) -> Option<OperationResult> {
+        self.sessions.judge(operation.retry()?, self.view.clocks.partition_ms).into_result()
+    }
+
+    fn remember(&mut self, retry: Option<&Retry>, response: &OperationResult) {
+        if let Some(retry) = retry {
+            self.log_response(retry, stored_response(retry, response));
+        }
+    }
+
+    fn log_response(&mut self, retry: &Retry, stored: Bytes) {
+        self.writer.draft.entry_size.logged += RESPONSE_OVERHEAD_BYTES + stored.len();
+        self.sessions.remember(retry, stored);
+    }
+}
+
+fn deferred() -> OperationResult {
+    let message = "the earlier operations of the batch have filled a log entry; nothing was done";
+    Failure::new(Reason::WriteDeferred, message).into()
+}

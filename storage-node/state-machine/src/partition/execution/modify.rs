@@ -1,0 +1,211 @@
+//! Native changes that depend on the current value. They share their rules with Redis commands: see
+//! [`commands::values`].
+
+use bytes::Bytes;
+use commands::values::{self, DECIMAL_WORK_BYTES, DeadlineCondition, ValueError};
+use proto::failure;
+use proto::v1::modify_request::Change;
+use proto::v1::renew::Only;
+use proto::v1::{
+    ContentKind, CopyRequest, CopyResponse, Lifetime, ModifyRequest, ModifyResponse, Reason, Renew, Replace,
+    lifetime::Lasts,
+};
+
+use super::draft::JSON_WORK_PER_BYTE;
+use super::meter::{Cost, Metered, Stop};
+use super::native::{NativeUnit, holds, version_of};
+use crate::item::StoredItem;
+use crate::partition::operations::unsuitable;
+use crate::partition::patching::Patch;
+
+/// A patch mostly moves bytes, which is faster than decoding a page.
+const PATCHED_BYTES_PER_WORK: usize = 4;
+
+impl NativeUnit<'_> {
+    /// Changes an item depending on its current value.
+    pub fn modify(&mut self, modify: &ModifyRequest) -> Metered<ModifyResponse> {
+        let unknown = || failure::invalid("this node does not know this kind of change");
+        let change = modify.change.as_ref().ok_or_else(unknown)?;
+        let current = self.store.item(&modify.key)?;
+        let uses_value = modify.return_before
+            || !matches!(change, Change::Replace(_) | Change::Take(_) | Change::Renew(_));
+        if uses_value && current.as_ref().is_some_and(|item| item.content.is_collection()) {
+            return Err(unsuitable(Reason::WrongType).into());
+        }
+        let before = current.as_ref().filter(|_| modify.return_before);
+        self.count_read(before.map_or(0, |item| item.value.len()))?;
+        let before = before.map(|item| item.clone().into_item(modify.key.clone(), self.store.now_ms()));
+        let response = match self.require(holds(modify.condition.as_ref(), current.as_ref())) {
+            true => self.change(modify, change, current)?,
+            false => unchanged(current.as_ref()),
+        };
+        Ok(ModifyResponse { before, ..response })
+    }
+
+    /// Copies or renames an item within the partition.
+    pub fn copy(&mut self, copy: &CopyRequest) -> Metered<CopyResponse> {
+        let Some(item) = self.store.item(&copy.from)? else {
+            self.require(false);
+            return Ok(CopyResponse { source_absent: true, ..CopyResponse::default() });
+        };
+        if item.content.is_collection() {
+            return Err(unsuitable(Reason::WrongType).into());
+        }
+        if copy.from == copy.to {
+            return Ok(CopyResponse {
+                applied: self.require(copy.replace),
+                source_absent: false,
+                version: item.version,
+            });
+        }
+        let is_free = copy.replace || self.store.item(&copy.to)?.is_none();
+        if !self.require(is_free) {
+            return Ok(CopyResponse::default());
+        }
+        if copy.remove_source {
+            self.store.delete(&copy.from)?;
+        }
+        Ok(CopyResponse { applied: true, source_absent: false, version: self.store.copy(&copy.to, item)? })
+    }
+
+    fn change(
+        &mut self,
+        modify: &ModifyRequest,
+        change: &Change,
+        current: Option<StoredItem>,
+    ) -> Metered<ModifyResponse> {
+        let key = &modify.key;
+        let max_bytes = usize::try_from(modify.max_bytes).unwrap_or(usize::MAX);
+        let old = current.as_ref().map(|item| &item.value[..]);
+        let mut content = current.as_ref().map_or(ContentKind::Bytes, |item| item.content);
+        let mut number = 0;
+        let mut decimal = String::new();
+        let value = match change {
+            Change::Replace(replace) => return self.replace(key, replace, current.as_ref()),
+            Change::Renew(renew) => return self.renew(key, renew, current),
+            Change::Take(_) => return self.take(key, current.is_some()),
+            Change::Add(by) => {
+                number = values::add_integer(old, *by)?;
+                number.to_string().into()
+            }
+            Change::AddDecimal(by) => {
+                self.store.meter.charge(DECIMAL_WORK_BYTES)?;
+                decimal = values::add_decimal(old, by.as_bytes(), max_bytes)?;
+                decimal.clone().into()
+            }
+            Change::Append(more) => values::append(old.unwrap_or_default(), more, max_bytes)?,
+            Change::Overwrite(part) if part.value.is_empty() => return Ok(unchanged(current.as_ref())),
+            Change::Overwrite(part) => {
+                let offset = usize::try_from(part.offset).unwrap_or(usize::MAX);
+                values::overwrite(old.unwrap_or_default(), offset, &part.value, max_bytes)?
+            }
+            Change::MergePatch(text) | Change::JsonPatch(text) => {
+                self.store.meter.charge(JSON_WORK_PER_BYTE * (text.len() + old.map_or(0, <[u8]>::len)))?;
+                content = ContentKind::Json;
+                self.patch(&Patch::parse(change)?, old, max_bytes)?
+            }
+        };
+        // An existing item keeps its deadline.
+        let expires_at_ms =
+            current.map_or(self.deadline_after(modify.default_ttl_ms), |item| item.expires_at_ms);
+        let response = self.write(key, StoredItem { version: 0, expires_at_ms, content, value })?;
+        Ok(ModifyResponse { number, decimal, ..response })
+    }
+
+    /// The work of a patch counts also if it fails.
+    fn patch(&mut self, patch: &Patch<'_>, value: Option<&[u8]>, max_bytes: usize) -> Metered<Bytes> {
+        let memory_bytes = patch.max_memory_bytes(value.unwrap_or_default(), max_bytes);
+        let work_bytes = patch.operations().saturating_mul(memory_bytes) / PATCHED_BYTES_PER_WORK;
+        self.store.meter.announce(Cost { work_bytes, memory_bytes })?;
+        let mut moved_bytes = 0;
+        let patched = patch.apply(value, max_bytes, &mut moved_bytes);
+        self.store.meter.charge(moved_bytes / PATCHED_BYTES_PER_WORK)?;
+        Ok(patched?)
+    }
+
+    fn replace(
+        &mut self,
+        key: &Bytes,
+        replace: &Replace,
+        current: Option<&StoredItem>,
+    ) -> Metered<ModifyResponse> {
+        if !self.require(holds(replace.condition.as_ref(), current)) {
+            return Ok(unchanged(current));
+        }
+        let expires_at_ms = self.deadline(replace.lifetime, current.map_or(0, |item| item.expires_at_ms));
+        let value = replace.value.clone();
+        self.write(key, StoredItem { version: 0, expires_at_ms, content: replace.content(), value })
+    }
+
+    fn take(&mut self, key: &Bytes, exists: bool) -> Metered<ModifyResponse> {
+        if exists {
+            self.store.delete(key)?;
+        }
+        Ok(ModifyResponse { applied: exists, ..ModifyResponse::default() })
+    }
+
+    fn renew(&mut self, key: &Bytes, renew: &Renew, current: Option<StoredItem>) -> Metered<ModifyResponse> {
+        self.require(current.is_some());
+        let Some(item) = current else { return Ok(ModifyResponse::default()) };
+        let expires_at_ms = self.deadline(renew.lifetime, item.expires_at_ms);
+        let conditions: &[_] = match renew.only() {
+            Only::Always => &[],
+            Only::IfNoTtl => &[DeadlineCondition::HasNone],
+            Only::IfTtl => &[DeadlineCondition::HasOne],
+            Only::IfLater => &[DeadlineCondition::Later],
+            Only::IfEarlier => &[DeadlineCondition::Earlier],
+            Only::IfTtlAndEarlier => &[DeadlineCondition::HasOne, DeadlineCondition::Earlier],
+        };
+        if !self
+            .require(conditions.iter().all(|condition| condition.holds(item.expires_at_ms, expires_at_ms)))
+        {
+            return Ok(unchanged(Some(&item)));
+        }
+        if renew.keep_version {
+            let renewed = self.store.set_deadline(key, item, expires_at_ms)?;
+            return Ok(ModifyResponse { applied: true, ..unchanged(Some(&renewed)) });
+        }
+        self.write(key, StoredItem { expires_at_ms, ..item })
+    }
+
+    fn write(&mut self, key: &Bytes, item: StoredItem) -> Metered<ModifyResponse> {
+        let size = item.value.len() as u64;
+        let version = self.store.put(key, item)?;
+        Ok(ModifyResponse { applied: true, version, size, ..ModifyResponse::default() })
+    }
+
+    /// The deadline of an item with this lifetime; 0: it never expires.
+    fn deadline(&self, lifetime: Option<Lifetime>, before_ms: u64) -> u64 {
+        match lifetime.and_then(|lifetime| lifetime.lasts) {
+            Some(Lasts::TtlMs(ttl_ms)) => self.store.now_ms().saturating_add(ttl_ms),
+            // Time 0 is in the past too, but a deadline of 0 would mean that the item never expires.
+            Some(Lasts::ExpiresAtMs(until_ms)) => until_ms.max(1),
+            Some(Lasts::Unchanged(_)) => before_ms,
+            Some(Lasts::NoExpiry(_)) | None => 0,
+        }
+    }
+}
+
+impl From<ValueError> for Stop {
+    fn from(error: ValueError) -> Self {
+        Self::Rejected(unsuitable(match error {
+            ValueError::NotAnInteger => Reason::NotAnInteger,
+            ValueError::NotANumber => Reason::NotANumber,
+            ValueError::Overflow => Reason::Overflow,
+            ValueError::NotFinite => Reason::NotFinite,
+            ValueError::TooLong(_) => Reason::ResultTooLarge,
+        }))
+    }
+}
+
+fn unchanged(current: Option<&StoredItem>) -> ModifyResponse {
+    ModifyResponse {
+        applied: false,
+        version: version_of(current),
+        size: current.map_or(0, |item| item.value.len() as u64),
+        ..ModifyResponse::default()
+    }
+}
+
+#[cfg(test)]
+mod tests;

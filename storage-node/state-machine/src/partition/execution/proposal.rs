@@ -1,0 +1,64 @@
+//! What a leader is asked to append to its log.
+
+use bytes::Bytes;
+use proto::OperationKind;
+use proto::v1::{Failure, command::Command};
+
+#[derive(Debug, Clone)]
+pub enum Proposal {
+    /// The leader evaluates it, and logs its effects.
+    Write(WriteRequest),
+    /// It is logged as it is.
+    Command(Command),
+}
+
+#[derive(Debug, Clone)]
+#[expect(clippy::large_enum_variant, reason = "nearly all are operations")]
+pub enum WriteRequest {
+    Operation {
+        operation: OperationKind,
+        /// Why the data must not grow: a disk is nearly full, or the table has reached its quota.
+        no_space: Option<Box<Failure>>,
+    },
+    /// Removes those of these keys that have expired, as far as they fit into one entry.
+    Expire(Vec<Bytes>),
+}
+
+impl Proposal {
+    /// Only advances the partition's clock.
+    pub const TICK: Self = Self::Write(WriteRequest::Expire(Vec::new()));
+
+    /// An operation on a table that has space.
+    pub fn operation(operation: impl Into<OperationKind>) -> Self {
+        Self::Write(WriteRequest::Operation { operation: operation.into(), no_space: None })
+    }
+
+    pub fn write(&self) -> Option<&WriteRequest> {
+        if let Self::Write(request) = self { Some(request) } else { None }
+    }
+
+    pub fn command(&self) -> Option<&Command> {
+        if let Self::Command(command) = self { Some(command) } else { None }
+    }
+
+    /// Its approximate size.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Write(WriteRequest::Operation { operation, .. }) => operation.encoded_len(),
+            Self::Write(WriteRequest::Expire(keys)) => keys.iter().map(Bytes::len).sum(),
+            Self::Command(command) => command.encoded_len(),
+        }
+    }
+}
+
+impl From<Command> for Proposal {
+    fn from(command: Command) -> Self {
+        Self::Command(command)
+    }
+}
+
+impl From<WriteRequest> for Proposal {
+    fn from(request: WriteRequest) -> Self {
+        Self::Write(request)
+    }
+}

@@ -1,0 +1,236 @@
+//! The store of a Redis command: only the keys that its caller may use, with the types and errors of Redis.
+
+use bytes::Bytes;
+use commands::{Error, Item, Kind, Reply, Result, Store, has_prefix};
+use placement::Slot;
+use proto::failure;
+use proto::v1::error_detail::Detail;
+use proto::v1::{ContentKind, ExecuteEnvironment, Failure, Limit, WatchedKey};
+
+use super::Interruption;
+use super::meter::{MAX_WRITTEN_BYTES, Metered, Stop, Tier, check_limit};
+use super::store::PartitionStore;
+use crate::item::StoredItem;
+use crate::partition::removals::Removals;
+
+/// Filling memory is work too.
+const HELD_BYTES_PER_WORK: usize = 4;
+static ALL_KEYS: [Bytes; 1] = [Bytes::new()];
+
+pub(super) struct RedisStore<'a> {
+    pub partition: PartitionStore<'a>,
+    environment: &'a ExecuteEnvironment,
+    /// The only slot that may be used.
+    slot: Option<Slot>,
+    /// The size of the replies and messages of this unit.
+    pub reply_bytes: usize,
+    interruption: Option<Interruption>,
+}
+
+impl<'a> RedisStore<'a> {
+    pub fn new(
+        partition: PartitionStore<'a>,
+        environment: &'a ExecuteEnvironment,
+        slot: Option<Slot>,
+    ) -> Self {
+        Self { partition, environment, slot, reply_bytes: 0, interruption: None }
+    }
+
+    /// The prefixes of the keys that the caller may read. One without a name may use all keys.
+    pub fn readable(&self) -> &'a [Bytes] {
+        if self.environment.user.is_empty() { &ALL_KEYS } else { &self.environment.readable }
+    }
+
+    /// The same for writes.
+    pub fn writable(&self) -> &'a [Bytes] {
+        if self.environment.user.is_empty() { &ALL_KEYS } else { &self.environment.writable }
+    }
+
+    /// The reason for `Error::Interrupted`. If the store has none, a script needs more memory.
+    pub fn take_interruption(&mut self) -> Interruption {
+        self.interruption.take().unwrap_or(Interruption::NeedsTier(Tier::Large))
+    }
+
+    /// The present state of a key, for WATCH.
+    pub fn watch(&mut self, key: &Bytes) -> Result<WatchedKey> {
+        self.check_key(key)?;
+        let version = self.with(|store| store.item(key))?.map_or(0, |item| item.version);
+        Ok(WatchedKey { key: key.clone(), version, revision: self.partition.view.revision })
+    }
+
+    pub fn has_changed(&mut self, watched: &WatchedKey, removals: &Removals) -> Result<bool> {
+        self.check_key(&watched.key)?;
+        self.with(|store| store.has_changed(watched, removals))
+    }
+
+    /// Uses the partition, and converts its error.
+    pub fn with<T>(&mut self, action: impl FnOnce(&mut PartitionStore<'a>) -> Metered<T>) -> Result<T> {
+        action(&mut self.partition).map_err(|stop| self.error(stop))
+    }
+
+    /// The reply for a failure. It names no key that the caller may not read.
+    pub fn reply(&self, failure: &Failure) -> Reply {
+        match (failure.details(), &failure.row().redis) {
+            (Some(Detail::UniqueViolation(violation)), _) if !has_prefix(&violation.key, self.readable()) => {
+                Reply::err(failure::unique_violation(&violation.index, Bytes::new()).message)
+            }
+            (_, failure::Redis::Error(code)) => Reply::Error(format!("{code} {}", failure.message)),
+            _ => Reply::err(&failure.message),
+        }
+    }
+
+    #[cold]
+    fn error(&mut self, stop: Stop) -> Error {
+        match stop {
+            Stop::Rejected(failure) => Error::Aborted(self.reply(&failure)),
+            Stop::Interrupted(interruption) => {
+                self.interruption = Some(interruption);
+                Error::Interrupted
+            }
+        }
+    }
+
+    /// Checks that the unit may use a key. The node has checked the declared keys. A command that reveals no
+    /// value, such as DEL, needs only the right to write.
+    fn check_key(&self, key: &[u8]) -> Result<()> {
+        let limit = self.environment.max_key_bytes;
+        if key.is_empty() || key.len() as u64 > limit {
+            return Err(Error::over_limit(format!("a key has 1 to {limit} bytes")));
+        }
+        if self.slot.is_some_and(|only| only != Slot::of_key(key)) {
+            return Err(cross_slot());
+        }
+        if has_prefix(key, self.readable()) { Ok(()) } else { self.check_writable(key) }
+    }
+
+    fn check_writable(&self, key: &[u8]) -> Result<()> {
+        if has_prefix(key, self.writable()) {
+            return Ok(());
+        }
+        let message = "NOPERM this user has no permissions to access one of the keys of the command";
+        Err(Error::Aborted(Reply::Error(message.to_owned())))
+    }
+}
+
+impl Store for RedisStore<'_> {
+    fn now_ms(&self) -> u64 {
+        self.partition.now_ms()
+    }
+
+    fn get(&mut self, key: &Bytes) -> Result<Option<Item>> {
+        self.check_key(key)?;
+        Ok(self.with(|store| store.item(key))?.map(item_of))
+    }
+
+    fn set(&mut self, key: &Bytes, item: Option<Item>) -> Result<()> {
+        self.check_key(key)?;
+        self.check_writable(key)?;
+        self.with(|store| match item {
+            Some(item) => store.put(key, stored_item_of(item)).map(drop),
+            None => store.delete(key),
+        })
+    }
+
+    fn touch(&mut self, key: &Bytes) -> Result<()> {
+        let touch_ms = self.environment.touch_ms;
+        if touch_ms == 0 {
+            return Ok(());
+        }
+        self.check_key(key)?;
+        self.with(|store| store.item(key)?.map_or(Ok(()), |item| store.touch(key, item, touch_ms).map(drop)))
+    }
+
+    /// A command finds pages only through their item, whose key was checked.
+    fn page(&mut self, key: &Bytes, number: u64) -> Result<Bytes> {
+        self.with(|store| store.page(key, number))
+    }
+
+    fn set_page(&mut self, key: &Bytes, number: u64, page: Option<Bytes>) -> Result<()> {
+        self.check_key(key)?;
+        self.with(|store| store.set_page(key, number, page))
+    }
+
+    /// Only the granted prefixes are read. Otherwise the limit on work would reveal other keys.
+    fn keys(&mut self, prefix: &[u8]) -> Result<Vec<Bytes>> {
+        if self.slot.is_some() {
+            return Err(cross_slot());
+        }
+        let narrower = self.readable().iter().filter_map(|granted| match granted.starts_with(prefix) {
+            true => Some(&granted[..]),
+            false => prefix.starts_with(granted).then_some(prefix),
+        });
+        let mut prefixes: Vec<&[u8]> = narrower.collect();
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
+        let mut found = Vec::new();
+        for prefix in prefixes {
+            found.append(&mut self.with(|store| store.keys(prefix))?);
+        }
+        Ok(found)
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result<()> {
+        self.with(|store| store.meter.charge(bytes))
+    }
+
+    fn hold(&mut self, bytes: usize) -> Result<()> {
+        self.with(|store| store.meter.hold(bytes))?;
+        self.charge(bytes / HELD_BYTES_PER_WORK)
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.partition.meter.held_bytes()
+    }
+
+    fn release(&mut self) {
+        self.partition.meter.release();
+    }
+
+    fn add_output(&mut self, bytes: usize) -> Result<()> {
+        self.reply_bytes += bytes;
+        let total = self.reply_bytes + self.partition.effect_size().logged;
+        self.with(|store| {
+            check_limit(Limit::WrittenBytes, MAX_WRITTEN_BYTES, total)?;
+            store.add_reply(bytes)
+        })
+    }
+
+    fn damaged(&mut self, key: &Bytes) -> Error {
+        self.error(self.partition.damaged(key))
+    }
+}
+
+const COLLECTIONS: [(Kind, ContentKind); 5] = [
+    (Kind::Hash, ContentKind::Hash),
+    (Kind::List, ContentKind::List),
+    (Kind::Set, ContentKind::Set),
+    (Kind::SortedSet, ContentKind::SortedSet),
+    (Kind::Stream, ContentKind::Stream),
+];
+
+/// The Redis type of an item.
+pub fn kind_of(content: ContentKind) -> Kind {
+    COLLECTIONS.iter().find(|(_, other)| *other == content).map_or(Kind::String, |(kind, _)| *kind)
+}
+
+fn item_of(stored: StoredItem) -> Item {
+    let kind = kind_of(stored.content);
+    let content = if kind == Kind::String { stored.content as u8 } else { 0 };
+    Item { kind, expires_at_ms: stored.expires_at_ms, value: stored.value, content }
+}
+
+/// The item without a version.
+fn stored_item_of(item: Item) -> StoredItem {
+    let content = match COLLECTIONS.iter().find(|(kind, _)| *kind == item.kind) {
+        Some((_, content)) => *content,
+        None => ContentKind::try_from(i32::from(item.content)).unwrap_or_default(),
+    };
+    StoredItem { version: 0, expires_at_ms: item.expires_at_ms, content, value: item.value }
+}
+
+fn cross_slot() -> Error {
+    let remedies = failure::cross_slot().message;
+    Error::Aborted(Reply::Error(format!(
+        "CROSSSLOT a key is not in the slot of the declared keys: {remedies}"
+    )))
+}

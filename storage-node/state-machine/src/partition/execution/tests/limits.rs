@@ -1,0 +1,105 @@
+//! Ordinary work passes the limits, and expensive work takes turns. `tests/metering` tries all commands.
+
+use proto::TypedOperation;
+use proto::v1::{BatchRequest, HistorySettings, ModifyRequest, Reason, modify_request::Change};
+
+use super::*;
+
+#[test]
+fn a_transaction_of_100_000_small_commands_passes() {
+    for (command, length) in [("ZADD k 1", "ZCARD k"), ("RPUSH k", "LLEN k")] {
+        let mut it = leader();
+        let lines: Vec<_> = (0..100_000).map(|number| format!("{command} {number:032}")).collect();
+        let response = it.execute(ExecuteRequest { atomic: true, ..request(&lines.join("; ")) });
+        assert_eq!(response.aborted, "");
+        assert_eq!(it.run(length), ":100000");
+    }
+}
+
+#[test]
+fn failing_patches_cost_replicas_nothing_and_end_their_entry() {
+    let mut it = leader();
+    let value = format!(r#"{{"v":1,"a":"{}"}}"#, "x".repeat(4 << 20));
+    it.replica.run(1, PutRequest { key: "k".into(), value: value.into(), ..PutRequest::default() });
+    let change = Some(Change::JsonPatch(r#"[{"op":"test","path":"/v","value":2}]"#.into()));
+    let patch = ModifyRequest { key: "k".into(), change, max_bytes: 8 << 20, ..ModifyRequest::default() };
+    let batch = BatchRequest { operations: vec![patch.into(); 1_000], ..BatchRequest::default() };
+    let mut entry = it.evaluate_operations([batch.into()]);
+    assert_eq!(entry.size, EffectSize::default());
+    let results = BatchRequest::response(entry.responses.remove(0).unwrap()).unwrap().results;
+    let reasons: Vec<_> =
+        results.into_iter().map(|result| ModifyRequest::response(result).unwrap_err().reason()).collect();
+    assert_eq!(reasons[..3], [Reason::PatchTestFailed; 3]);
+    assert_eq!(reasons[5..], [Reason::WriteDeferred; 995]);
+}
+
+#[test]
+fn a_batch_continues_in_higher_tiers_and_repeats_nothing() {
+    let mut it = leader();
+    let append = |key: &'static str, bytes| {
+        let change = Some(Change::Append(vec![b'x'; bytes].into()));
+        ModifyRequest { key: key.into(), change, max_bytes: 8 << 20, ..ModifyRequest::default() }.into()
+    };
+    let operations =
+        vec![append("n", 1), append("a", 1 << 20), append("n", 1), append("b", 5 << 20), append("n", 1)];
+    let batch = BatchRequest { operations, ..BatchRequest::default() };
+    let entry = it.evaluate_operations([request("APPEND n x").into(), batch.into()]);
+    assert!(entry.cost.memory_bytes > MAX_SMALL_MEMORY_BYTES);
+    it.apply(&entry);
+    assert_eq!(["STRLEN n", "STRLEN a", "STRLEN b"].map(|line| it.run(line)), [":4", ":1048576", ":5242880"]);
+}
+
+#[test]
+fn a_search_finds_each_readable_key_once() {
+    let mut it = leader();
+    it.run("MSET a1 x ab x b1 x c1 x");
+    let mut search = request("SET a2 x; KEYS *; KEYS ab*; KEYS b*; GET b1; SET c1 y");
+    let environment = search.environment.as_mut().unwrap();
+    environment.user = "ann".to_owned();
+    environment.readable = vec!["c".into(), "ab".into(), "a".into()];
+    environment.writable = vec!["a".into()];
+    let replies = text(&it.execute(search));
+    assert!(replies.starts_with("+OK *4 $2 a1 $2 a2 $2 ab $2 c1 *1 $2 ab *0 -NOPERM"), "{replies}");
+    assert_eq!(replies.matches("NOPERM").count(), 2);
+}
+
+#[test]
+fn published_messages_count_as_written_data() {
+    let mut it = leader();
+    let publish = format!("PUBLISH news {}", "x".repeat(6 << 20));
+    for (count, published) in [(2, 4), (3, 0)] {
+        let response =
+            it.execute(ExecuteRequest { atomic: true, ..request(&vec![&publish[..]; count].join("; ")) });
+        assert_eq!(response.published.len(), published);
+    }
+}
+
+#[test]
+fn searches_in_a_large_set_keep_only_a_part_of_its_pages() {
+    let mut it = leader();
+    let members: Vec<_> = (0..300_000).map(|number| number.to_string()).collect();
+    it.run(&format!("SADD s {}", members.join(" ")));
+    let mut entry = it.evaluate(&[request("SINTERCARD 2 s s")]);
+    assert_eq!(text(&response(entry.responses.remove(0).unwrap())), ":300000");
+    assert!(entry.cost.memory_bytes < 20 << 20, "{:?}", entry.cost);
+}
+
+#[test]
+fn a_replaced_write_still_counts_the_value_that_replicas_copy() {
+    let mut it = leader();
+    let history = Some(HistorySettings { before: true, ..HistorySettings::default() });
+    it.configure(TableSettings { history, ..TableSettings::default() });
+    it.run("SADD small a; SETRANGE k 99999 x");
+    assert_eq!(it.evaluate(&[request("SUNIONSTORE k small; SUNIONSTORE k small")]).size.derived, 100_000);
+}
+
+#[test]
+fn the_expiry_of_long_keys_fits_into_a_message() {
+    let mut it = leader();
+    for number in 0..400 {
+        let key = format!("{number:060000}").into();
+        it.replica.run(1, PutRequest { key, ttl_ms: 1, ..PutRequest::default() });
+    }
+    assert_eq!(it.replica.expire(2) + it.replica.expire(2), 400);
+    assert!(it.replica.log.iter().all(|entry| entry.len() < MAX_WRITTEN_BYTES + (64 << 10)));
+}

@@ -1,0 +1,68 @@
+//! The stored data follows the live data, and does not grow without space.
+
+use proto::v1::Reason;
+
+use super::*;
+
+fn fill_quota(it: &mut Leader) {
+    it.no_space = Some(Box::new(Failure::new(Reason::StorageQuota, "full")));
+}
+
+#[test]
+fn a_renewed_ttl_leaves_no_record() {
+    for renewal in
+        ["EXPIRE k 100", "SET k v EX 100", "GETEX k EX 100", "SET k v; EXPIRE k 100", "DEL k; SETEX k 100 v"]
+    {
+        let mut it = leader();
+        let empty = it.replica.records().len();
+        it.run("SET k v");
+        for now_ms in 2..20 {
+            it.now_ms = now_ms;
+            renewal.split("; ").for_each(|line| drop(it.run(line)));
+            it.replica.reload();
+            assert_eq!(it.replica.records().len(), empty + 2, "{renewal}");
+        }
+        it.replica.run(20, PutRequest { key: "k".into(), ..PutRequest::default() });
+        assert_eq!(it.replica.records().len(), empty + 1);
+    }
+}
+
+#[test]
+fn a_clear_deletes_only_the_ranges_of_buckets_with_items() {
+    let mut it = leader();
+    let empty = it.replica.records().len();
+    it.run(&format!("{}; EXPIRE a 100", large_push("a", 20)));
+    let clear = ClearRequest { last_bucket: 3, ..ClearRequest::default() };
+    let entry =
+        it.evaluate_operations([request("SET b 1 EX 5").into(), clear.into(), request("GET b").into()]);
+    assert_eq!(entry.responses.len(), 2, "a clear ends its entry");
+    assert_eq!(entry.effects.clear.as_ref().unwrap().occupied.len(), 2);
+    it.apply(&entry);
+    assert_eq!(it.replica.records().len(), empty);
+}
+
+#[test]
+fn consumers_share_one_allowance_and_can_free_it() {
+    let mut it = leader();
+    it.run("XADD s * f v; XGROUP CREATE s g 0");
+    fill_quota(&mut it);
+    let name = |letter: &str| letter.repeat(GROWTH_ALLOWANCE_BYTES / 3 - 1_000);
+    let read = |letter| format!("XREADGROUP GROUP g {} STREAMS s 0", name(letter));
+    let rejected = ["a", "b", "c", "d"].map(|letter| it.run(&read(letter)) == "-OOM full");
+    assert_eq!(rejected, [false, false, false, true]);
+    assert_eq!(it.run(&format!("XGROUP DELCONSUMER s g {}", name("a"))), ":0");
+    assert_ne!(it.run(&read("d")), "-OOM full");
+    assert_eq!(it.run("XGROUP DESTROY s g; SET k v"), ":1 -OOM full");
+}
+
+#[test]
+fn a_table_without_space_can_move_more_than_the_allowance() {
+    let mut it = leader();
+    it.run(&large_push("a", 3 * GROWTH_ALLOWANCE_BYTES / 500));
+    fill_quota(&mut it);
+    assert_eq!(it.run("RENAME a b"), "+OK");
+    for _ in 0..2 * GROWTH_ALLOWANCE_BYTES / 500 {
+        assert!(it.run("LMOVE b c LEFT RIGHT").starts_with("$500"));
+    }
+    assert_eq!(it.run("DEL b c"), ":2");
+}
