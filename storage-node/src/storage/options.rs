@@ -46,6 +46,8 @@ const LEVEL0_SLOWDOWN_FILES: i32 = 20;
 const DELETION_WINDOW_KEYS: usize = 1_024;
 /// A memtable is flushed if one move of an iterator steps over this many deleted keys in it.
 const MAX_SKIPPED_MEMTABLE_KEYS: usize = 1_000;
+/// A memtable with this many range deletions is flushed. After each new one, a read sorts all of them again.
+const MAX_MEMTABLE_RANGE_DELETIONS: usize = 2048;
 /// Flushes and compactions have about this much on its way to the disk. A sync of the Raft log waits behind it.
 const WRITE_STEP_BYTES: u64 = 256 << 10;
 /// The part of a memtable for its bloom filter: about ten bits for each small item. A read of an older item then
@@ -120,8 +122,10 @@ impl RocksStateOptions {
     /// The same options for RocksDB.
     pub(super) fn database(&self) -> Options {
         let memtables = self.write_buffer_bytes.saturating_mul(MEMTABLE_COUNT as usize);
-        let without_setter =
-            format!("memtable_op_scan_flush_trigger={MAX_SKIPPED_MEMTABLE_KEYS};strict_bytes_per_sync=true");
+        let without_setter = format!(
+            "memtable_op_scan_flush_trigger={MAX_SKIPPED_MEMTABLE_KEYS};strict_bytes_per_sync=true;\
+             memtable_max_range_deletions={MAX_MEMTABLE_RANGE_DELETIONS}"
+        );
         let mut options =
             Options::default().get_options_from_string(without_setter).expect("RocksDB has these options");
         let cache = if self.shares_write_buffers {
