@@ -22,6 +22,8 @@ use crate::resp::retry::COMMAND_TIMEOUT;
 const MAX_WATCHED_KEYS: usize = 1000;
 /// The most queued commands per transaction.
 const MAX_QUEUED_COMMANDS: usize = 100_000;
+/// Each word of a transaction counts this much more than its length. That also limits their number.
+const WORD_OVERHEAD_BYTES: usize = 16;
 
 /// The commands queued since MULTI.
 #[derive(Debug, Default)]
@@ -29,8 +31,10 @@ pub(super) struct Queue {
     queued: Vec<QueuedCommand>,
     /// Whether a WATCH has failed, or a command was rejected when it was queued. EXEC then executes nothing.
     pub failed: bool,
-    /// The size of the commands and the watched keys.
+    /// The memory of the commands and the watched keys.
     pub bytes: usize,
+    /// Their size in a message between nodes.
+    command_bytes: usize,
 }
 
 /// A command that waits for EXEC.
@@ -60,8 +64,10 @@ impl Session {
         };
         let queue = self.queue.as_mut().ok_or_else(|| CommandError::new("there is no transaction"))?;
         queue.bytes += bytes;
+        queue.command_bytes += words.iter().map(|word| word.len() + WORD_OVERHEAD_BYTES).sum::<usize>();
         queue.queued.push(queued);
-        let is_too_large = queue.queued.len() > MAX_QUEUED_COMMANDS || queue.bytes > MAX_REQUEST_BYTES;
+        let is_too_large =
+            queue.queued.len() > MAX_QUEUED_COMMANDS || queue.command_bytes > MAX_REQUEST_BYTES;
         // A failed transaction keeps no commands, because EXEC will not execute them.
         if is_too_large || queue.failed {
             *queue = Queue { failed: true, ..Queue::default() };
@@ -120,7 +126,8 @@ impl Session {
             return Err(CommandError::new("MULTI calls can not be nested"));
         }
         let bytes = self.watched.iter().map(|watched| watched.key.len() + size_of::<WatchedKey>()).sum();
-        self.queue = Some(Queue { bytes, failed: self.has_failed_watch, ..Queue::default() });
+        self.queue =
+            Some(Queue { bytes, command_bytes: bytes, failed: self.has_failed_watch, ..Queue::default() });
         self.registration.client.state.lock().queued = Some(0);
         Ok(Reply::OK)
     }
