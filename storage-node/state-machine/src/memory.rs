@@ -42,9 +42,14 @@ impl MemoryState {
     }
 }
 
+/// A read allocates its value, as in a real database.
+fn read(value: &Bytes) -> Bytes {
+    Bytes::copy_from_slice(value)
+}
+
 impl StateView for MemoryState {
     fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
-        Ok(self.trees.read().live.get(key).cloned())
+        Ok(self.trees.read().live.get(key).map(read))
     }
 
     fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {
@@ -75,7 +80,7 @@ impl StateEngine for MemoryState {
     }
 
     fn get_flushed(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
-        Ok(self.trees.read().flushed.get(key).cloned())
+        Ok(self.trees.read().flushed.get(key).map(read))
     }
 
     fn pin(&self) -> Arc<dyn PinnedState> {
@@ -148,7 +153,7 @@ struct MemoryPinned(Arc<Tree>);
 
 impl StateView for MemoryPinned {
     fn get(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
-        Ok(self.0.get(key).cloned())
+        Ok(self.0.get(key).map(read))
     }
 
     fn iterate<'a>(&'a self, range: &KeyRange, reverse: bool) -> StateResult<Box<dyn StateIterator + 'a>> {

@@ -1,0 +1,160 @@
+//! Generates requests for every Redis command and native operation, and checks what the store has counted.
+//!
+//! | check | compares |
+//! |---|---|
+//! | memory | the peak of real allocations with the charged memory, in the evaluation and on a replica |
+//! | work | the sum of real allocations, which includes all records that are read, with the charged work |
+//! | quota | the growth of a table without space with its allowance |
+//! | rights | the replies and the charges with and without keys that the user may not read |
+//!
+//! A loop that allocates nothing escapes the check of work. `E2E_SEED` selects other arguments.
+
+#![cfg(test)]
+
+mod arguments;
+mod native;
+mod redis;
+mod table;
+
+use std::collections::BTreeSet;
+
+use arguments::{Arguments, Shape};
+use proto::{OperationKind, ResultKind};
+use state_machine::partition::execution::GROWTH_ALLOWANCE_BYTES;
+use table::{Outcome, Table};
+
+/// Real memory may be this multiple of the charged bytes: a buffer that doubles has three times its contents for a
+/// moment, beside the data that is copied into it.
+const MEMORY_FACTOR: usize = 4;
+/// Allocated bytes for each byte of work. A copied value counts an eighth, and is copied a few times.
+const WORK_FACTOR: usize = 32;
+/// What any request may use without a charge.
+const FREE_BYTES: usize = 256 << 10;
+/// A request is repeated this often on a table without space, as long as that can exceed the allowance.
+const MAX_GROWING_ROUNDS: usize = 12;
+
+/// These always reply with an error.
+const UNSUPPORTED: [&str; 2] = ["object freq", "object idletime"];
+
+/// Generates the requests of one command or operation.
+struct Generator {
+    /// The command with its subcommand, or the operation.
+    name: String,
+    syntax: String,
+    generate: Box<dyn Fn(&mut Arguments) -> OperationKind>,
+}
+
+fn generators() -> Vec<Generator> {
+    redis::generators().into_iter().chain(native::generators()).collect()
+}
+
+#[test]
+fn each_declared_command_and_operation_is_generated_and_succeeds() {
+    let mut table = Table::new(Shape::Small);
+    let mut missing: BTreeSet<String> = redis::declared().into_iter().chain(native::declared()).collect();
+    for generator in generators() {
+        table.reset();
+        let request = (generator.generate)(&mut Arguments::plain(Shape::Small));
+        let has_failed = match table.run(request, false).response {
+            ResultKind::Execute(response) => response.replies[0].starts_with(b"-"),
+            response => matches!(response, ResultKind::Failure(_)),
+        };
+        if has_failed == UNSUPPORTED.contains(&generator.name.as_str()) {
+            missing.remove(&generator.name);
+        }
+    }
+    assert!(missing.is_empty(), "add these to syntax.txt or native.rs: {missing:?}");
+}
+
+#[test]
+fn the_charges_hold_for_small_values() {
+    check_all(Shape::Small);
+}
+
+#[test]
+fn the_charges_hold_for_many_elements() {
+    check_all(Shape::ManyElements);
+}
+
+#[test]
+fn the_charges_hold_for_large_elements() {
+    check_all(Shape::LargeElements);
+}
+
+#[test]
+fn the_charges_hold_for_long_keys() {
+    check_all(Shape::LongKeys);
+}
+
+#[test]
+fn the_charges_hold_with_indexes_and_history() {
+    check_all(Shape::Indexed);
+}
+
+fn check_all(shape: Shape) {
+    let mut table = Table::new(shape);
+    let mut violations = Vec::new();
+    for generator in generators() {
+        let mut earlier = Vec::new();
+        for mut arguments in Arguments::variants(shape, &generator.syntax) {
+            let request = (generator.generate)(&mut arguments);
+            if earlier.contains(&request) {
+                continue;
+            }
+            table.reset();
+            let outcome = table.run(request.clone(), false);
+            let mut found = check_charges(&outcome);
+            found.extend(check_rights(&mut table, &request, &outcome));
+            if outcome.size.logged > 0 {
+                found.extend(check_quota(&mut table, &generator, &mut arguments));
+            }
+            violations.extend(found.iter().map(|what| format!("{} ({arguments}): {what}", generator.syntax)));
+            earlier.push(request);
+        }
+    }
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+fn check_charges(outcome: &Outcome) -> Vec<String> {
+    let Outcome { cost, size, evaluation, apply, .. } = outcome;
+    let comparisons = [
+        ("memory of the evaluation", evaluation.bytes_max, cost.memory_bytes, MEMORY_FACTOR),
+        ("work of the evaluation", evaluation.bytes_total, cost.work_bytes, WORK_FACTOR),
+        ("memory of a replica", apply.bytes_max, size.total(), MEMORY_FACTOR),
+        ("work of a replica", apply.bytes_total, cost.work_bytes, WORK_FACTOR),
+    ];
+    let exceeded = comparisons
+        .iter()
+        .filter(|(_, real, charged, factor)| *real as usize > factor * charged + FREE_BYTES);
+    exceeded
+        .map(|(what, real, charged, _)| format!("the {what} is {real}, but {charged} was charged"))
+        .collect()
+}
+
+/// A user could find a limit that only other keys make it reach. So the charges must be equal too.
+fn check_rights(table: &mut Table, request: &OperationKind, alone: &Outcome) -> Option<String> {
+    // A native operation names all its keys, and the router checks them.
+    if !matches!(request, OperationKind::Execute(_)) {
+        return None;
+    }
+    table.reset();
+    table.add_unreadable_keys();
+    let shared = table.run(request.clone(), false);
+    (shared.response != alone.response || shared.cost != alone.cost)
+        .then(|| "other keys change the result".to_owned())
+}
+
+fn check_quota(table: &mut Table, generator: &Generator, arguments: &mut Arguments) -> Option<String> {
+    table.reset();
+    let first = table.data_bytes();
+    let mut last = first;
+    for _ in 0..MAX_GROWING_ROUNDS {
+        table.run((generator.generate)(arguments), true);
+        let before = std::mem::replace(&mut last, table.data_bytes());
+        if last <= before + GROWTH_ALLOWANCE_BYTES / MAX_GROWING_ROUNDS {
+            break;
+        }
+    }
+    (last > first + GROWTH_ALLOWANCE_BYTES)
+        .then(|| format!("a table without space grows by {}", last - first))
+}

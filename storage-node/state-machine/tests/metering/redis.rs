@@ -1,0 +1,107 @@
+//! Redis commands from their syntax in `syntax.txt`.
+
+use proto::OperationKind;
+use proto::v1::{CommandLine, ExecuteEnvironment, ExecuteRequest};
+use state_machine::partition::execution;
+
+use crate::Generator;
+use crate::arguments::{Arguments, OTHER_PREFIX, OWN_PREFIX};
+use crate::table::{MAX_VALUE_BYTES, SCRIPT, script_digest};
+
+/// The keys of all types.
+pub const KEYS: [&str; 6] = ["$S", "$H", "$L", "$T", "$Z", "$X"];
+
+/// The names of all commands and subcommands.
+pub fn declared() -> Vec<String> {
+    let names = commands::all().chain([&execution::WATCH]).flat_map(|command| match command.subcommands {
+        [] => vec![command.name.to_owned()],
+        all => all.iter().map(|(name, _)| format!("{} {name}", command.name)).collect(),
+    });
+    names.collect()
+}
+
+pub fn generators() -> Vec<Generator> {
+    let mut all = Vec::new();
+    for line in include_str!("syntax.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let (names, rest) = line.split_once(':').unwrap();
+        let keys = if rest.contains("$K") { &KEYS[..] } else { &[""] };
+        for name in names.split(' ') {
+            all.extend(keys.iter().map(|key| generator(format!("{name}{}", rest.replace("$K", key)))));
+        }
+    }
+    all
+}
+
+/// A command of the user, or a transaction with several.
+pub fn request(lines: Vec<Vec<String>>) -> OperationKind {
+    let environment = ExecuteEnvironment {
+        any_keys: true,
+        max_key_bytes: 4 << 10,
+        max_value_bytes: MAX_VALUE_BYTES,
+        user: "user".to_owned(),
+        readable: vec![OWN_PREFIX.into()],
+        writable: vec![OWN_PREFIX.into()],
+        ..ExecuteEnvironment::default()
+    };
+    let line = |words: Vec<String>| CommandLine { words: words.into_iter().map(Into::into).collect() };
+    let request = ExecuteRequest {
+        atomic: lines.len() > 1,
+        commands: lines.into_iter().map(line).collect(),
+        must_advance: true,
+        environment: Some(environment),
+        ..ExecuteRequest::default()
+    };
+    request.into()
+}
+
+pub fn expand(syntax: &str, arguments: &mut Arguments) -> Vec<String> {
+    let mut words = Vec::new();
+    // Every second part is in brackets.
+    for (index, part) in syntax.split(['[', ']']).enumerate() {
+        for _ in 0..if index % 2 == 1 { arguments.repetitions } else { 1 } {
+            words.extend(part.split_whitespace().map(|word| expand_word(word, arguments)));
+        }
+    }
+    words
+}
+
+fn generator(syntax: String) -> Generator {
+    let words: Vec<&str> = syntax.split(' ').collect();
+    let has_subcommands =
+        commands::find(words[0].as_bytes()).is_some_and(|command| !command.subcommands.is_empty());
+    Generator {
+        name: words[..=usize::from(has_subcommands)].join(" "),
+        syntax: syntax.clone(),
+        generate: Box::new(move |arguments| {
+            // A command without repeated words is repeated in a transaction.
+            let count = if syntax.contains('[') { 1 } else { arguments.repetitions.min(4) };
+            request((0..count).map(|_| expand(&syntax, arguments)).collect())
+        }),
+    }
+}
+
+fn expand_word(word: &str, arguments: &mut Arguments) -> String {
+    let (before, rest) = match word.split_once('$') {
+        None => return word.to_owned(),
+        Some((_, "script")) => return SCRIPT.to_owned(),
+        Some((_, "digest")) => return script_digest(),
+        Some(parts) => parts,
+    };
+    let (name, rest) = rest.split_at(1);
+    let shape = arguments.shape;
+    let value = match name {
+        "S" | "H" | "L" | "T" | "Z" | "X" | "N" => shape.key(name),
+        "D" => arguments.new_key(),
+        "O" => format!("{OTHER_PREFIX}{}", if rest.is_empty() { "0" } else { "" }),
+        "e" => arguments.new_element(),
+        "m" | "g" => shape.element(0),
+        "n" => arguments.count().to_string(),
+        "i" => arguments.index().to_string(),
+        "o" => arguments.offset().to_string(),
+        "p" => arguments.pattern(),
+        "#" => arguments.repetitions.to_string(),
+        "-" => String::new(),
+        _ => panic!("${name} has no meaning"),
+    };
+    format!("{before}{value}{}", expand_word(rest, arguments))
+}

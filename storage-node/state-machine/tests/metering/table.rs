@@ -1,0 +1,168 @@
+//! A partition with one key of each type, which measures its allocations.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use allocation_counter::AllocationInfo;
+use placement::{Bucket, BucketCount, BucketRange, Epoch, PartitionId, TableId};
+use proto::v1::command::Command;
+use proto::v1::{Configure, ContentKind, Failure, HistorySettings, IndexSettings, Reason, TableSettings};
+use proto::{OperationKind, ResultKind};
+use state_machine::engine::{Changes, StateEngine};
+use state_machine::item::StoredItem;
+use state_machine::keys;
+use state_machine::memory::MemoryState;
+use state_machine::partition::execution::{Cost, EffectSize, Evaluator, WriteRequest};
+use state_machine::partition::standalone::encode_entry;
+use state_machine::partition::{CommandResult, Descriptor, PartitionState};
+
+use crate::arguments::{Arguments, OTHER_PREFIX, Shape};
+use crate::redis;
+
+pub const MAX_VALUE_BYTES: u64 = 8 << 20;
+pub const SCRIPT: &str = "return redis.call(unpack(ARGV))";
+const GROUP: PartitionId = PartitionId(1);
+const TABLE: TableId = TableId(1);
+const BUCKET: Bucket = Bucket(0);
+const NOW_MS: u64 = 1;
+
+pub struct Table {
+    engine: Arc<MemoryState>,
+    partition: PartitionState,
+    evaluator: Evaluator,
+    scripts: lua::Engine,
+}
+
+/// What a request was charged, and what it has allocated.
+pub struct Outcome {
+    pub response: ResultKind,
+    pub cost: Cost,
+    pub size: EffectSize,
+    pub evaluation: AllocationInfo,
+    pub apply: AllocationInfo,
+}
+
+impl Table {
+    pub fn new(shape: Shape) -> Self {
+        let engine = MemoryState::new();
+        let scripts = lua::Engine::new(|| Duration::ZERO, 0);
+        let mut table = Self { partition: load(&engine), engine, evaluator: Evaluator::new(GROUP), scripts };
+        if shape == Shape::Indexed {
+            let index =
+                IndexSettings { id: 1, name: "a".into(), path: "$.a[*]".into(), ..IndexSettings::default() };
+            let history = Some(HistorySettings { before: true, backup: true, ..HistorySettings::default() });
+            let settings =
+                Some(TableSettings { version: 1, indexes: vec![index], history, ..TableSettings::default() });
+            let configure = Command::Configure(Configure { settings }).into();
+            table.partition.propose(&[configure], NOW_MS, &*table.engine, &mut Vec::new()).unwrap();
+        }
+        table.fill(shape);
+        table.engine.flush().unwrap();
+        table
+    }
+
+    /// Returns to the first data.
+    pub fn reset(&mut self) {
+        self.engine.crash();
+        self.partition = load(&self.engine);
+        self.evaluator = Evaluator::new(GROUP);
+    }
+
+    /// They take no revisions, so that the versions of later writes stay the same.
+    pub fn add_unreadable_keys(&self) {
+        let item =
+            StoredItem { version: 1, expires_at_ms: 0, content: ContentKind::Bytes, value: "secret".into() };
+        let mut changes = Changes::default();
+        for key in ["a".to_owned(), format!("{OTHER_PREFIX}0"), "z".to_owned()] {
+            changes.put(keys::item(TABLE, BUCKET, key.as_bytes()), item.encode());
+        }
+        self.engine.write(changes).unwrap();
+    }
+
+    /// The size of all data but the history, which has its own limit.
+    pub fn data_bytes(&self) -> usize {
+        let all = self.engine.approximate_bytes(&[keys::data_of(TABLE, self.partition.descriptor.buckets)]);
+        (all - self.engine.approximate_bytes(&[keys::changes_after(TABLE, BUCKET, 0)])) as usize
+    }
+
+    /// Evaluates and applies a request.
+    pub fn run(&mut self, operation: OperationKind, is_full: bool) -> Outcome {
+        let no_space = is_full.then(|| Box::new(Failure::new(Reason::StorageQuota, "the table is full")));
+        let requests = [WriteRequest::Operation { operation, no_space }];
+        let (mut entry, evaluation) = measure(|| {
+            self.partition.evaluate(
+                &mut self.evaluator,
+                &requests,
+                NOW_MS,
+                &*self.engine,
+                Some(&self.scripts),
+            )
+        });
+        self.evaluator.reset();
+        let data = encode_entry(entry.clock_ms, [Command::Effects(entry.effects)]);
+        assert!(
+            data.len() <= entry.size.logged + 100,
+            "the entry has {} bytes, not {:?}",
+            data.len(),
+            entry.size
+        );
+        let (changes, apply) = measure(|| {
+            let results = self.partition.apply_next(data, &*self.engine).unwrap();
+            assert!(matches!(results[..], [CommandResult::EffectsApplied(_)]));
+            self.partition.take_changes()
+        });
+        self.engine.write(changes).unwrap();
+        let response = entry.responses.remove(0).unwrap().result.unwrap();
+        Outcome { response, cost: entry.cost, size: entry.size, evaluation, apply }
+    }
+
+    fn fill(&mut self, shape: Shape) {
+        let line = |syntax: &str| redis::expand(syntax, &mut Arguments::plain(shape));
+        let mut transactions = Vec::new();
+        for add in ["hset $H E E", "rpush $L E", "sadd $T E", "zadd $Z 0 E", "xadd $X 1-* f E"] {
+            transactions.push(
+                (0..shape.elements()).map(|number| line(&add.replace('E', &shape.element(number)))).collect(),
+            );
+        }
+        transactions.push(vec![
+            [line("set $S"), vec![shape.document()], line("PX 1000")].concat(),
+            line("set $N 1"),
+            line("xadd $X 1-* f v"),
+            line("xgroup create $X $g 0"),
+            line(&format!("xreadgroup GROUP $g $g COUNT {} STREAMS $X >", shape.elements().div_ceil(2))),
+            // The interpreter is kept for later scripts.
+            line("eval $script 0 ping"),
+        ]);
+        for lines in transactions {
+            let ResultKind::Execute(response) = self.run(redis::request(lines), false).response else {
+                panic!()
+            };
+            assert_eq!(response.aborted, "");
+            assert_eq!(response.replies.iter().find(|reply| reply.starts_with(b"-")), None);
+        }
+    }
+}
+
+pub fn script_digest() -> String {
+    let digest = lua::Engine::new(|| Duration::ZERO, 0).load(SCRIPT.as_bytes()).unwrap();
+    String::from_utf8(digest.to_vec()).unwrap()
+}
+
+fn load(engine: &MemoryState) -> PartitionState {
+    let descriptor = Descriptor {
+        table: TABLE,
+        bucket_count: BucketCount::new(1).unwrap(),
+        buckets: BucketRange { first: BUCKET, last: BUCKET },
+        epoch: Epoch(1),
+        reshaped_at: 0,
+        frozen_for: None,
+        version_floor: 0,
+    };
+    PartitionState::load(GROUP, descriptor, engine).unwrap()
+}
+
+fn measure<T>(work: impl FnOnce() -> T) -> (T, AllocationInfo) {
+    let mut result = None;
+    let allocations = allocation_counter::measure(|| result = Some(work()));
+    (result.unwrap(), allocations)
+}
