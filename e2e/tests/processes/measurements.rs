@@ -8,6 +8,7 @@
 //!   hostile          thousands of connections that do not authenticate
 //!   many_partitions  how long a thousand partitions take to elect their leaders
 //!   memory_limit     the peak memory during the worst requests for each port
+//!   mixed_writes     the latency of SET beside other writes, over a slow network
 //!   scrub            what a scrub costs
 //!   split            how long writes wait while their table is split and merged
 //! ```
@@ -18,5 +19,6 @@ mod hibernation;
 mod hostile;
 mod many_partitions;
 mod memory_limit;
+mod mixed_writes;
 mod scrub;
 mod split;

@@ -45,6 +45,29 @@ async fn a_transaction_or_script_over_a_limit_changes_nothing() -> anyhow::Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "make test-load"]
+async fn a_transaction_of_the_documented_size_passes_on_each_node() -> anyhow::Result<()> {
+    const COMMANDS: usize = 100_000;
+    let scenario = Scenario::start("a large transaction")?;
+    let arguments = vec!["--memory=512MiB".to_owned()];
+    let cluster =
+        Cluster::form(ClusterOptions { partitions: 1, arguments, ..ClusterOptions::default() }).await?;
+    for node in cluster.running() {
+        let mut connection = Connection::open(cluster.redis_address(node)?).await?;
+        let key = format!("scores-{node}");
+        let adds: Vec<_> =
+            (0..COMMANDS).map(|member| format!("ZADD {key} {member} {member:032}\r\n")).collect();
+        connection.pipeline(format!("MULTI\r\n{}", adds.concat()).as_bytes(), COMMANDS + 1).await?;
+        let reply = connection.command(&["EXEC"]).await?;
+        ensure!(!matches!(reply, Reply::Error(_)), "{reply}");
+        let members = connection.command(&["ZCARD", &key]).await?.integer()?;
+        ensure!(usize::try_from(members)? == COMMANDS, "{members} members");
+        scenario.log(format_args!("node {node} has run the transaction"));
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn keys_and_dbsize_see_no_half_of_a_rename() -> anyhow::Result<()> {
     /// More than one page of a scan.
     const OTHER_KEYS: i64 = 12_000;

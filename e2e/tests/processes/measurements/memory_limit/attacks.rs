@@ -196,6 +196,10 @@ fn over_redis_and_text() -> Vec<Attack> {
             let writes = |tag| repeated(3, |n| format!("SETRANGE {{{tag}}}{n} 8000000 x\r\n"));
             redis(user, &repeated(8, |tag| format!("MULTI\r\n{}EXEC\r\n", writes(tag))))
         }),
+        attack("Redis: unions of one large set with itself", Port::Redis, 4, |user| {
+            let add = r#"EVAL "redis.call('SADD', KEYS[1], ('x'):rep(8e6))" 1 set"#;
+            redis(user, &format!("{add}\r\nSUNION{}\r\n", " set".repeat(260)))
+        }),
         attack("Redis: small commands that write large values", Port::Redis, 1, |user| {
             redis(user, &repeated(300, |n| format!("SETRANGE z{n} 8000000 x\r\n")))
         }),
