@@ -9,25 +9,24 @@
 //! Other integers are varints, and byte strings begin with their length. A small collection has no pages. Access by
 //! key and by rank takes logarithmic time, and needs only point reads, which never step over tombstones.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use std::rc::Rc;
 
-use self::node::{Node, Pages};
-pub(crate) use self::node::{put_block, take_block};
-pub(crate) use self::open::OpenCollections;
+use bytes::Bytes;
+
 pub use self::tree::Tree;
-use crate::context::ELEMENT_OVERHEAD_BYTES;
-use crate::{Context, Item, Kind, Result};
+pub use crate::node::Entry;
+use crate::node::{Node, Pages};
+pub(crate) use crate::node::{put_block, take_block};
+use crate::store::ELEMENT_OVERHEAD_BYTES;
+use crate::unsaved::{HEADER_BYTES, OpenCollections, UnsavedCollection};
+use crate::{Context, Error, Item, Kind, Result};
 
-mod node;
-mod open;
 mod tree;
 
-const HEADER_BYTES: usize = 16;
+/// The memory of a collection that stays open, without its entries.
+const OPEN_COLLECTION_BYTES: usize = 1 << 10;
 /// A higher count is damage. Counting on from it could overflow.
 const MAX_PAGE_COUNT: u64 = 1 << 48;
-
-/// A key and a value in a tree. The keys of a list are empty.
-pub type Entry = (Bytes, Bytes);
 
 /// The start of the item of a collection: all that other features need to know.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -48,7 +47,7 @@ pub struct Collection {
     exists: bool,
     roots: Vec<Node>,
     pages: Pages,
-    /// Present while a command has borrowed it from a transaction.
+    /// Present while a command has borrowed it from a transaction. Dropping it returns it.
     returns_to: Option<OpenCollections>,
 }
 
@@ -65,8 +64,8 @@ impl Header {
 impl Collection {
     /// Opens the collection of a key, which must have this type. It is empty if the key does not exist.
     pub fn open(context: &mut Context<'_>, key: &Bytes, kind: Kind) -> Result<Self> {
-        if let Some(open) = Self::borrow_open(context, key, kind)? {
-            return Ok(open);
+        if let Some(open) = Self::borrow_open(context, key) {
+            return if open.kind == kind { Ok(open) } else { Err(Error::wrong_type()) };
         }
         context.store.hold(size_of::<Self>())?;
         match context.item_of(key, kind)? {
@@ -149,39 +148,16 @@ impl Collection {
 
     /// Writes the changed pages and the item. A collection without elements is removed, unless it is a stream.
     /// Watchers see a change, so a command calls this only if it has made one.
-    pub fn save(self, context: &mut Context<'_>) -> Result<()> {
-        if context.may_keep_open() && !self.is_empty() {
-            self.keep_open(context)
-        } else {
-            self.write(context)
+    pub fn save(mut self, context: &mut Context<'_>) -> Result<()> {
+        if !context.may_keep_open() || self.is_empty() {
+            self.returns_to = None;
+            return self.take_unsaved().save(context.store);
         }
-    }
-
-    fn write(mut self, context: &mut Context<'_>) -> Result<()> {
-        self.returns_to = None;
-        if self.is_empty() && self.kind != Kind::Stream {
-            return context.store.set(&self.pages.key, None);
+        if self.returns_to.is_none() {
+            context.store.hold(OPEN_COLLECTION_BYTES + self.pages.key.len())?;
+            self.returns_to = Some(Rc::clone(context.open_collections.get_or_insert_default()));
         }
-        if self.roots.iter().all(Node::is_leaf) {
-            // The store drops all pages.
-            self.pages.count = 0;
-        } else {
-            for number in std::mem::take(&mut self.pages.freed) {
-                context.store.set_page(&self.pages.key, number, None)?;
-            }
-        }
-        let mut body = BytesMut::new();
-        put_block(&mut body, &self.metadata);
-        for root in &mut self.roots {
-            put_block(&mut body, &root.save(&mut self.pages, context.store)?);
-        }
-        let mut value = BytesMut::with_capacity(HEADER_BYTES + body.len());
-        value.put_u64(self.pages.count);
-        value.put_u64(self.len());
-        value.put_slice(&body);
-        let item =
-            Item { kind: self.kind, expires_at_ms: self.expires_at_ms, value: value.freeze(), content: 0 };
-        context.store.set(&self.pages.key, Some(item))
+        Ok(())
     }
 
     /// Saves a copy under another key. This reads and writes all pages.
@@ -191,6 +167,39 @@ impl Collection {
         }
         self.pages = Pages::new(key, 0);
         self.save(context)
+    }
+
+    fn borrow_open(context: &Context<'_>, key: &Bytes) -> Option<Self> {
+        let open = context.open_collections.as_ref()?;
+        let UnsavedCollection { kind, expires_at_ms, metadata, roots, pages } =
+            open.borrow_mut().remove(key)?;
+        Some(Self {
+            kind,
+            expires_at_ms,
+            metadata,
+            exists: true,
+            roots,
+            pages,
+            returns_to: Some(Rc::clone(open)),
+        })
+    }
+
+    fn take_unsaved(&mut self) -> UnsavedCollection {
+        UnsavedCollection {
+            kind: self.kind,
+            expires_at_ms: self.expires_at_ms,
+            metadata: std::mem::take(&mut self.metadata),
+            roots: std::mem::take(&mut self.roots),
+            pages: std::mem::replace(&mut self.pages, Pages::new(&Bytes::new(), 0)),
+        }
+    }
+}
+
+impl Drop for Collection {
+    fn drop(&mut self) {
+        if let Some(open) = self.returns_to.take() {
+            open.borrow_mut().insert(self.pages.key.clone(), self.take_unsaved());
+        }
     }
 }
 

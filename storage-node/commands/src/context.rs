@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::collection::OpenCollections;
 use crate::scripts::ScriptEngine;
-use crate::spec::{Access, KeyUse};
+use crate::spec::{Access, KeyUse, Keys};
+use crate::store::ELEMENT_OVERHEAD_BYTES;
+use crate::unsaved::OpenCollections;
 use crate::{Command, Error, Item, Kind, Reply, Result, Store};
 
-/// The memory of an element in a list or reply, without its contents.
-pub(crate) const ELEMENT_OVERHEAD_BYTES: usize = 64;
+/// All open collections are saved once the commands hold this much memory.
+const MAX_OPEN_BYTES: usize = 24 << 20;
 
 /// What the node and the table determine for a request.
 #[derive(Clone, Copy)]
@@ -107,6 +108,27 @@ impl<'a> Context<'a> {
         // A command may copy each word, and have a part of its reply for it.
         self.store.hold(words.iter().map(Bytes::len).sum::<usize>() + size_of_val(words))?;
         (command.handler)(self, words)
+    }
+
+    /// Saves the collections that have stayed open. A transaction must end with this.
+    pub fn save_open_collections(&mut self) -> Result<()> {
+        let Some(open) = self.open_collections.take() else { return Ok(()) };
+        open.take().into_values().try_for_each(|collection| collection.save(self.store))
+    }
+
+    /// Saves those that a command may read from the store. Returns whether others stay open.
+    fn save_before(&mut self, command: &Command, words: &[Bytes]) -> Result<bool> {
+        let Some(open) = self.open_collections.clone() else { return Ok(false) };
+        if command.key_use == KeyUse::Any
+            || command.keys == Keys::None
+            || self.store.held_bytes() > MAX_OPEN_BYTES
+        {
+            self.save_open_collections()?;
+        } else if command.key_use == KeyUse::Declared {
+            let mut used = command.keys.of(words).filter_map(|key| open.borrow_mut().remove(key));
+            used.try_for_each(|collection| collection.save(self.store))?;
+        }
+        Ok(!open.borrow().is_empty())
     }
 
     /// Whether the current command only reads.

@@ -28,6 +28,7 @@ mod lcs;
 mod lists;
 mod members;
 pub mod memory;
+mod node;
 pub mod reply;
 pub mod scripts;
 mod sets;
@@ -40,6 +41,7 @@ mod strings;
 #[cfg(test)]
 mod transcript;
 mod transfer;
+mod unsaved;
 pub mod values;
 
 pub use context::{Context, Environment, has_prefix};

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::arguments::{integer, is, parse_integer, rest, word};
 use crate::collection::{Collection, Entry};
-use crate::context::ELEMENT_OVERHEAD_BYTES;
+use crate::store::ELEMENT_OVERHEAD_BYTES;
 use crate::{Context, Error, Kind, Reply, Result, glob};
 
 /// Clients keep cursors in floating-point numbers, which have 53 bits.

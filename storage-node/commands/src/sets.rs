@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use crate::arguments::{at_least, is, negatable, non_negative, rest, word};
 use crate::collection::{Collection, Entry};
-use crate::context::ELEMENT_OVERHEAD_BYTES;
 use crate::members::{self, key_of, member_of};
 use crate::spec::Access::{Read, Remove, Write};
 use crate::spec::Keys;
+use crate::store::ELEMENT_OVERHEAD_BYTES;
 use crate::{Command, Context, Error, Kind, Reply, Result};
 
 pub(crate) const COMMANDS: &[Command] = &[

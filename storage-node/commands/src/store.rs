@@ -4,6 +4,9 @@ use bytes::Bytes;
 
 use crate::{Error, Result};
 
+/// The memory of an element in a list or reply, without its contents.
+pub(crate) const ELEMENT_OVERHEAD_BYTES: usize = 64;
+
 /// The type of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {

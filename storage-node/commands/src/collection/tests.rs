@@ -3,9 +3,9 @@ use std::ops::Range;
 
 use proptest::prelude::*;
 
-use super::node::PAGE_BYTES;
 use super::*;
 use crate::memory::MemoryStore;
+use crate::node::PAGE_BYTES;
 use crate::transcript::{check, words_of};
 use crate::{Error, Reply};
 

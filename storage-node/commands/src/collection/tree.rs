@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 
 use super::Entry;
-use super::node::{Child, MIN_PAGE_BYTES, Node, PAGE_BYTES, Pages};
+use crate::node::{Child, MIN_PAGE_BYTES, Node, PAGE_BYTES, Pages};
 use crate::{Context, Error, Result, Store};
 
 /// The first searches of a read leave the pages encoded. Decoding costs more, and pays only if they are used again.

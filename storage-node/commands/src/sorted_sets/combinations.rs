@@ -9,8 +9,8 @@ use super::elements_reply;
 use super::sorted_set::{Element, SortedSet, decode_score};
 use crate::arguments::{at_least, integer, is, parse_float, rest, word};
 use crate::collection::Collection;
-use crate::context::ELEMENT_OVERHEAD_BYTES;
 use crate::members::member_of;
+use crate::store::ELEMENT_OVERHEAD_BYTES;
 use crate::{Context, Error, Kind, Reply, Result};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,21 +4,23 @@ use std::cmp::Ordering;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::Entry;
-use crate::context::ELEMENT_OVERHEAD_BYTES;
+use crate::store::ELEMENT_OVERHEAD_BYTES;
 use crate::{Result, Store};
 
 /// A larger node is split. A write logs whole pages, so they are small. A larger element has a leaf to itself.
-pub(super) const PAGE_BYTES: usize = 2048;
+pub(crate) const PAGE_BYTES: usize = 2048;
 /// A smaller node is merged with its neighbour, if both fit into a page.
-pub(super) const MIN_PAGE_BYTES: usize = PAGE_BYTES / 4;
+pub(crate) const MIN_PAGE_BYTES: usize = PAGE_BYTES / 4;
 /// The approximate size of the integers of an entry, and of a child.
 const ENTRY_OVERHEAD_BYTES: usize = 3;
 const CHILD_OVERHEAD_BYTES: usize = 6;
 
+/// A key and a value in a tree. The keys of a list are empty.
+pub type Entry = (Bytes, Bytes);
+
 /// A leaf, or an inner node.
 #[derive(Debug, Default)]
-pub(super) struct Node {
+pub(crate) struct Node {
     /// 0 for a leaf.
     pub height: u8,
     /// Empty in an inner node.
@@ -29,7 +31,7 @@ pub(super) struct Node {
 
 /// The reference from an inner node to a subtree.
 #[derive(Debug)]
-pub(super) struct Child {
+pub(crate) struct Child {
     /// No key of the subtree is smaller, and all keys before it are. That of the first child has no meaning.
     pub separator: Bytes,
     /// The number of entries in the subtree.
@@ -43,7 +45,7 @@ pub(super) struct Child {
 
 /// The pages of a collection.
 #[derive(Debug)]
-pub(super) struct Pages {
+pub(crate) struct Pages {
     pub key: Bytes,
     /// The highest number that was allocated.
     pub count: u64,
