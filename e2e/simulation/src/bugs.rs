@@ -56,9 +56,9 @@ pub enum Bug {
     RepairFromDamagedReplica,
     /// A scrub compares the current states of replicas, which are at different entries.
     DigestsOfDifferentEntries,
-    /// The effects of Redis commands are applied to another state than the one that the leader has read.
+    /// The effects of writes are applied to another state than the one that the leader has read.
     EffectsWithoutBase,
-    /// The responses to Redis commands are not stored, so a node's retry is applied again.
+    /// The responses to writes are not stored, so a node's retry is applied again.
     EffectsWithoutResponses,
     /// A Redis connection continues in its old table after a transient failure of SELECT.
     FailedSelectIgnored,

@@ -49,9 +49,9 @@ pub enum Rule {
     CopiesAreFromHealthyReplicas,
     /// The digests that a scrub compares are of the same entry.
     DigestsAreOfOneEntry,
-    /// The effects of Redis commands are applied only to the state that the leader has read.
+    /// The effects of writes are applied only to the state that the leader has read.
     EffectsNeedTheirBase,
-    /// The responses to Redis commands are stored with their effects, so that a retry is recognised.
+    /// The responses to writes are stored with their effects, so that a retry is recognised.
     EffectsStoreResponses,
 }
 

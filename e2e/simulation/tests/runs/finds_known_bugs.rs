@@ -47,14 +47,14 @@ fn finds_a_log_purged_before_the_state_is_flushed() -> anyhow::Result<()> {
 #[ignore = "make test-bugs"]
 fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
     // The leader must be isolated for longer than the election timeout, and still receive reads.
-    is_found("lease-too-long", 35, 80)
+    is_found("lease-too-long", 39, 80)
 }
 
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
-    is_found("missing-vote-guard", 35, 200)
+    is_found("missing-vote-guard", 47, 200)
 }
 
 #[test]
@@ -66,13 +66,13 @@ fn finds_stale_reads_from_any_replica() -> anyhow::Result<()> {
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_retries_that_are_applied_twice() -> anyhow::Result<()> {
-    is_found("retry-as-new-write", 26, 100)
+    is_found("retry-as-new-write", 35, 100)
 }
 
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_a_moment_without_its_second_confirmation() -> anyhow::Result<()> {
-    is_found("unconfirmed-moment", 1, 10)
+    is_found("unconfirmed-moment", 3, 10)
 }
 
 #[test]
@@ -169,11 +169,11 @@ fn finds_a_pipeline_that_continues_after_a_failure() -> anyhow::Result<()> {
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_pops_for_clients_that_have_left() -> anyhow::Result<()> {
-    is_found("pop-without-client", 1, 60)
+    is_found("pop-without-client", 8, 60)
 }
 
 #[test]
 #[ignore = "make test-bugs"]
 fn finds_a_part_of_a_transaction_in_a_restore() -> anyhow::Result<()> {
-    is_found("increment-within-entry", 1, 60)
+    is_found("increment-within-entry", 5, 60)
 }

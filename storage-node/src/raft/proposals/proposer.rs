@@ -73,15 +73,16 @@ impl Proposer {
             }
             let backlog = proposals.backlog();
             let limits = self.limits(backlog.map(|backlog| backlog.bytes), now);
-            let knows_effects = in_flight.is_empty()
-                || evaluation.can_continue()
-                || !simulation::is_enabled(Rule::EffectsNeedTheirBase);
+            let ignores_effects = !simulation::is_enabled(Rule::EffectsNeedTheirBase);
+            if ignores_effects {
+                evaluation.reset();
+            }
             let decision = decide(Inputs {
                 now,
                 backlog,
                 entries_in_flight: in_flight.len(),
                 oldest: in_flight.front().map(|(at, _)| *at),
-                knows_effects,
+                knows_effects: evaluation.can_continue() || ignores_effects,
                 max_entry_bytes: limits.entry_bytes,
                 pacer: &pacer,
             });
