@@ -37,7 +37,7 @@ mod proposer;
 mod recent_writes;
 
 pub use entry_slots::EntrySlots;
-pub use evaluation::Evaluation;
+pub use evaluation::{Evaluation, LargeWork};
 pub use proposer::Proposer;
 pub use recent_writes::RecentWrites;
 

@@ -24,7 +24,7 @@ use super::scratch::Scratch;
 use super::snapshot_transfers::SnapshotTransfers;
 use super::throttle::SnapshotThrottle;
 use crate::fair_share::FairShare;
-use crate::raft::proposals::{EntrySlots, RecentWrites};
+use crate::raft::proposals::{EntrySlots, LargeWork, RecentWrites};
 use crate::storage::disk::DiskMonitor;
 
 /// The addresses of nodes. They are looked up for each new connection, because they can change.
@@ -79,7 +79,7 @@ pub struct Peers {
     /// The large entries that the leaders on this node have in flight.
     pub entries_in_flight: Arc<FairShare<TableId>>,
     /// The turns of evaluations that need much memory.
-    pub large_turns: Arc<FairShare<()>>,
+    pub large_turns: Arc<FairShare<LargeWork>>,
     /// The tables that compete with these entries.
     pub recent_writes: Arc<RecentWrites>,
     /// The number of all entries that the leaders on this node have in flight.

@@ -10,6 +10,7 @@ use proto::v1::{Command, CommandBatch, Failure, Reason, Result as OperationResul
 use state_machine::engine::{StateEngine, StateError};
 use state_machine::partition::execution::{
     Bounds, EvaluatedEntry, Evaluator, Host, Interruption, MAX_SMALL_MEMORY_BYTES, PinnedPartition, Tier,
+    WriteRequest,
 };
 use state_machine::partition::operations::wrong_epoch;
 use state_machine::partition::{CommandResult, Descriptor};
@@ -28,13 +29,20 @@ const LARGE_TURN_LIFETIME: Duration = Duration::from_secs(5);
 /// The number of such turns on a node.
 const LARGE_TURNS: usize = 2;
 
+/// Each kind has its own queue for large turns, because a script can keep one for a second.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LargeWork {
+    Scripts,
+    Values,
+}
+
 /// Creates the entries of a group.
 pub struct Evaluation {
     group: PartitionId,
     engine: Arc<dyn StateEngine>,
     applied: Arc<AppliedState>,
-    large_turns: Arc<FairShare<()>>,
-    needs_large_turn: bool,
+    large_turns: Arc<FairShare<LargeWork>>,
+    awaited_turn: Option<LargeWork>,
     /// Absent until there are writes.
     evaluator: Option<Box<Evaluator>>,
 }
@@ -55,7 +63,7 @@ pub(super) struct Receivers {
     /// Their responses if they are writes, and if their effects are applied.
     responses: Vec<OperationResult>,
     /// Large effects and responses stay in memory until then.
-    _large_turn: Option<Lease<()>>,
+    _large_turn: Option<Lease<LargeWork>>,
 }
 
 /// All that an evaluation takes to another thread.
@@ -73,9 +81,9 @@ impl Evaluation {
         group: PartitionId,
         engine: Arc<dyn StateEngine>,
         applied: Arc<AppliedState>,
-        large_turns: Arc<FairShare<()>>,
+        large_turns: Arc<FairShare<LargeWork>>,
     ) -> Self {
-        Self { group, engine, applied, large_turns, needs_large_turn: false, evaluator: None }
+        Self { group, engine, applied, large_turns, awaited_turn: None, evaluator: None }
     }
 
     /// Whether it knows the effects of all entries in flight.
@@ -89,9 +97,12 @@ impl Evaluation {
     }
 
     /// Waits for a turn in [`Tier::Large`], if the next entry is known to need one.
-    pub(super) fn large_turn(&self) -> impl Future<Output = Option<Lease<()>>> + use<> {
-        let turns = self.needs_large_turn.then(|| Arc::clone(&self.large_turns));
-        async move { Some(turns?.acquire((), LARGE_TURNS, LARGE_TURN_LIFETIME, || 1).await) }
+    pub(super) fn large_turn(&self) -> impl Future<Output = Option<Lease<LargeWork>>> + use<> {
+        let awaited = self.awaited_turn.map(|work| (Arc::clone(&self.large_turns), work));
+        async move {
+            let (turns, work) = awaited?;
+            Some(turns.acquire(work, LARGE_TURNS, LARGE_TURN_LIFETIME, || 1).await)
+        }
     }
 
     /// Creates an entry from writes, or from commands. Without an entry, it returns those that still wait for one.
@@ -100,9 +111,9 @@ impl Evaluation {
         mut proposals: Vec<QueuedProposal>,
         clock_ms: u64,
         max_bytes: usize,
-        large_turn: Option<Lease<()>>,
+        large_turn: Option<Lease<LargeWork>>,
     ) -> Result<NewEntry, Vec<QueuedProposal>> {
-        self.needs_large_turn = false;
+        self.awaited_turn = None;
         proposals.retain(|queued| !queued.is_abandoned());
         if proposals.first().ok_or_else(Vec::new)?.is_write() {
             return self.evaluate(proposals, clock_ms, max_bytes, large_turn).await;
@@ -149,7 +160,7 @@ impl Evaluation {
         writes: Vec<QueuedProposal>,
         now_ms: u64,
         max_bytes: usize,
-        mut large_turn: Option<Lease<()>>,
+        mut large_turn: Option<Lease<LargeWork>>,
     ) -> Result<NewEntry, Vec<QueuedProposal>> {
         let Some(descriptor) = self.applied.descriptor() else {
             writes.into_iter().for_each(|write| write.respond(not_done(&Interruption::NotOwned)));
@@ -170,11 +181,17 @@ impl Evaluation {
         };
         let failure = loop {
             if job.bounds.tier == Tier::Large && large_turn.is_none() {
+                let has_script = job
+                    .writes
+                    .iter()
+                    .filter_map(|queued| queued.proposal.write())
+                    .any(WriteRequest::has_script);
+                let work = if has_script { LargeWork::Scripts } else { LargeWork::Values };
                 large_turn =
-                    self.large_turns.acquire((), LARGE_TURNS, LARGE_TURN_LIFETIME, || 1).now_or_never();
+                    self.large_turns.acquire(work, LARGE_TURNS, LARGE_TURN_LIFETIME, || 1).now_or_never();
                 if large_turn.is_none() {
                     // The proposer waits for the turn, so that it still completes the entries in flight.
-                    self.needs_large_turn = true;
+                    self.awaited_turn = Some(work);
                     job.evaluator.reset();
                     self.evaluator = Some(job.evaluator);
                     return Err(job.writes);
@@ -206,7 +223,7 @@ impl NewEntry {
     fn of_writes(
         entry: EvaluatedEntry,
         mut writes: Vec<QueuedProposal>,
-        large_turn: Option<Lease<()>>,
+        large_turn: Option<Lease<LargeWork>>,
     ) -> Self {
         let large_turn =
             large_turn.filter(|_| entry.size.total() + entry.response_bytes > MAX_SMALL_MEMORY_BYTES);

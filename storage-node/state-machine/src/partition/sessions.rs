@@ -401,9 +401,10 @@ impl ClientSession {
     }
 }
 
-/// What a session stores of a response.
-pub fn stored_response(retry: &Retry, response: &OperationResult) -> Bytes {
-    if retry.of_node || response.encoded_len() <= MAX_RESPONSE_BYTES {
+/// What a session stores of a response, if its entry has `room` for this many bytes.
+pub fn stored_response(retry: &Retry, response: &OperationResult, room: usize) -> Bytes {
+    let bytes = response.encoded_len();
+    if bytes <= MAX_RESPONSE_BYTES || retry.of_node && bytes <= room {
         response.encode_to_vec().into()
     } else {
         unknown("its response was too large to store").encode_to_vec().into()

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use placement::{Bucket, BucketRange};
 use proto::OperationKind;
 use proto::v1::{
-    BatchResponse, ClearBuckets, ClearRequest, ClearResponse, ExecuteRequest, Failure, Limit, Reason,
+    BatchResponse, ClearBuckets, ClearRequest, ClearResponse, ExecuteRequest, Failure, Reason,
     Result as OperationResult, Retry,
 };
 
 use super::draft::{EffectSize, LOOKUP_BYTES};
-use super::meter::{MAX_DERIVED_BYTES, MAX_WORK_BYTES, MAX_WRITTEN_BYTES, Metered, Stop, Tier, check_limit};
+use super::meter::{MAX_DERIVED_BYTES, MAX_WORK_BYTES, MAX_WRITTEN_BYTES, Metered, Stop, Tier};
 use super::native::NativeUnit;
 use super::store::Writer;
 use super::{Host, Interruption, ReadView, WriteRequest, redis};
@@ -123,10 +123,11 @@ impl EntryBuilder<'_> {
             unit.store.add_reply(unit.read_bytes)?;
         }
         let response = unit.run(operation)?.into();
-        let stored = operation.retry().map(|retry| (retry, stored_response(retry, &response)));
-        let bytes = unit.store.effect_size().logged + stored.as_ref().map_or(0, |(_, stored)| stored.len());
-        check_limit(Limit::WrittenBytes, MAX_WRITTEN_BYTES, bytes)?;
-        if earlier_bytes + bytes > MAX_WRITTEN_BYTES {
+        let effect_bytes = unit.store.effect_size().logged;
+        let room = MAX_WRITTEN_BYTES.saturating_sub(effect_bytes);
+        let stored = operation.retry().map(|retry| (retry, stored_response(retry, &response, room)));
+        let bytes = effect_bytes + stored.as_ref().map_or(0, |(_, stored)| stored.len());
+        if earlier_bytes > 0 && earlier_bytes + bytes > MAX_WRITTEN_BYTES {
             return Err(Interruption::NoRoom.into());
         }
         unit.store.commit()?;
@@ -212,7 +213,7 @@ impl EntryBuilder<'_> {
 
     fn remember(&mut self, retry: Option<&Retry>, response: &OperationResult) {
         if let Some(retry) = retry {
-            self.log_response(retry, stored_response(retry, response));
+            self.log_response(retry, stored_response(retry, response, usize::MAX));
         }
     }
 

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use proto::OperationKind;
 use proto::v1::{Failure, command::Command};
 
+use super::redis::has_script;
+
 #[derive(Debug, Clone)]
 pub enum Proposal {
     /// The leader evaluates it, and logs its effects.
@@ -48,6 +50,12 @@ impl Proposal {
             Self::Write(WriteRequest::Expire(keys)) => keys.iter().map(Bytes::len).sum(),
             Self::Command(command) => command.encoded_len(),
         }
+    }
+}
+
+impl WriteRequest {
+    pub fn has_script(&self) -> bool {
+        matches!(self, Self::Operation { operation: OperationKind::Execute(request), .. } if has_script(request))
     }
 }
 

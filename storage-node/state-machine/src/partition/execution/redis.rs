@@ -73,6 +73,14 @@ pub fn read(
     })
 }
 
+pub(super) fn has_script(request: &ExecuteRequest) -> bool {
+    request
+        .commands
+        .iter()
+        .filter_map(|line| find(&line.words))
+        .any(|command| command.access == Access::Script)
+}
+
 /// Runs the first commands of a request on a draft.
 pub(super) fn write(
     request: &ExecuteRequest,
@@ -80,10 +88,7 @@ pub(super) fn write(
     writer: &mut Writer<'_>,
     host: Host<'_>,
 ) -> Result<ExecuteResponse, Interruption> {
-    let is_script =
-        |line: &CommandLine| find(&line.words).is_some_and(|command| command.access == Access::Script);
-    let lines = &request.commands;
-    if view.tier == Tier::Inline && (lines.len() > MAX_INLINE_COMMANDS || lines.iter().any(is_script)) {
+    if view.tier == Tier::Inline && (request.commands.len() > MAX_INLINE_COMMANDS || has_script(request)) {
         return Err(Interruption::NeedsTier(Tier::Thread));
     }
     run_units(request, host, |unit, response| unit.run(writer.begin(view), host, response))

@@ -93,7 +93,7 @@ impl<'a> PartitionStore<'a> {
     pub fn commit(&mut self) -> Metered<()> {
         let Some(writer) = &mut self.writer else { return Ok(()) };
         if let Some(failure) = writer.no_space {
-            let growth = writer.draft.growth(self.view, &mut self.meter)?;
+            let growth = writer.draft.growth(self.view, writer.growth_bytes.get(), &self.meter)?;
             let total = writer.growth_bytes.get().saturating_add_signed(growth);
             if total > GROWTH_ALLOWANCE_BYTES {
                 return Err(failure.clone().into());

@@ -26,7 +26,7 @@ fn response(version: u64) -> OperationResult {
 
 impl Sessions {
     fn store(&mut self, retry: &Retry, response: &OperationResult, clock_ms: u64) {
-        self.remember(retry, &stored_response(retry, response), clock_ms);
+        self.remember(retry, &stored_response(retry, response, usize::MAX), clock_ms);
     }
 }
 

@@ -12,11 +12,14 @@ use crate::partition::overlay::read_item;
 /// The size of a record without the key of its item and without its contents.
 const RECORD_OVERHEAD_BYTES: usize = 24;
 
+/// Further dropped pages are not read. A collection that can be renamed has fewer.
+const MAX_DROPPED_PAGES: usize = 1 << 16;
+
 impl Draft {
-    /// The growth in bytes, which is negative if the data shrinks. Dropped pages count only until it is.
-    pub fn growth(&self, view: ReadView<'_>, meter: &mut Meter) -> Metered<isize> {
-        // The reads are not charged, so that a delete has the same limits as with space. The unit has read or
-        // written about as much.
+    /// The growth in bytes, which is negative if the data shrinks. Dropped pages count only until they make up for
+    /// the earlier growth.
+    pub fn growth(&self, view: ReadView<'_>, earlier_growth: usize, meter: &Meter) -> Metered<isize> {
+        // The reads are not charged, so that a delete has the same limits as with space.
         meter.require(Tier::Thread)?;
         let mut growth = self.indexes.growth();
         let mut dropped = Vec::new();
@@ -37,15 +40,14 @@ impl Draft {
             }
             dropped.push((key, new_count + 1..=old_count));
         }
-        for (key, numbers) in dropped {
-            // The pages of a queue have the highest numbers, and the others no longer exist.
-            for number in numbers.rev() {
-                if growth <= 0 {
-                    return Ok(growth);
-                }
-                meter.charge(super::LOOKUP_BYTES)?;
-                growth -= self.committed_page_bytes(key, number, view)?;
+        // The pages of a queue have the highest numbers, and the others no longer exist.
+        let dropped =
+            dropped.into_iter().flat_map(|(key, numbers)| numbers.rev().map(move |number| (key, number)));
+        for (key, number) in dropped.take(MAX_DROPPED_PAGES) {
+            if growth + earlier_growth.cast_signed() <= 0 {
+                break;
             }
+            growth -= self.committed_page_bytes(key, number, view)?;
         }
         Ok(growth)
     }

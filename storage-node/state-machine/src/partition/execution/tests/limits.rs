@@ -1,7 +1,7 @@
 //! Ordinary work passes the limits, and expensive work takes turns. `tests/metering` tries all commands.
 
 use proto::TypedOperation;
-use proto::v1::{BatchRequest, HistorySettings, ModifyRequest, Reason, modify_request::Change};
+use proto::v1::{BatchRequest, GetRequest, HistorySettings, ModifyRequest, Reason, modify_request::Change};
 
 use super::*;
 
@@ -102,4 +102,19 @@ fn the_expiry_of_long_keys_fits_into_a_message() {
     }
     assert_eq!(it.replica.expire(2) + it.replica.expire(2), 400);
     assert!(it.replica.log.iter().all(|entry| entry.len() < MAX_WRITTEN_BYTES + (64 << 10)));
+}
+
+#[test]
+fn a_response_that_does_not_fit_beside_its_effects_is_returned_but_not_stored() {
+    let mut it = leader();
+    let put = PutRequest { key: "k".into(), value: vec![0; 7 << 20].into(), ..PutRequest::default() };
+    let get = GetRequest { key: "k".into(), ..GetRequest::default() };
+    let operations = vec![put.into(), get.clone().into(), get.into()];
+    let batch =
+        BatchRequest { operations, atomic: true, retry: numbered("", 0).retry, ..BatchRequest::default() };
+    assert!(BatchRequest::response(it.replica.run(1, batch.clone())).unwrap().applied);
+    assert_eq!(
+        BatchRequest::response(it.replica.run(1, batch)).unwrap_err().reason(),
+        Reason::OutcomeUnknown
+    );
 }

@@ -53,6 +53,8 @@ fn consumers_share_one_allowance_and_can_free_it() {
     assert_eq!(it.run(&format!("XGROUP DELCONSUMER s g {}", name("a"))), ":0");
     assert_ne!(it.run(&read("d")), "-OOM full");
     assert_eq!(it.run("XGROUP DESTROY s g; SET k v"), ":1 -OOM full");
+    assert_eq!(it.run("XGROUP CREATE s g 0"), "+OK");
+    assert_eq!(["a", "b", "c", "d"].map(|letter| it.run(&read(letter)) == "-OOM full"), rejected);
 }
 
 #[test]
