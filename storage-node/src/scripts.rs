@@ -1,4 +1,4 @@
-//! The Lua scripts that this node has cached.
+//! The Lua scripts that this node has cached. Each user has its own; anonymous clients have the empty name.
 //!
 //! Scripts are only in memory. A pool of connections spans nodes, and a script runs on the leader of its
 //! partition. So a node asks the others for a script before it replies `NOSCRIPT`.
@@ -19,9 +19,9 @@ const MAX_COMPILATIONS: usize = 2;
 /// The script caches of the other nodes. Those that do not respond in time are skipped.
 pub trait OtherCaches: Send + Sync {
     /// The source of a script.
-    fn find(&self, digest: Bytes) -> BoxFuture<'_, Option<Bytes>>;
+    fn find(&self, user: &str, digest: Bytes) -> BoxFuture<'_, Option<Bytes>>;
 
-    fn flush(&self) -> BoxFuture<'_, ()>;
+    fn flush(&self, user: &str) -> BoxFuture<'_, ()>;
 }
 
 /// Caches and runs scripts.
@@ -34,10 +34,17 @@ pub struct Scripts {
 }
 
 impl Scripts {
-    pub fn new(config: LiveConfig, others: Option<Box<dyn OtherCaches>>) -> Arc<Self> {
+    /// `max_bytes` limits the cache and the idle interpreters together.
+    pub fn new(config: LiveConfig, others: Option<Box<dyn OtherCaches>>, max_bytes: usize) -> Arc<Self> {
         let start = clock::now();
-        let engine = Arc::new(lua::Engine::new(move || clock::now() - start, runtime::random_u64() as u32));
+        let engine =
+            Arc::new(lua::Engine::new(move || clock::now() - start, runtime::random_u64() as u32, max_bytes));
         Arc::new(Self { engine, config, others, compilations: Arc::new(Semaphore::new(MAX_COMPILATIONS)) })
+    }
+
+    /// The memory of the cache and the idle interpreters.
+    pub fn used_bytes(&self) -> usize {
+        self.engine.used_bytes()
     }
 
     /// None: the setting `scripts` is off.
@@ -46,61 +53,62 @@ impl Scripts {
     }
 
     /// Whether this node has a script.
-    pub fn contains(&self, digest: &[u8]) -> bool {
-        self.source(digest).is_some()
+    pub fn contains(&self, user: &str, digest: &[u8]) -> bool {
+        self.source(user, digest).is_some()
     }
 
     /// The source of a script that this node has.
-    pub fn source(&self, digest: &[u8]) -> Option<Bytes> {
-        self.engine.source(digest)
+    pub fn source(&self, user: &str, digest: &[u8]) -> Option<Bytes> {
+        self.engine.source(user, digest)
     }
 
     /// Copies a script from another node, unless this one has it. Returns whether it has it now.
-    pub async fn fetch(&self, digest: &Bytes) -> bool {
-        if self.contains(digest) {
+    pub async fn fetch(&self, user: &str, digest: &Bytes) -> bool {
+        if self.contains(user, digest) {
             return true;
         }
         let Some(others) = self.others.as_ref().filter(|_| digest.len() == lua::DIGEST_BYTES) else {
             return false;
         };
-        let Some(source) = others.find(digest.clone()).await else { return false };
-        self.load(source).await.is_ok_and(|loaded| loaded.eq_ignore_ascii_case(digest))
+        let Some(source) = others.find(user, digest.clone()).await else { return false };
+        self.load(user, source).await.is_ok_and(|loaded| loaded.eq_ignore_ascii_case(digest))
     }
 
     /// Compiles a script on another thread, and caches it. Returns its digest.
-    pub async fn load(&self, source: Bytes) -> commands::Result<Bytes> {
+    pub async fn load(&self, user: &str, source: Bytes) -> commands::Result<Bytes> {
         if self.engine().is_none() {
             return Err(commands::scripts::disabled());
         }
         // The thread keeps the permit, because it continues if the caller is dropped.
         let (engine, permit) =
             (Arc::clone(&self.engine), Arc::clone(&self.compilations).acquire_owned().await);
+        let user = user.to_owned();
         threads::blocking(move || {
             let _permit = permit;
-            engine.load(&source)
+            engine.load(&user, &source)
         })
         .await
     }
 
     /// Caches a script that a client of this node runs. The client may send only its digest from now on, also after
     /// the loss of the leader.
-    pub async fn remember(&self, source: &Bytes) {
-        if !self.engine.has_source(source) {
+    pub async fn remember(&self, user: &str, source: &Bytes) {
+        if !self.engine.has_source(user, source) {
             // The leader reports an invalid script.
-            let _ = self.load(source.clone()).await;
+            let _ = self.load(user, source.clone()).await;
         }
     }
 
-    /// Forgets the scripts of this node.
-    pub fn flush_local(&self) {
-        self.engine.flush();
+    /// Forgets the scripts of a user on this node.
+    pub fn flush_local(&self, user: &str) {
+        self.engine.flush(user);
     }
 
-    /// Forgets the scripts of all nodes that respond.
-    pub async fn flush(&self) {
+    /// Forgets the scripts of a user on all nodes that respond.
+    pub async fn flush(&self, user: &str) {
         if let Some(others) = &self.others {
-            others.flush().await;
+            others.flush(user).await;
         }
-        self.flush_local();
+        self.flush_local(user);
     }
 }

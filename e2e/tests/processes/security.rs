@@ -15,6 +15,7 @@
 //!   local_cluster  `trilith dev --security required`
 //!   mode           the security mode after a join, a restart and a reset
 //!   plaintext      passwords without TLS, from another machine
+//!   redis_users    what the users of the Redis protocol see of each other
 //!   rotation       streams that outlast their secret
 //! ```
 
@@ -31,6 +32,7 @@ mod matrix;
 mod mode;
 mod plaintext;
 mod programs;
+mod redis_users;
 mod rotation;
 mod sessions;
 

@@ -11067,6 +11067,9 @@ pub struct FindScriptRequest {
     /// The SHA-1 digest of the source, in hexadecimal.
     #[prost(bytes = "bytes", tag = "1")]
     pub digest: ::prost::bytes::Bytes,
+    /// The user whose cache is searched. Empty: anonymous clients.
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindScriptResponse {
@@ -11074,9 +11077,13 @@ pub struct FindScriptResponse {
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub source: ::core::option::Option<::prost::bytes::Bytes>,
 }
-/// Tells a node to forget all Lua scripts.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FlushScriptsRequest {}
+/// Tells a node to forget the Lua scripts of a user.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlushScriptsRequest {
+    /// Empty: anonymous clients.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClockRequest {}
 /// The response to a node that has just started and asks for the time.
@@ -11643,6 +11650,9 @@ pub struct ListClientsRequest {
     /// Only connections with subscriptions, or only those without.
     #[prost(bool, optional, tag = "2")]
     pub has_subscriptions: ::core::option::Option<bool>,
+    /// Only the connections of this user.
+    #[prost(string, optional, tag = "3")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListClientsResponse {

@@ -18,7 +18,7 @@ use crate::program::{Program, SCRIPT_NAME};
 use crate::{hooks, library};
 
 /// An interpreter that keeps more memory between runs is dropped. This also limits its loaded scripts.
-const MAX_IDLE_BYTES: usize = 4 << 20;
+const MAX_IDLE_BYTES: usize = 8 << 20;
 /// An interpreter is dropped when its runs have taken this long in total. Otherwise many runs could collect strings
 /// with equal hashes, and loading a script or collecting garbage would then take quadratic time.
 const MAX_TOTAL_TIME: Duration = Duration::from_millis(250);
@@ -66,15 +66,20 @@ impl Interpreter {
         self.budget.take_abort().map_or_else(|| result.map_err(internal_error), Err)
     }
 
+    pub fn used_bytes(&self) -> usize {
+        self.lua.used_memory()
+    }
+
     /// Frees the memory of a large run. Returns whether the interpreter may be kept.
-    pub fn shrink(&self) -> bool {
+    pub fn shrink(&self, max_bytes: usize) -> bool {
         if self.total_time > MAX_TOTAL_TIME {
             return false;
         }
+        let max_bytes = max_bytes.min(MAX_IDLE_BYTES);
         // The garbage collector lets the memory grow to twice the live data.
-        self.lua.used_memory() <= 2 * MAX_IDLE_BYTES
+        self.lua.used_memory() <= max_bytes
             || (self.set_arguments(&[], &[]).and_then(|()| self.lua.gc_collect()).is_ok()
-                && self.lua.used_memory() <= MAX_IDLE_BYTES)
+                && self.lua.used_memory() <= max_bytes / 2)
     }
 
     fn create(budget: Arc<Budget>) -> mlua::Result<Self> {

@@ -8,12 +8,14 @@ use commands::{Error, Result};
 use mlua::chunk::Compiler;
 use ring::digest::SHA1_FOR_LEGACY_USE_ONLY;
 
+use crate::budget::MAX_MEMORY_BYTES;
+
 /// The length of a SHA-1 digest in hexadecimal.
 pub const DIGEST_BYTES: usize = 40;
 /// The name of a script in error messages.
 pub const SCRIPT_NAME: &str = "user_script";
 /// The compiler cannot be interrupted, so this limits its time and memory.
-pub const MAX_SOURCE_BYTES: usize = 256 << 10;
+const MAX_SOURCE_BYTES: usize = 256 << 10;
 /// The hash tables of the compiler and the loader take quadratic time for names and constants with equal hashes.
 const MAX_CONSTANTS: usize = 6000;
 /// The stack of the parser, which limits its own recursion.
@@ -21,6 +23,16 @@ const PARSER_STACK_BYTES: usize = 4 << 20;
 /// The compiler recurses through the syntax tree. The parser limits each chain such as `a.b.c`, but a chain can
 /// begin with another one. So only the length of the source limits the depth.
 const STACK_BYTES_PER_SOURCE_BYTE: usize = 1024;
+/// Each script must fit into the smallest cache.
+const MAX_BYTECODE_BYTES: usize = 2 << 20;
+/// The parser takes 1.2 MiB at its deepest recursion.
+const COMPILATION_BASE_BYTES: usize = 1536 << 10;
+/// The copies of the source and of its strings.
+const COMPILATION_BYTES_PER_SOURCE_BYTE: usize = 16;
+/// The syntax tree, the stack and the code. The worst known source, `a{}{}{}…`, takes 263 bytes.
+const COMPILATION_BYTES_PER_TOKEN: usize = 288;
+/// A nested function can pass on 200 upvalues without naming them. That takes about 6 KiB.
+const COMPILATION_BYTES_PER_FUNCTION: usize = 8 << 10;
 
 /// A compiled script.
 pub struct Program {
@@ -45,6 +57,9 @@ impl Program {
                 "the script has more than {MAX_CONSTANTS} names and constants: pass data as arguments"
             )));
         }
+        if estimate_memory(source) > MAX_MEMORY_BYTES {
+            return Err(too_complex());
+        }
         let (is_read_only, body) = parse_shebang(source)?;
         // Before the first statement, the comment `--!optimize 2` would enable the optimiser. Without it, the
         // compiler evaluates and expands nothing, and calls of built-in functions count as steps.
@@ -59,8 +74,17 @@ impl Program {
             };
             Error::new(format!("Error compiling script (new function): {SCRIPT_NAME}:{message}"))
         })?;
+        if bytecode.len() > MAX_BYTECODE_BYTES {
+            return Err(too_complex());
+        }
         Ok(Self { digest, source: Bytes::copy_from_slice(source), bytecode, is_read_only })
     }
+}
+
+/// An upper bound for the memory that compiling a source takes, with the used part of the stack. It is at most
+/// 64 MiB, because a source that may need more is rejected.
+pub fn compilation_bytes(source: &[u8]) -> usize {
+    if source.len() > MAX_SOURCE_BYTES { 0 } else { estimate_memory(source).min(MAX_MEMORY_BYTES) }
 }
 
 /// The SHA-1 digest in hexadecimal.
@@ -71,6 +95,21 @@ pub fn digest(bytes: &[u8]) -> String {
         let _ = write!(text, "{byte:02x}");
     }
     text
+}
+
+fn too_complex() -> Error {
+    Error::over_limit("the script is too complex to compile: split it, or pass data as arguments")
+}
+
+/// Each word and each punctuation mark counts as a token, also in comments and strings.
+fn estimate_memory(source: &[u8]) -> usize {
+    let words = source.split(|byte| !byte.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let functions = words.clone().filter(|word| word == b"function").count();
+    let tokens = words.count() + source.iter().filter(|byte| byte.is_ascii_punctuation()).count();
+    COMPILATION_BASE_BYTES
+        + source.len() * COMPILATION_BYTES_PER_SOURCE_BYTE
+        + tokens * COMPILATION_BYTES_PER_TOKEN
+        + functions * COMPILATION_BYTES_PER_FUNCTION
 }
 
 /// An upper bound for the number of distinct names, numbers and strings. It also counts the text in comments and

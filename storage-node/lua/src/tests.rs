@@ -41,7 +41,7 @@ impl Server {
     }
 
     fn with_clock(clock: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
-        Self { engine: Engine::new(clock, 1), store: MemoryStore::default() }
+        Self { engine: Engine::new(clock, 1, 32 << 20), store: MemoryStore::default() }
     }
 
     fn run(&mut self, words: &[&str]) -> Result<Reply> {

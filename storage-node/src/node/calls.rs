@@ -89,9 +89,9 @@ node_calls! {
     ListClientsRequest -> v1::ListClientsResponse:
         |node, call| Ok(node.client_list.get().map(|list| list(&call)).unwrap_or_default());
     FindScriptRequest -> v1::FindScriptResponse:
-        |node, call| Ok(v1::FindScriptResponse { source: node.scripts.source(&call.digest) });
-    FlushScriptsRequest -> (): |node, _| {
-        node.scripts.flush_local();
+        |node, call| Ok(v1::FindScriptResponse { source: node.scripts.source(&call.user, &call.digest) });
+    FlushScriptsRequest -> (): |node, call| {
+        node.scripts.flush_local(&call.user);
         Ok(())
     };
     ClockRequest -> ClockResponse: |node, _| {

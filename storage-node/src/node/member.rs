@@ -267,7 +267,7 @@ impl Member {
             peers: Arc::clone(&peers),
             meta_client: Arc::clone(&meta_client),
         };
-        let scripts = Scripts::new(node.settings.live.clone(), Some(Box::new(other_caches)));
+        let scripts = Scripts::new(node.settings.live.clone(), Some(Box::new(other_caches)), 32 << 20);
         let map_refresh = Arc::new(MapRefresh::default());
         let router = Router::new(Parts {
             cluster,

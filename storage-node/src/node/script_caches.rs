@@ -57,8 +57,8 @@ impl ScriptCaches {
 }
 
 impl OtherCaches for ScriptCaches {
-    fn find(&self, digest: Bytes) -> BoxFuture<'_, Option<Bytes>> {
-        let mut responses = self.ask_all(&FindScriptRequest { digest });
+    fn find(&self, user: &str, digest: Bytes) -> BoxFuture<'_, Option<Bytes>> {
+        let mut responses = self.ask_all(&FindScriptRequest { digest, user: user.to_owned() });
         Box::pin(async move {
             while let Some(response) = responses.next().await {
                 if let Some(source) = response.and_then(|response| response.source) {
@@ -69,8 +69,8 @@ impl OtherCaches for ScriptCaches {
         })
     }
 
-    fn flush(&self) -> BoxFuture<'_, ()> {
-        let mut responses = self.ask_all(&FlushScriptsRequest {});
+    fn flush(&self, user: &str) -> BoxFuture<'_, ()> {
+        let mut responses = self.ask_all(&FlushScriptsRequest { user: user.to_owned() });
         Box::pin(async move { while responses.next().await.is_some() {} })
     }
 }

@@ -238,12 +238,12 @@ impl Router {
                 if let Some(source) = commands::scripts::source_of(&line.words)
                     && is_permitted()
                 {
-                    self.parts.scripts.remember(source).await;
+                    self.parts.scripts.remember(&environment.user, source).await;
                 } else if let Some(digest) = commands::scripts::digest_of(&line.words)
                     && is_permitted()
                 {
                     // The client must not get NOSCRIPT after the loss of the only node that has its script.
-                    self.parts.scripts.fetch(digest).await;
+                    self.parts.scripts.fetch(&environment.user, digest).await;
                 }
             }
         }

@@ -76,6 +76,16 @@ pub enum Caller {
     System,
 }
 
+impl Caller {
+    /// The name of the user. It is empty for other callers.
+    pub fn user_name(&self) -> &str {
+        match self {
+            Self::User(login) => &login.name,
+            Self::Anonymous | Self::System => "",
+        }
+    }
+}
+
 /// A successful authentication. It is valid as long as the user has the credential.
 #[derive(Debug, PartialEq)]
 pub struct Login {

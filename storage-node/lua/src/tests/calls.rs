@@ -33,10 +33,10 @@ fn scripts_are_cached_until_a_flush() {
     assert_eq!(text(server.run(&["EVALSHA", digest, "0"])), NO_SCRIPT);
     server.eval("return 1");
     assert_eq!(text(server.run(&["EVALSHA_RO", digest, "0"])), ":1");
-    assert_eq!(server.engine.source(digest.as_bytes()).unwrap(), "return 1");
-    server.engine.flush();
+    assert_eq!(server.engine.source("", digest.as_bytes()).unwrap(), "return 1");
+    server.engine.flush("");
     assert_eq!(text(server.run(&["EVALSHA", digest, "0"])), NO_SCRIPT);
-    assert_eq!(server.engine.load(b"return 1").unwrap(), digest.to_lowercase());
+    assert_eq!(server.engine.load("", b"return 1").unwrap(), digest.to_lowercase());
     assert!(
         server.eval("return +").starts_with("-ERR Error compiling script (new function): user_script:1: ")
     );
@@ -47,13 +47,13 @@ fn scripts_are_cached_until_a_flush() {
 #[test]
 fn a_full_cache_keeps_the_scripts_that_are_used() {
     let engine = Server::new().engine;
-    let (used, unused) = (engine.load(b"return 1").unwrap(), engine.load(b"return 2").unwrap());
+    let (used, unused) = (engine.load("", b"return 1").unwrap(), engine.load("", b"return 2").unwrap());
     let padding = "x".repeat(200_000);
     for number in 0..100 {
-        engine.load(format!("return '{padding}', {number}").as_bytes()).unwrap();
-        assert!(engine.source(&used).is_some());
+        engine.load("", format!("return '{padding}', {number}").as_bytes()).unwrap();
+        assert!(engine.source("", &used).is_some());
     }
-    assert_eq!(engine.source(&unused), None);
+    assert_eq!(engine.source("", &unused), None);
 }
 
 #[test]
@@ -114,4 +114,40 @@ fn a_script_neither_blocks_nor_affects_later_commands() {
 #[test]
 fn scripts_can_be_disabled() {
     assert_eq!(MemoryStore::default().run_line("EVAL return 0"), commands::scripts::disabled().into_reply());
+}
+
+#[test]
+fn a_user_cannot_run_flush_or_evict_the_scripts_of_another() {
+    let mut server = Server::new();
+    let digest = server.engine.load("ann", b"return 1").unwrap();
+    assert_eq!(text(server.run(&["EVALSHA", str::from_utf8(&digest).unwrap(), "0"])), NO_SCRIPT);
+    let padding = "x".repeat(200_000);
+    for number in 0..100 {
+        server.engine.load("bob", format!("return '{padding}', {number}").as_bytes()).unwrap();
+    }
+    server.engine.flush("bob");
+    assert!(server.engine.source("ann", &digest).is_some());
+}
+
+#[test]
+fn the_cache_and_the_idle_interpreters_share_one_limit() {
+    let max_bytes = 5 << 20;
+    let mut server = Server { engine: Engine::new(|| Duration::ZERO, 1, max_bytes), ..Server::new() };
+    let script = format!("return #'{}'", "x".repeat(200_000));
+    for user in 0..20 {
+        let environment = Environment { user: &user.to_string(), ..MemoryStore::environment(None) };
+        assert_eq!(text(server.run_in(environment, &["EVAL", &script, "0"])), ":200000");
+        assert!(server.engine.used_bytes() <= max_bytes);
+    }
+    assert!(server.engine.used_bytes() > max_bytes / 2);
+}
+
+#[test]
+fn a_large_compilation_interrupts_a_script_with_little_memory() {
+    let mut server = Server::new();
+    let little = Environment { script_memory_bytes: Some(4 << 20), ..MemoryStore::environment(None) };
+    let script = format!("return #{{{}}}", "1,".repeat(10_000));
+    assert_eq!(server.run_in(little, &["EVAL", &script, "0"]), Err(Error::Interrupted));
+    assert_eq!(server.eval(&script), ":10000");
+    assert_eq!(text(server.run_in(little, &["EVAL", &script, "0"])), ":10000", "it is cached now");
 }

@@ -4,7 +4,9 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
-use crate::program::MAX_SOURCE_BYTES;
+
+/// A longer source of these constructs may be rejected for the memory of its compilation.
+const MAX_SOURCE_BYTES: usize = 180 << 10;
 
 /// What can be repeated after an expression in parentheses.
 const LINKS: &[&str] = &[
@@ -47,6 +49,7 @@ fn source((start, end): (&str, &str), layers: &[Layer], max_bytes: usize) -> Str
 
 /// Compiles and runs a script, which must not be rejected for its size.
 fn run(source: &str) -> String {
+    assert!(crate::compilation_bytes(source.as_bytes()) < crate::budget::MAX_MEMORY_BYTES);
     let reply = Server::new().eval(source);
     assert!(!reply.contains("is larger") && !reply.contains("names and constants"), "{reply}");
     reply
@@ -61,6 +64,12 @@ fn the_deepest_tree_of_each_chain_fits_on_the_stack() {
             run(&source(*statement, &[(link, 400, WRAPPERS[0])], MAX_SOURCE_BYTES));
         }
     }
+}
+
+#[test]
+fn a_source_that_needs_too_much_memory_is_not_compiled() {
+    let calls = source(STATEMENTS[0], &[("{}", 400, WRAPPERS[0])], 256 << 10);
+    assert!(Server::new().eval(&calls).contains("too complex to compile"));
 }
 
 proptest! {

@@ -62,7 +62,7 @@ fn only_known_globals_exist() {
         assert_eq!(server.eval(&format!("return {name}")), expected);
     }
     let bytecode = mlua::chunk::Compiler::new().compile("return 1").unwrap();
-    assert!(server.engine.load(&bytecode).is_err());
+    assert!(server.engine.load("", &bytecode).is_err());
 }
 
 #[test]
@@ -264,9 +264,10 @@ fn recursion_does_not_overflow_the_native_stack() {
         ] {
             for depth in [120, 190, 240, 330, 495, 990, 5000] {
                 drop(
-                    server
-                        .engine
-                        .load(format!("return {}a{}", before.repeat(depth), after.repeat(depth)).as_bytes()),
+                    server.engine.load(
+                        "",
+                        format!("return {}a{}", before.repeat(depth), after.repeat(depth)).as_bytes(),
+                    ),
                 );
             }
         }
@@ -283,9 +284,10 @@ fn recursion_does_not_overflow_the_native_stack() {
         ] {
             for depth in [330, 495, 990, 5000] {
                 drop(
-                    server
-                        .engine
-                        .load(format!("{start}{}{}", before.repeat(depth), after.repeat(depth)).as_bytes()),
+                    server.engine.load(
+                        "",
+                        format!("{start}{}{}", before.repeat(depth), after.repeat(depth)).as_bytes(),
+                    ),
                 );
             }
         }

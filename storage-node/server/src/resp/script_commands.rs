@@ -5,8 +5,6 @@ use commands::Reply;
 use commands::arguments::{is, rest, word};
 use commands::spec::unknown_subcommand;
 use futures::future::join_all;
-use proto::Right;
-use storage_node::security::access::Action;
 
 use super::RespServer;
 use super::command_batch::OPERATION_TIMEOUT;
@@ -22,16 +20,17 @@ pub async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result
     let operations = &server.operations;
     let member = operations.member()?;
     let (scripts, subcommand, arguments) = (member.router.scripts(), word(words, 1), rest(words, 2));
+    let user = operations.caller().user_name();
     if is(subcommand, "LOAD") {
         member.router.admit_script(&operations.context(OPERATION_TIMEOUT), table)?;
-        scripts.load(word(words, 2).clone()).await.map(Reply::Bulk).map_err(CommandError::from)
+        scripts.load(user, word(words, 2).clone()).await.map(Reply::Bulk).map_err(CommandError::from)
     } else if is(subcommand, "EXISTS") {
         if arguments.len() > MAX_DIGESTS {
             return Err(CommandError::new(format!("SCRIPT EXISTS accepts at most {MAX_DIGESTS} digests")));
         }
         let mut found = Vec::new();
         for digests in arguments.chunks(MAX_PARALLEL_LOOKUPS) {
-            let lookups: Vec<_> = digests.iter().map(|digest| scripts.fetch(digest)).collect();
+            let lookups: Vec<_> = digests.iter().map(|digest| scripts.fetch(user, digest)).collect();
             found.extend(join_all(lookups).await);
         }
         Ok(Reply::Array(found.into_iter().map(|exists| Reply::Integer(exists.into())).collect()))
@@ -39,9 +38,8 @@ pub async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result
         if arguments.len() > 1 || !arguments.iter().all(|mode| is(mode, "SYNC") || is(mode, "ASYNC")) {
             return Err(CommandError::new("SCRIPT FLUSH only support SYNC|ASYNC option"));
         }
-        let action = Action::Keys { table, prefix: &[], right: Right::Write };
-        operations.node().access.check(operations.protocol(), operations.caller(), action)?;
-        scripts.flush().await;
+        member.router.admit_script(&operations.context(OPERATION_TIMEOUT), table)?;
+        scripts.flush(user).await;
         Ok(Reply::OK)
     } else if is(subcommand, "KILL") {
         // A script ends at its own time limit.

@@ -57,7 +57,7 @@ pub(super) fn router_of(
         slow: Arc::new(SlowOperations::new(None, metrics.registry(), WallClock::default())),
         traces: Arc::new(Traces::start(None, "node", metrics.registry()).unwrap()),
         metrics,
-        scripts: Scripts::new(LiveConfig::with_defaults(), None),
+        scripts: Scripts::new(LiveConfig::with_defaults(), None, 32 << 20),
     })
 }
 

@@ -93,10 +93,11 @@ pub(super) fn begin(
         let outcome = match outcome {
             Some(outcome) => outcome,
             None => {
+                let user = request.environment.as_ref().map_or("", |environment| &environment.user);
                 for digest in
                     request.commands.iter().filter_map(|line| ::commands::scripts::digest_of(&line.words))
                 {
-                    if timeout_at(deadline, scripts.fetch(digest)).await.is_err() {
+                    if timeout_at(deadline, scripts.fetch(user, digest)).await.is_err() {
                         return Err(LocalError::NoLeader);
                     }
                 }

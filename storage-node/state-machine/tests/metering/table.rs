@@ -45,7 +45,7 @@ pub struct Outcome {
 impl Table {
     pub fn new(shape: Shape) -> Self {
         let engine = MemoryState::new();
-        let scripts = lua::Engine::new(|| Duration::ZERO, 0);
+        let scripts = lua::Engine::new(|| Duration::ZERO, 0, 32 << 20);
         let mut table = Self { partition: load(&engine), engine, evaluator: Evaluator::new(GROUP), scripts };
         if shape == Shape::Indexed {
             let index =
@@ -144,7 +144,7 @@ impl Table {
 }
 
 pub fn script_digest() -> String {
-    let digest = lua::Engine::new(|| Duration::ZERO, 0).load(SCRIPT.as_bytes()).unwrap();
+    let digest = lua::Engine::new(|| Duration::ZERO, 0, 32 << 20).load("", SCRIPT.as_bytes()).unwrap();
     String::from_utf8(digest.to_vec()).unwrap()
 }
 

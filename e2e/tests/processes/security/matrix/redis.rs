@@ -22,11 +22,11 @@ const RIGHTS: &[(Level, &str)] = &[
         Level::Read,
         "dbsize\nkeys *\npsubscribe __keyspace@0__:*\nrandomkey\nscan 0\nssubscribe k\nsubscribe __keyspace@0__:k\n\
          memory usage k\nobject encoding k\nxinfo stream k\nxread streams k 0\nsintercard 1 k\nzdiff 1 k\nzinter 1 k\n\
-         zintercard 1 k\nzunion 1 k\neval_ro return 1 k\nevalsha_ro 0 1 k\nevalsha 0 1 k",
+         zintercard 1 k\nzunion 1 k\neval_ro return 1 k\nevalsha_ro 0 1 k\nevalsha 0 1 k\nscript flush",
     ),
     (
         Level::Write,
-        "flushdb\npublish k 1\nspublish k 1\nscript flush\nmset k 1\nmsetnx k 1\nxgroup destroy k g\n\
+        "flushdb\npublish k 1\nspublish k 1\nmset k 1\nmsetnx k 1\nxgroup destroy k g\n\
          xreadgroup group g c streams k 0\nblmpop k 1 k left\nbzmpop k 1 k min\nlmpop 1 k left\nzmpop 1 k min\n\
          eval return(redis.call('set','k',1)) 0",
     ),

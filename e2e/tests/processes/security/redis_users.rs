@@ -1,0 +1,35 @@
+//! What the users of the Redis protocol see of each other.
+
+use anyhow::ensure;
+use e2e::Cluster;
+use e2e::redis::Connection;
+
+use super::matrix::redis;
+use super::single_node_with_tls;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_user_has_its_own_scripts() -> anyhow::Result<()> {
+    let (cluster, _certificates) = single_node_with_tls().await?;
+    let mut ann = connect_new_user(&cluster, "ann", "default:a/=read").await?;
+    let mut bob = connect_new_user(&cluster, "bob", "default:b/=read").await?;
+    let digest = ann.command(&["SCRIPT", "LOAD", "return 7"]).await?;
+    let run = ["EVALSHA", str::from_utf8(digest.bytes()?)?, "0"];
+    expect(&mut bob, &run, "NOSCRIPT").await?;
+    expect(&mut bob, &["SCRIPT", "FLUSH"], "OK").await?;
+    expect(&mut ann, &run, "7").await?;
+    expect(&mut ann, &["SCRIPT", "FLUSH"], "OK").await?;
+    expect(&mut ann, &run, "NOSCRIPT").await?;
+    cluster.finish()
+}
+
+async fn connect_new_user(cluster: &Cluster, name: &str, grant: &str) -> anyhow::Result<Connection> {
+    let user = cluster.create_user(name, &["--grant", grant]).await?;
+    redis::open(cluster.redis_address(0)?, Some(&user)).await
+}
+
+/// Checks how the reply to a command begins.
+async fn expect(connection: &mut Connection, words: &[&str], start: &str) -> anyhow::Result<()> {
+    let reply = connection.command(words).await?.to_string();
+    ensure!(reply.starts_with(start), "{:.100} returned {reply}", words.join(" "));
+    Ok(())
+}
