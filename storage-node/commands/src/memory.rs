@@ -24,6 +24,7 @@ pub struct MemoryStore {
     pub work_bytes: usize,
     /// Its memory, without items and pages.
     pub held_bytes: usize,
+    pub script_bytes: usize,
     /// The number of commands that have run. It is the seed of the next one.
     pub commands: u64,
 }
@@ -125,7 +126,7 @@ impl Store for MemoryStore {
 
     fn hold(&mut self, bytes: usize) -> Result<()> {
         self.held_bytes = self.held_bytes.saturating_add(bytes);
-        if self.held_bytes > MAX_MEMORY_BYTES {
+        if self.held_bytes.saturating_add(self.script_bytes) > MAX_MEMORY_BYTES {
             Err(Error::over_limit("the command needs more than 64 MiB"))
         } else {
             Ok(())
@@ -134,6 +135,10 @@ impl Store for MemoryStore {
 
     fn held_bytes(&self) -> usize {
         self.held_bytes
+    }
+
+    fn set_script_bytes(&mut self, bytes: usize) {
+        self.script_bytes = bytes;
     }
 
     fn release(&mut self) {

@@ -33,15 +33,14 @@ pub struct Invocation<'a> {
     pub memory_bytes: Option<usize>,
 }
 
+/// Runs a command of a script. It gets the words, and the memory that the script has allocated.
+pub type CommandRunner<'a> = &'a mut dyn FnMut(&[Bytes], usize) -> Result<Reply>;
+
 /// Runs scripts.
 pub trait ScriptEngine: Send + Sync {
     /// Runs a script. `call` runs one of its commands. The script can catch only `Error::Rejected`. An error
     /// that it raises or returns is a normal reply, because it may have written before.
-    fn run(
-        &self,
-        invocation: Invocation<'_>,
-        call: &mut dyn FnMut(&[Bytes]) -> Result<Reply>,
-    ) -> Result<Reply>;
+    fn run(&self, invocation: Invocation<'_>, call: CommandRunner<'_>) -> Result<Reply>;
 }
 
 /// The digest, if the words are an `EVALSHA` or `EVALSHA_RO`.
@@ -89,7 +88,11 @@ fn eval(context: &mut Context<'_>, words: &[Bytes]) -> Result<Reply> {
         user: environment.user,
         memory_bytes: environment.script_memory_bytes,
     };
-    let result = engine.run(invocation, &mut |words| call(context, words, is_read_only));
+    let result = engine.run(invocation, &mut |words, script_bytes| {
+        context.store.set_script_bytes(script_bytes);
+        call(context, words, is_read_only)
+    });
+    context.store.set_script_bytes(0);
     context.may_block = may_block;
     result
 }

@@ -81,6 +81,9 @@ pub trait Store {
 
     fn release(&mut self);
 
+    /// Records the memory of the running script. Its commands have that much less.
+    fn set_script_bytes(&mut self, bytes: usize);
+
     /// Counts a reply or a message. It shares a limit with the effects.
     fn add_output(&mut self, bytes: usize) -> Result<()>;
 

@@ -106,6 +106,10 @@ impl Store for RecordingStore<'_> {
         self.store.held_bytes
     }
 
+    fn set_script_bytes(&mut self, bytes: usize) {
+        self.store.set_script_bytes(bytes);
+    }
+
     fn release(&mut self) {
         self.store.release();
     }

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use commands::Error;
+use mlua::Lua;
 use parking_lot::Mutex;
 
-/// The memory of an interpreter. It also limits each reply, command and encoded text that is built outside of it.
+/// The memory of an interpreter, together with the reply, command or encoded text that is built outside of it.
 pub const MAX_MEMORY_BYTES: usize = 64 << 20;
 /// The depth of nested tables in replies, JSON and `MessagePack`. Each level takes a part of the native stack.
 pub const MAX_DEPTH: usize = 128;
@@ -80,9 +81,27 @@ impl Budget {
         true
     }
 
-    /// Checks the size of something that is built outside of the interpreter.
-    pub fn check_size(&self, bytes: usize) -> mlua::Result<()> {
-        if bytes > self.memory_bytes.load(Relaxed) { Err(self.out_of_memory()) } else { Ok(()) }
+    /// Checks that something outside of the interpreter fits beside it.
+    pub fn check_size(&self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
+        if lua.used_memory() + bytes > self.memory_bytes.load(Relaxed) {
+            Err(self.out_of_memory())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Runs an action during which this much memory is in use outside of the interpreter.
+    pub fn with_reserved<T>(
+        &self,
+        lua: &Lua,
+        bytes: usize,
+        action: impl FnOnce() -> mlua::Result<T>,
+    ) -> mlua::Result<T> {
+        self.check_size(lua, bytes)?;
+        let limit = lua.set_memory_limit(self.memory_bytes.load(Relaxed) - bytes)?;
+        let result = action();
+        lua.set_memory_limit(limit)?;
+        result
     }
 
     pub fn out_of_time(&self) -> mlua::Error {

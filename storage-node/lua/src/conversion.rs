@@ -172,7 +172,7 @@ impl<'a> Conversion<'a> {
 
     fn count(&mut self, bytes: usize) -> Result<()> {
         self.copied_bytes += bytes;
-        self.budget.check_size(self.copied_bytes)?;
+        self.budget.check_size(self.lua, self.copied_bytes)?;
         self.budget.step()
     }
 }

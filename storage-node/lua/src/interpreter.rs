@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::scripts::{Invocation, check_read_only};
+use commands::scripts::{CommandRunner, Invocation, check_read_only};
 use commands::{Error, Reply};
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Function, Lua, LuaOptions, StdLib, Table, Value, Variadic, VmState};
@@ -26,8 +26,6 @@ const MAX_TOTAL_TIME: Duration = Duration::from_millis(250);
 const MAX_GROWTH_BYTES: usize = 16 << 20;
 /// The error of Luau at the memory limit.
 const OUT_OF_MEMORY: &[u8] = b"not enough memory";
-
-type Call<'a> = &'a mut dyn FnMut(&[Bytes]) -> commands::Result<Reply>;
 
 pub struct Interpreter {
     /// The loaded scripts, by digest.
@@ -51,12 +49,12 @@ impl Interpreter {
         program: &Program,
         invocation: Invocation<'_>,
         seed: u32,
-        call: Call<'_>,
+        call: CommandRunner<'_>,
     ) -> commands::Result<Reply> {
         let memory_bytes = invocation.memory_bytes.unwrap_or(MAX_MEMORY_BYTES);
-        self.budget.reset(memory_bytes);
         // An idle interpreter has loaded scripts and garbage.
         let limit = (self.lua.used_memory() + memory_bytes).min(MAX_MEMORY_BYTES);
+        self.budget.reset(limit);
         self.lua.set_memory_limit(limit).map_err(internal_error)?;
         let result = self.try_run(program, invocation, seed, call);
         self.total_time += self.budget.elapsed();
@@ -113,8 +111,9 @@ impl Interpreter {
         program: &Program,
         invocation: Invocation<'_>,
         seed: u32,
-        call: Call<'_>,
+        call: CommandRunner<'_>,
     ) -> mlua::Result<Reply> {
+        let idle_bytes = self.lua.used_memory();
         let script = self.function(program)?;
         self.set_arguments(invocation.keys, invocation.arguments)?;
         let (lua, budget) = (&self.lua, &*self.budget);
@@ -122,11 +121,13 @@ impl Interpreter {
             let execute =
                 scope.create_function_mut(|lua, (protocol, arguments): (u8, Variadic<Value>)| {
                     let mut conversion = Conversion::new(lua, budget, protocol);
-                    let reply = match execute(program, conversion.words(&arguments)?, call) {
+                    let script_bytes = lua.used_memory().saturating_sub(idle_bytes);
+                    let reply = match execute(program, conversion.words(&arguments)?, script_bytes, call) {
                         Ok(reply) | Err(Error::Rejected(reply)) => reply,
                         Err(error) => return Err(budget.abort(error)),
                     };
-                    Ok((conversion.value(&reply)?, matches!(reply, Reply::Error(_) | Reply::RawError(_))))
+                    let value = budget.with_reserved(lua, reply.held_bytes(), || conversion.value(&reply))?;
+                    Ok((value, matches!(reply, Reply::Error(_) | Reply::RawError(_))))
                 })?;
             self.run.call((script, execute, seed.cast_signed()))
         })?;
@@ -190,7 +191,12 @@ fn collect_after_growth(lua: &Lua, least_bytes: &AtomicUsize) -> mlua::Result<()
 }
 
 /// Runs the command of `redis.call`.
-fn execute(program: &Program, words: Option<Vec<Bytes>>, call: Call<'_>) -> commands::Result<Reply> {
+fn execute(
+    program: &Program,
+    words: Option<Vec<Bytes>>,
+    script_bytes: usize,
+    call: CommandRunner<'_>,
+) -> commands::Result<Reply> {
     let words =
         words.ok_or_else(|| Error::new("Lua redis lib command arguments must be strings or integers"))?;
     let name = words
@@ -199,7 +205,7 @@ fn execute(program: &Program, words: Option<Vec<Bytes>>, call: Call<'_>) -> comm
     if program.is_read_only {
         check_read_only(name)?;
     }
-    call(&words)
+    call(&words, script_bytes)
 }
 
 /// What a script sees of an error that it has caught. Those of our functions become strings. A lack of memory

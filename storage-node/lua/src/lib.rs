@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::scripts::{Invocation, Script, ScriptEngine};
+use commands::scripts::{CommandRunner, Invocation, Script, ScriptEngine};
 use commands::{Error, Reply, Result};
 use parking_lot::Mutex;
 
@@ -126,11 +126,7 @@ impl Engine {
 }
 
 impl ScriptEngine for Engine {
-    fn run(
-        &self,
-        invocation: Invocation<'_>,
-        call: &mut dyn FnMut(&[Bytes]) -> Result<Reply>,
-    ) -> Result<Reply> {
+    fn run(&self, invocation: Invocation<'_>, call: CommandRunner<'_>) -> Result<Reply> {
         let program = match invocation.script {
             Script::Source(source) => self.compile(invocation.user, source, invocation.memory_bytes)?,
             Script::Digest(digest) => (self.cache.lock().get(invocation.user, digest))

@@ -54,6 +54,11 @@ pub fn install(lua: &Lua, budget: &Arc<Budget>) -> Result<()> {
 }
 
 impl Call<'_> {
+    /// Checks that a string fits twice: it is built outside of the interpreter, and then copied.
+    fn check_result_size(&self, bytes: usize) -> Result<()> {
+        self.budget.check_size(self.lua, 2 * bytes)
+    }
+
     /// An argument as a string. A number is converted. The first argument has the index 0.
     fn string(&self, index: usize) -> Result<BorrowedBytes> {
         let text = self.lua.coerce_string(self.arguments.get(index).cloned().unwrap_or_default())?;

@@ -63,7 +63,7 @@ impl Encoder<'_> {
             _ if value.is_nil() || value.is_null() => self.text.extend(b"null"),
             _ => self.text.extend(number_text(value, "type not supported")?.bytes()),
         }
-        self.call.budget.check_size(self.text.len())
+        self.call.check_result_size(self.text.len())
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
@@ -108,7 +108,7 @@ impl Encoder<'_> {
                 None => self.text.extend(format!("\\u{byte:04x}").bytes()),
             }
             self.call.budget.step()?;
-            self.call.budget.check_size(self.text.len())?;
+            self.call.check_result_size(self.text.len())?;
         }
         self.text.push(b'"');
         Ok(())

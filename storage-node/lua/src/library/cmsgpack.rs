@@ -86,7 +86,7 @@ impl Encoder<'_> {
             Value::Table(table) if depth < MAX_PACKED_DEPTH => self.table(table, depth + 1)?,
             _ => self.bytes.push(0xc0),
         }
-        self.call.budget.check_size(self.bytes.len())
+        self.call.check_result_size(self.bytes.len())
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {

@@ -62,7 +62,7 @@ fn pack(call: &Call<'_>) -> Result<MultiValue> {
                 bytes.extend(format.reorder(field));
             }
         }
-        call.budget.check_size(bytes.len())?;
+        call.check_result_size(bytes.len())?;
     }
     call.string_result(&bytes)
 }

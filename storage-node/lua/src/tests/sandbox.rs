@@ -232,7 +232,7 @@ fn a_script_cannot_catch_what_ends_its_transaction() {
                 arguments: &[],
                 user: "",
             };
-            let result = engine.run(invocation, &mut |_| {
+            let result = engine.run(invocation, &mut |_, _| {
                 calls += 1;
                 Err(error.clone())
             });
@@ -327,5 +327,19 @@ fn a_script_with_little_memory_is_interrupted_and_cannot_catch_that() {
     for script in with_catches("return #('x'):rep(5e7)") {
         assert_eq!(server.run_in(little, &["EVAL", &script, "0"]), Err(Error::Interrupted));
         assert_begins(&mut server, &script, ":");
+    }
+}
+
+#[test]
+fn variables_share_their_memory_with_texts_replies_and_commands() {
+    let mut server = Server::new();
+    server.eval("for i = 1, 20 do redis.call('rpush', 'list', ('a'):rep(1e6)) end");
+    for body in ["cmsgpack.pack(unpack(t))", "return t", "redis.call('lrange', 'list', 0, -1)"] {
+        let mut run_beside = |bytes: &str| {
+            let strings = "local s, t = ('a'):rep(1e6), {} for i = 1, 20 do t[i] = s end";
+            server.run(&["EVAL", &format!("local kept = ('b'):rep({bytes}) {strings} {body}"), "0"]).map(drop)
+        };
+        assert_eq!(run_beside("1"), Ok(()), "{body}");
+        assert!(matches!(run_beside("5e7"), Err(Error::Aborted(_))), "{body}");
     }
 }

@@ -68,6 +68,8 @@ pub(super) struct Meter {
     tracked_bytes: Option<Arc<AtomicUsize>>,
     /// The effects and the replies so far. They have their own limits.
     output_bytes: usize,
+    /// The memory of the running script. It depends on the garbage collector, so it is not part of the cost.
+    script_bytes: usize,
 }
 
 /// A record that counts as long as any slice of it exists.
@@ -86,7 +88,14 @@ impl Cost {
 
 impl Meter {
     pub fn new(tier: Tier) -> Self {
-        Self { tier, cost: Cost::default(), held_bytes: 0, tracked_bytes: None, output_bytes: 0 }
+        Self {
+            tier,
+            cost: Cost::default(),
+            held_bytes: 0,
+            tracked_bytes: None,
+            output_bytes: 0,
+            script_bytes: 0,
+        }
     }
 
     pub fn cost(&self) -> Cost {
@@ -124,7 +133,11 @@ impl Meter {
         self.held_bytes = self.held_bytes.saturating_add(bytes);
         let used = self.used_bytes();
         self.record_memory(used.min(MAX_MEMORY_BYTES))?;
-        check_limit(Limit::MemoryBytes, MAX_MEMORY_BYTES, used)
+        check_limit(Limit::MemoryBytes, MAX_MEMORY_BYTES, used.saturating_add(self.script_bytes))
+    }
+
+    pub fn set_script_bytes(&mut self, bytes: usize) {
+        self.script_bytes = bytes;
     }
 
     pub fn release(&mut self) {
@@ -156,7 +169,11 @@ impl Meter {
     fn record_memory(&mut self, used_bytes: usize) -> Metered<()> {
         let total = used_bytes.saturating_add(self.output_bytes);
         self.cost.memory_bytes = self.cost.memory_bytes.max(total);
-        if total > MAX_SMALL_MEMORY_BYTES { self.require(Tier::Large) } else { Ok(()) }
+        if total.saturating_add(self.script_bytes) > MAX_SMALL_MEMORY_BYTES {
+            self.require(Tier::Large)
+        } else {
+            Ok(())
+        }
     }
 }
 

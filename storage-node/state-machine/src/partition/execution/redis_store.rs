@@ -182,6 +182,10 @@ impl Store for RedisStore<'_> {
         self.partition.meter.held_bytes()
     }
 
+    fn set_script_bytes(&mut self, bytes: usize) {
+        self.partition.meter.set_script_bytes(bytes);
+    }
+
     fn release(&mut self) {
         self.partition.meter.release();
     }
