@@ -47,6 +47,8 @@ pub mod parse;
 
 /// The initially selected table. In cluster mode, the only one.
 const DEFAULT_TABLE: &str = "default";
+/// The user for clients that send only a password. Anonymous clients are shown with this name too.
+const DEFAULT_USER: &str = "default";
 /// The Redis version that the commands are compatible with.
 const REDIS_VERSION: &str = "7.0.15";
 /// The log names at most one connection in this time that a failure has closed.

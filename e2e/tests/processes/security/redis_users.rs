@@ -22,6 +22,20 @@ async fn each_user_has_its_own_scripts() -> anyhow::Result<()> {
     cluster.finish()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn only_administrators_list_the_connections_of_others() -> anyhow::Result<()> {
+    let (cluster, _certificates) = single_node_with_tls().await?;
+    let ann = connect_new_user(&cluster, "ann", "default:a/=read").await?;
+    let root = cluster.create_user("root", &["--role", "admin"]).await?;
+    let root = redis::open(cluster.redis_address(0)?, Some(&root)).await?;
+    for (connection, is_admin) in &mut [(ann, false), (root, true)] {
+        let reply = connection.command(&["CLIENT", "LIST"]).await?;
+        let lines = str::from_utf8(reply.bytes()?)?;
+        ensure!(lines.contains(" user=ann ") && lines.contains(" user=root ") == *is_admin, "{lines}");
+    }
+    cluster.finish()
+}
+
 async fn connect_new_user(cluster: &Cluster, name: &str, grant: &str) -> anyhow::Result<Connection> {
     let user = cluster.create_user(name, &["--grant", grant]).await?;
     redis::open(cluster.redis_address(0)?, Some(&user)).await

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use proto::v1::{ListClientsRequest, ListClientsResponse};
 use storage_node::node::Node;
 use storage_node::seams::{clock, runtime};
+use storage_node::security::access::Action;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -54,6 +55,8 @@ pub struct Client {
 /// The changing state of a connection.
 #[derive(Debug, Clone)]
 pub struct ClientState {
+    /// The authenticated user. Empty: there is none.
+    pub user: String,
     /// The name set by CLIENT SETNAME or HELLO.
     pub name: String,
     /// The client library, as reported by the client.
@@ -111,6 +114,7 @@ impl Clients {
     ) -> Registration {
         let id = self.first_id + id;
         let state = ClientState {
+            user: String::new(),
             name: String::new(),
             library: String::new(),
             library_version: String::new(),
@@ -156,6 +160,7 @@ impl Clients {
             let has_subscriptions = client.state.lock().subscriptions != [0; 3];
             if lines.len() < MAX_LIST_BYTES
                 && (request.ids.is_empty() || request.ids.contains(&client.id))
+                && request.user.as_ref().is_none_or(|user| *user == client.state.lock().user)
                 && request.has_subscriptions.is_none_or(|wanted| wanted == has_subscriptions)
             {
                 lines.push_str(&client.line());
@@ -180,7 +185,7 @@ impl Client {
         let multi = state.queued.map_or(-1, |queued| i64::try_from(queued).unwrap_or(i64::MAX));
         format!(
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={} sub={channels} psub={patterns} ssub={shards} multi={multi} \
-             watch={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} user=default \
+             watch={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} user={} \
              redir=-1 resp={} lib-name={} lib-ver={}\n",
             self.id,
             self.peer_address,
@@ -191,6 +196,7 @@ impl Client {
             if state.table == super::DEFAULT_TABLE { "0" } else { state.table.as_str() },
             state.watched,
             state.command,
+            if state.user.is_empty() { super::DEFAULT_USER } else { state.user.as_str() },
             state.version,
             state.library,
             state.library_version,
@@ -205,9 +211,12 @@ impl Drop for Registration {
 }
 
 /// CLIENT LIST [TYPE type | ID id ...], with the connections of this node first. Nodes that do not respond
-/// are omitted.
+/// are omitted. Only administrators see the connections of other users.
 pub async fn list(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
-    let mut request = ListClientsRequest::default();
+    let caller = server.operations.caller();
+    let is_admin = server.operations.node().access.policy().check(caller, Action::Administer).is_ok();
+    let user = (!is_admin).then(|| caller.user_name().to_owned());
+    let mut request = ListClientsRequest { user, ..ListClientsRequest::default() };
     match words.get(2..).unwrap_or_default() {
         [] => {}
         [option, kind] if is(option, "TYPE") => match () {

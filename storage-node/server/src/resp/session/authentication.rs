@@ -8,11 +8,9 @@ use proto::v1::Reason;
 use storage_node::security::access::{Action, Caller};
 
 use super::Session;
+use crate::resp::DEFAULT_USER;
 use crate::resp::errors::CommandError;
 use commands::reply::Reply;
-
-/// The user for clients that send only a password.
-const DEFAULT_USER: &str = "default";
 
 impl Session {
     /// Whether the caller may use this node.
@@ -79,6 +77,7 @@ impl Session {
     }
 
     pub(super) fn set_caller(&mut self, caller: Caller) {
+        caller.user_name().clone_into(&mut self.registration.client.state.lock().user);
         self.server.operations = self.server.operations.with_caller(caller);
         self.is_permitted = false;
     }
