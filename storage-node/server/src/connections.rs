@@ -109,13 +109,17 @@ impl ClientConnection {
         policy: &AccessPolicy,
         caller: &Caller,
     ) -> Result<(), Failure> {
-        let checked = if policy.requires_client_tls() && !self.transport.is_secure() {
-            Err(failure::tls_required())
-        } else {
-            policy.check(caller, Action::Inspect)
-        };
+        let checked = self.check_policy(policy, caller);
         let client = self.transport.client();
         checked.inspect_err(|failure| access.record_refusal(self.protocol, client, caller, failure))
+    }
+
+    /// As [`Self::check_access`], without a line in the audit log.
+    pub fn check_policy(&self, policy: &AccessPolicy, caller: &Caller) -> Result<(), Failure> {
+        if policy.requires_client_tls() && !self.transport.is_secure() {
+            return Err(failure::tls_required());
+        }
+        policy.check(caller, Action::Inspect)
     }
 
     /// Records a request, if its caller has access. From the first one on, no other client replaces

@@ -1,8 +1,8 @@
 //! What the users of the Redis protocol see of each other.
 
 use anyhow::ensure;
-use e2e::Cluster;
 use e2e::redis::Connection;
+use e2e::{Cluster, until};
 
 use super::matrix::redis;
 use super::single_node_with_tls;
@@ -33,6 +33,30 @@ async fn only_administrators_list_the_connections_of_others() -> anyhow::Result<
         let lines = str::from_utf8(reply.bytes()?)?;
         ensure!(lines.contains(" user=ann ") && lines.contains(" user=root ") == *is_admin, "{lines}");
     }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_login_is_not_logged_as_a_refusal() -> anyhow::Result<()> {
+    let (mut cluster, _certificates) = single_node_with_tls().await?;
+    let user = cluster.create_user("ann", &["--role", "reader"]).await?;
+    cluster.set_security("required").await?;
+    let await_refusals = async |expected: usize| {
+        until("the audit log has a line for each refused command", async || {
+            let log = cluster.log_of(0)?;
+            let refusals =
+                log.lines().filter(|line| line.contains("access refused") && line.contains("redis"));
+            ensure!(refusals.count() == expected, "{log}");
+            Ok(())
+        })
+        .await
+    };
+    let mut ann = redis::open(cluster.redis_address(0)?, Some(&user)).await?;
+    expect(&mut ann, &["CLIENT", "KILL", "ID", "1"], "NOPERM").await?;
+    await_refusals(1).await?;
+    let mut anonymous = redis::open(cluster.redis_address(0)?, None).await?;
+    expect(&mut anonymous, &["GET", "k"], "NOAUTH").await?;
+    await_refusals(2).await?;
     cluster.finish()
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use commands::Error;
 use commands::arguments::is;
 use proto::failure;
-use proto::v1::Reason;
+use proto::v1::{Failure, Reason};
 use storage_node::security::access::{Action, Caller};
 
 use super::Session;
@@ -13,30 +13,49 @@ use crate::resp::errors::CommandError;
 use commands::reply::Reply;
 
 impl Session {
-    /// Whether the caller may use this node.
+    /// Whether the caller may use this node. This refuses no command, so the audit log gets no line.
     pub fn has_access(&mut self) -> bool {
-        self.check_access().is_ok()
+        self.identify().is_ok() && self.check_policy().is_ok()
     }
 
-    /// Checks whether the caller may use this node. Other rights are checked by the router. A
-    /// permission is valid until the access policy or the caller changes.
+    /// Checks whether the caller of a command may use this node. Other rights are checked by the router.
     pub(super) fn check_access(&mut self) -> Result<(), CommandError> {
+        self.identify()?;
+        self.check_policy().map_err(|failure| {
+            let operations = &self.server.operations;
+            let client = self.connection.transport.client();
+            operations.node().access.record_refusal(
+                self.connection.protocol,
+                client,
+                operations.caller(),
+                &failure,
+            );
+            failure.into()
+        })
+    }
+
+    /// Authenticates an anonymous client by its certificate.
+    fn identify(&mut self) -> Result<(), Failure> {
         // The certificate is known with the first command, but not yet when the connection is accepted.
         let is_unidentified = self.connection.transport.has_certificate()
             && matches!(self.server.operations.caller(), Caller::Anonymous);
-        if self.is_permitted && !is_unidentified && !self.policy.has_changed().unwrap_or_default() {
-            return Ok(());
-        }
         if is_unidentified {
             let access = &self.server.operations.node().access;
             let caller = access.caller_without_secret(&self.connection.transport);
             self.set_caller(caller?);
         }
+        Ok(())
+    }
+
+    /// A permission is valid until the access policy or the caller changes.
+    fn check_policy(&mut self) -> Result<(), Failure> {
+        if self.is_permitted && !self.policy.has_changed().unwrap_or_default() {
+            return Ok(());
+        }
         let caller = self.server.operations.caller();
-        let access = &self.server.operations.node().access;
-        let checked = self.connection.check_access(access, &self.policy.borrow_and_update(), caller);
+        let checked = self.connection.check_policy(&self.policy.borrow_and_update(), caller);
         self.is_permitted = checked.is_ok();
-        checked.map_err(CommandError::from)
+        checked
     }
 
     /// AUTH [name] secret
