@@ -20,6 +20,7 @@ pub mod control;
 pub mod fair_share;
 pub mod node;
 pub mod observability;
+pub mod pattern_pacer;
 pub mod pub_sub;
 pub mod raft;
 pub mod repair;

@@ -27,6 +27,7 @@ use crate::fair_share::FairShare;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
 use crate::observability::traces::{Traces, TracesError, Tracing};
+use crate::pattern_pacer::PatternPacer;
 use crate::pub_sub::Channels;
 use crate::seams::clock::WallClock;
 use crate::seams::tasks::Tasks;
@@ -96,6 +97,7 @@ pub struct Node {
     pub large_requests: Arc<FairShare<Bytes>>,
     /// The channels that have subscribers on this node.
     pub channels: Arc<Channels>,
+    pub pattern_pacer: Arc<PatternPacer>,
     pub client_list: Arc<ClientList>,
     /// Why this node is no member although it belongs to a cluster.
     unusable_data: Mutex<Option<String>>,
@@ -204,10 +206,12 @@ impl Node {
                 &[],
                 move || counted.incidents(),
             );
+            let pattern_pacer = Arc::<PatternPacer>::default();
             let node = Arc::new(Self {
                 damage,
                 large_requests: Arc::default(),
-                channels: Channels::new(Arc::clone(&access), metrics.registry()),
+                channels: Channels::new(Arc::clone(&access), Arc::clone(&pattern_pacer), metrics.registry()),
+                pattern_pacer,
                 client_list: Arc::default(),
                 unusable_data: Mutex::default(),
                 stores,

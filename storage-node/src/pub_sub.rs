@@ -9,7 +9,9 @@
 
 mod broadcast;
 mod channels;
+mod pattern_index;
 mod send_queue;
 
 pub use broadcast::Broadcast;
 pub use channels::{Channels, Inbox, Message, Subscriber};
+pub use pattern_index::TooManyPatterns;

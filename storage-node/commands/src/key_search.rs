@@ -71,12 +71,11 @@ fn scan_all(context: &mut Context<'_>, pattern: Bytes) -> Result<ScannedKeys> {
     Ok(ScannedKeys { pattern, by_hash })
 }
 
-fn matching_keys(context: &mut Context<'_>, pattern: &[u8]) -> Result<Vec<Bytes>> {
+fn matching_keys(context: &mut Context<'_>, pattern: &Bytes) -> Result<Vec<Bytes>> {
     let mut found = Vec::new();
-    let prefix = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
-    for key in context.store.keys(prefix)? {
-        context.store.charge(glob::max_steps(pattern, &key))?;
-        if glob::matches(pattern, &key) {
+    let pattern = glob::Pattern::parse(pattern.clone())?;
+    for key in context.store.keys(glob::literal_prefix(pattern.source()))? {
+        if pattern.matches(&key, |steps| context.store.charge(steps))? {
             found.push(key);
         }
     }

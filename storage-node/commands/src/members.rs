@@ -92,15 +92,15 @@ pub(crate) fn scan(
             _ => return Err(Error::syntax()),
         }
     }
+    let pattern = pattern.cloned().map(glob::Pattern::parse).transpose()?;
     let (next_cursor, entries) = scan_page(context, &mut collection, cursor, count)?;
     let mut replies = Vec::new();
     for (key, value) in entries {
         let member = member_of(&key);
-        if let Some(pattern) = pattern {
-            context.store.charge(glob::max_steps(pattern, &member))?;
-            if !glob::matches(pattern, &member) {
-                continue;
-            }
+        if let Some(pattern) = &pattern
+            && !pattern.matches(&member, |steps| context.store.charge(steps))?
+        {
+            continue;
         }
         if with_values { reply(member, value, &mut replies) } else { replies.push(Reply::Bulk(member)) }
     }

@@ -80,12 +80,12 @@ node_calls! {
         |node, _| Ok(ListSlowOperationsResponse { operations: node.slow.recent(), missing_nodes: Vec::new() });
     DeliverMessagesRequest -> v1::DeliverMessagesResponse: |node, call| {
         if NodeId::from_bytes(&call.node) == Some(node.id) {
-            Ok(node.channels.receive(&call))
+            Ok(node.channels.receive(&call).await)
         } else {
             Err(failure::invalid("the messages are for another node"))
         }
     };
-    ListSubscriptionsRequest -> v1::ListSubscriptionsResponse: |node, call| Ok(node.channels.list(&call));
+    ListSubscriptionsRequest -> v1::ListSubscriptionsResponse: |node, call| Ok(node.channels.list(&call).await);
     ListClientsRequest -> v1::ListClientsResponse:
         |node, call| Ok(node.client_list.get().map(|list| list(&call)).unwrap_or_default());
     FindScriptRequest -> v1::FindScriptResponse:

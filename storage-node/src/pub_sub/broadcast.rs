@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 use super::Channels;
 use super::send_queue::SendQueue;
 use crate::control::node_calls::NodeCall as _;
+use crate::pattern_pacer::StepCount;
 use crate::router::Router;
 use crate::seams::runtime;
 use crate::seams::tasks::Tasks;
@@ -54,9 +55,12 @@ impl Broadcast {
     /// Publishes a message, without a check of rights. Returns the number of its receivers on the nodes that
     /// respond in time.
     pub async fn publish(&self, message: PublishedMessage) -> u64 {
+        self.channels.admit(&message).await;
         self.channels.published.inc();
         let responses = self.enqueue(&message);
-        let mut receivers = self.channels.deliver(&message);
+        let mut steps = StepCount::default();
+        let mut receivers = self.channels.deliver(&message, &mut steps);
+        steps.charge().await;
         for response in responses {
             receivers += response.await.unwrap_or(0);
         }

@@ -1,6 +1,7 @@
 //! The subscribers on this node, and the delivery of messages to them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +13,9 @@ use proto::v1::{
     PubSubChannel, PublishedMessage, SubscriberCount, SubscriptionKind,
 };
 
+use super::pattern_index::{self, PatternIndex, REFERENCE_CHANNEL_BYTES, TooManyPatterns};
 use crate::observability::metrics::Registry;
+use crate::pattern_pacer::{PatternPacer, StepCount};
 use crate::security::access::{AccessControl, Caller};
 
 /// The number of links whose sequence numbers are remembered. Each start of another node adds at most one. At
@@ -26,11 +29,21 @@ pub struct Channels {
     access: Arc<AccessControl>,
     /// By kind, and then by the name of the table.
     subscriptions: RwLock<[BTreeMap<String, SubscribersByName>; 3]>,
-    /// The highest sequence number of each link from another node.
-    sequences: Mutex<HashMap<u64, u64>>,
+    /// By table, and then by user. It is locked after `subscriptions`.
+    patterns: RwLock<BTreeMap<String, BTreeMap<String, PatternIndex>>>,
+    pacer: Arc<PatternPacer>,
+    /// The links from other nodes.
+    links: Mutex<HashMap<u64, LinkPosition>>,
     pub(super) published: Counter,
     disconnected_as_slow: Counter,
     disconnected_after_loss: Counter,
+}
+
+/// The last part of a batch that was delivered.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct LinkPosition {
+    sequence: u64,
+    part: usize,
 }
 
 /// The subscribers of each channel or pattern, by the id of their connection.
@@ -64,10 +77,12 @@ pub struct Subscriber {
     inbox: Arc<dyn Inbox>,
     /// By kind.
     names: [BTreeSet<Bytes>; 3],
+    /// The user towards whose limit the patterns count.
+    pattern_user: String,
 }
 
 impl Channels {
-    pub fn new(access: Arc<AccessControl>, registry: &Registry) -> Arc<Self> {
+    pub fn new(access: Arc<AccessControl>, pacer: Arc<PatternPacer>, registry: &Registry) -> Arc<Self> {
         let disconnected = |reason: &str| -> Counter {
             let help = "Subscribers that were disconnected because they would have missed a message.";
             let name = "trilith_subscribers_disconnected_total";
@@ -77,7 +92,9 @@ impl Channels {
         Arc::new(Self {
             access,
             subscriptions: RwLock::default(),
-            sequences: Mutex::default(),
+            patterns: RwLock::default(),
+            pacer,
+            links: Mutex::default(),
             published: registry.register("trilith_published_messages_total", help, &[], Counter::default()),
             disconnected_as_slow: disconnected("slow"),
             disconnected_after_loss: disconnected("lost"),
@@ -86,48 +103,73 @@ impl Channels {
 
     /// A subscriber without subscriptions. Its id must be unique on this node.
     pub fn subscriber(self: &Arc<Self>, id: u64, table: Arc<str>, inbox: Arc<dyn Inbox>) -> Subscriber {
-        Subscriber { channels: Arc::clone(self), id, table, inbox, names: Default::default() }
+        Subscriber {
+            channels: Arc::clone(self),
+            id,
+            table,
+            inbox,
+            names: Default::default(),
+            pattern_user: String::new(),
+        }
     }
 
-    /// Delivers a batch from another node, unless it is a repetition or a later one has overtaken it.
-    pub fn receive(&self, batch: &DeliverMessagesRequest) -> DeliverMessagesResponse {
-        // The lock is held to the end, so that a late batch is not delivered at the same time as the next
-        // one.
-        let mut sequences = self.sequences.lock();
-        if sequences.get(&batch.link).is_some_and(|highest| *highest >= batch.sequence) {
-            return DeliverMessagesResponse::default();
-        }
-        if sequences.len() >= MAX_LINKS {
-            sequences.clear();
-        }
-        sequences.insert(batch.link, batch.sequence);
+    /// Delivers a batch from another node, until a later one overtakes it. A repetition delivers only the parts
+    /// that are left, because the first call may have been dropped between two of them.
+    pub async fn receive(&self, batch: &DeliverMessagesRequest) -> DeliverMessagesResponse {
+        let mut position = LinkPosition { sequence: batch.sequence, part: 0 };
+        let mut once = |deliver: &mut dyn FnMut(&mut StepCount)| {
+            position.part += 1;
+            self.deliver_part(batch.link, position, deliver)
+        };
         let disconnect = |inbox: &dyn Inbox| {
             self.disconnected_after_loss.inc_by(inbox.disconnect().into());
         };
         if batch.all_lost {
-            let subscriptions = self.subscriptions.read();
-            let subscribers = subscriptions.iter().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
-            subscribers.flat_map(BTreeMap::values).for_each(|inbox| disconnect(inbox.as_ref()));
+            let steps = once(&mut |_| {
+                let subscriptions = self.subscriptions.read();
+                let subscribers = subscriptions.iter().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
+                subscribers.flat_map(BTreeMap::values).for_each(|inbox| disconnect(inbox.as_ref()));
+            });
+            steps.charge().await;
         }
         for channel in &batch.lost_channels {
-            self.for_each_receiver(channel, |_, _, inbox| disconnect(inbox));
+            let steps =
+                once(&mut |steps| self.for_each_receiver(channel, steps, |_, _, inbox| disconnect(inbox)));
+            steps.charge().await;
         }
-        let receivers = batch.messages.iter().map(|message| self.deliver(message)).collect();
+        let mut receivers = vec![0; batch.messages.len()];
+        for (message, count) in batch.messages.iter().zip(&mut receivers) {
+            let steps = once(&mut |steps| *count = self.deliver(message, steps));
+            steps.charge().await;
+        }
         DeliverMessagesResponse { receivers }
     }
 
-    /// Lists subscriptions, without a check of rights.
-    pub fn list(&self, request: &ListSubscriptionsRequest) -> ListSubscriptionsResponse {
+    /// Lists subscriptions, without a check of rights. The sender has rejected an invalid pattern.
+    pub async fn list(&self, request: &ListSubscriptionsRequest) -> ListSubscriptionsResponse {
         let mut response = ListSubscriptionsResponse::default();
-        let subscriptions = self.subscriptions.read();
-        let Some(by_name) = subscriptions[request.kind() as usize].get(&request.table) else {
+        let Ok(pattern) = request.pattern.clone().map(glob::Pattern::parse).transpose() else {
             return response;
         };
-        let all = request.names.is_empty().then_some(by_name).into_iter().flatten();
-        let named = request.names.iter().filter_map(|name| by_name.get_key_value(name));
+        let mut names = request.names.iter();
+        let mut after = Unbounded;
+        // The lock is not held during a match.
+        let mut next = || {
+            let subscriptions = self.subscriptions.read();
+            let by_name = subscriptions[request.kind() as usize].get(&request.table)?;
+            let (name, subscribers) = match request.names.is_empty() {
+                true => by_name.range::<Bytes, _>((after.as_ref(), Unbounded)).next(),
+                false => names.find_map(|name| by_name.get_key_value(name)),
+            }?;
+            after = Excluded(name.clone());
+            Some((name.clone(), subscribers.len() as u64))
+        };
         let mut bytes = 0;
-        for (name, subscribers) in all.chain(named) {
-            if request.pattern.as_ref().is_some_and(|pattern| !glob::matches(pattern, name)) {
+        while let Some((name, subscribers)) = next() {
+            StepCount(name.len()).charge().await;
+            if let Some(pattern) = &pattern
+                && !self.pacer.matches(pattern, &name).await
+            {
                 continue;
             }
             bytes += name.len() + size_of::<SubscriberCount>();
@@ -135,17 +177,25 @@ impl Channels {
                 response.is_truncated = true;
                 break;
             }
-            let subscribers = subscribers.len() as u64;
-            response.subscriptions.push(SubscriberCount { name: name.clone(), subscribers });
+            response.subscriptions.push(SubscriberCount { name, subscribers });
         }
         response
     }
 
+    /// Waits until a client may publish a message. Only one with a long channel can take long to match.
+    pub(super) async fn admit(&self, message: &PublishedMessage) {
+        if let Some(channel) = &message.channel
+            && channel.name.len() > REFERENCE_CHANNEL_BYTES
+        {
+            self.pacer.admit(pattern_index::max_steps(&channel.name)).await;
+        }
+    }
+
     /// Queues a message for its subscribers on this node, and returns their number.
-    pub(super) fn deliver(&self, message: &PublishedMessage) -> u64 {
+    pub(super) fn deliver(&self, message: &PublishedMessage, steps: &mut StepCount) -> u64 {
         let Some(channel) = &message.channel else { return 0 };
         let (mut receivers, mut copy) = (0, None::<(Bytes, Bytes)>);
-        self.for_each_receiver(channel, |kind, subscription, inbox| {
+        self.for_each_receiver(channel, steps, |kind, subscription, inbox| {
             // A queued message must not keep the whole buffer that it has arrived in.
             let (channel, payload) = copy
                 .get_or_insert_with(|| {
@@ -161,30 +211,79 @@ impl Channels {
         receivers
     }
 
+    /// Delivers a part of a batch, unless its link has passed it.
+    fn deliver_part(
+        &self,
+        link: u64,
+        position: LinkPosition,
+        deliver: &mut dyn FnMut(&mut StepCount),
+    ) -> StepCount {
+        let mut steps = StepCount::default();
+        // The lock is held to the end, so that a late batch is not delivered at the same time as the next one.
+        let mut links = self.links.lock();
+        if links.get(&link).is_none_or(|last| *last < position) {
+            if links.len() >= MAX_LINKS {
+                links.clear();
+            }
+            links.insert(link, position);
+            deliver(&mut steps);
+        }
+        steps
+    }
+
     /// Visits the subscriptions that match a channel, and whose callers may read it.
     fn for_each_receiver(
         &self,
         channel: &PubSubChannel,
+        steps: &mut StepCount,
         mut visit: impl FnMut(SubscriptionKind, &Bytes, &dyn Inbox),
     ) {
         let (policy, subscriptions) = (self.access.policy(), self.subscriptions.read());
         let of_kind = |kind: SubscriptionKind| subscriptions[kind as usize].get(&channel.table);
+        let mut visit_permitted = |kind, name: &Bytes, inbox: &dyn Inbox| {
+            if policy.may_read(&inbox.caller(), &channel.table, &channel.name) {
+                visit(kind, name, inbox);
+            }
+        };
         let kind = channel.kind();
-        let exact = of_kind(kind).and_then(|by_name| by_name.get_key_value(&channel.name));
-        let patterns = of_kind(SubscriptionKind::Pattern).filter(|_| kind == SubscriptionKind::Channel);
-        let patterns = patterns.into_iter().flatten().filter(|entry| glob::matches(entry.0, &channel.name));
-        let exact = exact.into_iter().map(|entry| (kind, entry));
-        let patterns = patterns.map(|entry| (SubscriptionKind::Pattern, entry));
-        for (kind, (name, subscribers)) in exact.chain(patterns) {
-            for inbox in subscribers.values() {
-                if policy.may_read(&inbox.caller(), &channel.table, &channel.name) {
-                    visit(kind, name, inbox.as_ref());
-                }
+        if let Some((name, inboxes)) = of_kind(kind).and_then(|by_name| by_name.get_key_value(&channel.name))
+        {
+            inboxes.values().for_each(|inbox| visit_permitted(kind, name, inbox.as_ref()));
+        }
+        let (SubscriptionKind::Channel, Some(by_name)) = (kind, of_kind(SubscriptionKind::Pattern)) else {
+            return;
+        };
+        let patterns = self.patterns.read();
+        let users = patterns.get(&channel.table).into_iter().flatten();
+        let readers = users.filter(|(user, _)| policy.grants_read(user, &channel.table, &channel.name));
+        for entry in readers.flat_map(|(_, index)| index.matching(&channel.name, steps)) {
+            let Some((name, inboxes)) = by_name.get_key_value(entry.pattern.source()) else { continue };
+            for inbox in entry.subscribers.iter().filter_map(|id| inboxes.get(id)) {
+                visit_permitted(SubscriptionKind::Pattern, name, inbox.as_ref());
             }
         }
     }
 
-    fn remove(&self, id: u64, table: &str, kind: usize, name: &Bytes) {
+    fn change_patterns<T>(&self, table: &str, user: &str, change: impl FnOnce(&mut PatternIndex) -> T) -> T {
+        let mut tables = self.patterns.write();
+        let users = tables.entry(table.to_owned()).or_default();
+        let index = users.entry(user.to_owned()).or_default();
+        let result = change(index);
+        if index.is_empty() {
+            users.remove(user);
+        }
+        if users.is_empty() {
+            tables.remove(table);
+        }
+        result
+    }
+
+    fn remove(&self, subscriber: &Subscriber, kind: usize, name: &Bytes) {
+        let id = subscriber.id;
+        let table = &*subscriber.table;
+        if kind == SubscriptionKind::Pattern as usize {
+            self.change_patterns(table, &subscriber.pattern_user, |index| index.remove(id, name));
+        }
         let mut subscriptions = self.subscriptions.write();
         let Some(tables) = subscriptions.get_mut(kind) else { return };
         let Some(by_name) = tables.get_mut(table) else { return };
@@ -209,6 +308,20 @@ impl Subscriber {
         &self.names[kind as usize]
     }
 
+    /// The user that has subscribed to the patterns. None: there are none.
+    pub fn pattern_user(&self) -> Option<&str> {
+        (!self.names(SubscriptionKind::Pattern).is_empty()).then_some(&self.pattern_user)
+    }
+
+    /// Counts all patterns towards the limit of a user, or none. [`Self::add`] must follow for each. Other
+    /// patterns get no messages.
+    pub fn admit_patterns(&mut self, user: &str, patterns: &[glob::Pattern]) -> Result<(), TooManyPatterns> {
+        if self.pattern_user().is_none() {
+            user.clone_into(&mut self.pattern_user);
+        }
+        self.channels.change_patterns(&self.table, &self.pattern_user, |index| index.add(self.id, patterns))
+    }
+
     /// Subscribes, and returns whether the subscription is new.
     pub fn add(&mut self, kind: SubscriptionKind, name: Bytes) -> bool {
         let mut subscriptions = self.channels.subscriptions.write();
@@ -219,7 +332,7 @@ impl Subscriber {
 
     /// Unsubscribes, and returns whether there was such a subscription.
     pub fn remove(&mut self, kind: SubscriptionKind, name: &Bytes) -> bool {
-        self.channels.remove(self.id, &self.table, kind as usize, name);
+        self.channels.remove(self, kind as usize, name);
         self.names[kind as usize].remove(name)
     }
 }
@@ -227,7 +340,7 @@ impl Subscriber {
 impl Drop for Subscriber {
     fn drop(&mut self) {
         for (kind, names) in self.names.iter().enumerate() {
-            names.iter().for_each(|name| self.channels.remove(self.id, &self.table, kind, name));
+            names.iter().for_each(|name| self.channels.remove(self, kind, name));
         }
     }
 }
@@ -236,6 +349,7 @@ impl Drop for Subscriber {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use futures::FutureExt as _;
     use proto::v1::SubscriptionKind::{Channel, Pattern, Shard};
     use state_machine::access::SecurityMode;
 
@@ -266,7 +380,7 @@ mod tests {
     }
 
     fn channels() -> Arc<Channels> {
-        Channels::new(AccessControl::new(SecurityMode::Open), &Registry::default())
+        Channels::new(AccessControl::new(SecurityMode::Open), Arc::default(), &Registry::default())
     }
 
     fn subscribe(
@@ -277,6 +391,9 @@ mod tests {
     ) -> (Subscriber, Arc<SmallInbox>) {
         let inbox = Arc::new(SmallInbox::default());
         let mut subscriber = channels.subscriber(id, "t".into(), inbox.clone());
+        if kind == Pattern {
+            subscriber.admit_patterns("", &[glob::Pattern::parse(name.into()).unwrap()]).unwrap();
+        }
         subscriber.add(kind, name.into());
         (subscriber, inbox)
     }
@@ -290,11 +407,33 @@ mod tests {
         DeliverMessagesRequest { sequence, messages: vec![message], ..DeliverMessagesRequest::default() }
     }
 
+    /// Nothing yields outside of a runtime.
+    fn receive(channels: &Channels, batch: &DeliverMessagesRequest) -> DeliverMessagesResponse {
+        channels.receive(batch).now_or_never().unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_repetition_delivers_the_rest_of_a_dropped_batch() {
+        let channels = channels();
+        let (_subscriber, inbox) = subscribe(&channels, 1, Pattern, "*a");
+        let other = PublishedMessage { channel: Some(channel("t", Channel, "b")), payload: Bytes::new() };
+        let mut long = batch(1, "first");
+        long.messages.extend(vec![other; 1000]);
+        long.messages.extend(batch(1, "last").messages);
+        assert_eq!(channels.receive(&long).now_or_never(), None);
+        channels.receive(&long).await;
+        assert_eq!(*inbox.payloads.lock(), ["first", "last"]);
+    }
+
     #[test]
     fn a_message_reaches_the_matching_subscriptions_of_its_table() {
         let channels = channels();
-        let deliver =
-            |channel| channels.deliver(&PublishedMessage { channel: Some(channel), payload: Bytes::new() });
+        let deliver = |channel| {
+            channels.deliver(
+                &PublishedMessage { channel: Some(channel), payload: Bytes::new() },
+                &mut StepCount::default(),
+            )
+        };
         let subscribers = [(1, Channel, "a"), (2, Pattern, "a*"), (3, Shard, "a")]
             .map(|(id, kind, name)| subscribe(&channels, id, kind, name));
         assert_eq!(deliver(channel("t", Channel, "a")), 2);
@@ -305,6 +444,7 @@ mod tests {
         assert_eq!(deliver(channel("t", Channel, "a")), 0, "anonymous clients have no rights");
         drop(subscribers);
         assert!(channels.subscriptions.read().iter().all(BTreeMap::is_empty));
+        assert!(channels.patterns.read().is_empty());
     }
 
     #[test]
@@ -312,7 +452,7 @@ mod tests {
         let channels = channels();
         let (_subscriber, inbox) = subscribe(&channels, 1, Channel, "a");
         for batch in [batch(2, "second"), batch(1, "late"), batch(2, "second"), batch(3, "third")] {
-            channels.receive(&batch);
+            receive(&channels, &batch);
         }
         assert_eq!(*inbox.payloads.lock(), ["second", "third"]);
     }
@@ -323,10 +463,10 @@ mod tests {
         let (_first, affected) = subscribe(&channels, 1, Pattern, "*");
         let (_second, other) = subscribe(&channels, 2, Channel, "a");
         let lost_channels = vec![channel("t", Channel, "b")];
-        let response = channels.receive(&DeliverMessagesRequest { lost_channels, ..batch(1, "next") });
+        let response = receive(&channels, &DeliverMessagesRequest { lost_channels, ..batch(1, "next") });
         assert_eq!(response.receivers, [1]);
         assert!(affected.is_closed.load(Ordering::Relaxed) && affected.payloads.lock().is_empty());
-        channels.receive(&DeliverMessagesRequest { all_lost: true, ..batch(2, "last") });
+        receive(&channels, &DeliverMessagesRequest { all_lost: true, ..batch(2, "last") });
         assert_eq!(*other.payloads.lock(), ["next"]);
         assert_eq!((channels.disconnected_after_loss.get(), channels.disconnected_as_slow.get()), (2, 0));
     }
@@ -335,7 +475,8 @@ mod tests {
     fn a_full_inbox_is_disconnected() {
         let channels = channels();
         let (_subscriber, inbox) = subscribe(&channels, 1, Channel, "a");
-        let receivers: Vec<u64> = (1..=5).flat_map(|at| channels.receive(&batch(at, "")).receivers).collect();
+        let receivers: Vec<u64> =
+            (1..=5).flat_map(|at| receive(&channels, &batch(at, "")).receivers).collect();
         assert_eq!(receivers, [1, 1, 1, 0, 0]);
         assert!(inbox.is_closed.load(Ordering::Relaxed));
         assert_eq!(channels.disconnected_as_slow.get(), 1);

@@ -7,8 +7,13 @@ use prost::Message as _;
 use proto::v1::{DeliverMessagesRequest, PubSubChannel, PublishedMessage};
 use tokio::sync::oneshot;
 
+use super::pattern_index::max_steps;
+
 /// A batch ends with the message that reaches this size.
 const BATCH_BYTES: usize = 1 << 20;
+/// It also ends once the patterns of one user may take this many steps. Otherwise they could make it time out,
+/// which disconnects the subscribers of all its channels.
+const BATCH_STEPS: usize = 16 << 20;
 /// For an unresponsive node, further messages are lost once the queue has this size. Otherwise publishers
 /// wait, so the memory limit of connections bounds the queue.
 const MAX_UNRESPONSIVE_QUEUE_BYTES: usize = 4 << 20;
@@ -55,10 +60,13 @@ impl SendQueue {
             ..DeliverMessagesRequest::default()
         };
         let (mut waiters, mut bytes) = (Vec::new(), 0);
+        let mut steps = 0;
         while bytes < BATCH_BYTES
+            && steps < BATCH_STEPS
             && let Some((message, waiter)) = self.queue.pop_front()
         {
             bytes += queued_bytes(&message);
+            steps += message.channel.as_ref().map_or(0, |channel| max_steps(&channel.name));
             batch.messages.push(message);
             waiters.push(waiter);
         }
@@ -134,6 +142,13 @@ mod tests {
         send_queue.confirm();
         assert!(send_queue.next_batch().is_none());
         assert!(send_queue.push(message("again", 1), true).is_some());
+    }
+
+    #[test]
+    fn a_batch_has_few_long_channels() {
+        let mut send_queue = SendQueue::default();
+        (0..100).for_each(|_| drop(send_queue.push(message(&"a".repeat(4096), 1), true)));
+        assert_eq!(send_queue.next_batch().unwrap().0.messages.len(), 16);
     }
 
     #[test]

@@ -112,6 +112,8 @@ pub enum Action<'a> {
     AlterTable(&'a str),
     /// Reads or writes any key of a table. A grant for a prefix is enough.
     UseTable(&'a str),
+    /// Reads any key of a table. A grant for a prefix is enough.
+    ReadTable(&'a str),
     /// Reads or writes keys of a table that begin with a prefix. An empty one means all keys.
     Keys {
         /// The name of the table.
@@ -139,6 +141,7 @@ impl fmt::Display for Action<'_> {
             Self::Inspect => f.write_str("read the state of the cluster"),
             Self::Administer => f.write_str("administer the cluster"),
             Self::AlterTable(table) => write!(f, "create, change or drop table {:?}", name_of(table)),
+            Self::ReadTable(table) => write!(f, "read table {:?}", name_of(table)),
             Self::UseTable(table) => write!(f, "read or write table {:?}", name_of(table)),
             Self::Keys { table, right: Right::Read, .. } => {
                 write!(f, "read these keys of table {:?}", name_of(table))
@@ -227,6 +230,12 @@ impl AccessPolicy {
         self.user(caller).is_ok_and(|user| user.is_none_or(|user| permits(user, action)))
     }
 
+    /// Whether any caller with this [`Caller::user_name`] could read a key. It does not check a login.
+    pub fn grants_read(&self, user_name: &str, table: &str, key: &[u8]) -> bool {
+        let action = Action::Keys { table, prefix: key, right: Right::Read };
+        user_name.is_empty() || self.users.get(user_name).is_some_and(|user| permits(user, action))
+    }
+
     /// The user whose grants decide. None: the caller may do everything.
     fn user(&self, caller: &Caller) -> Result<Option<&User>, Failure> {
         match caller {
@@ -263,6 +272,9 @@ fn permits(user: &User, action: Action<'_>) -> bool {
         Action::Inspect => return true,
         Action::Administer => (None, &[][..], Right::Admin),
         Action::AlterTable(table) => (Some(name_of(table)), &[][..], Right::Alter),
+        Action::ReadTable(table) => {
+            return prefixes(user, Some(name_of(table)), Right::Read).next().is_some();
+        }
         Action::UseTable(table) => {
             return user.grants.iter().any(|grant| {
                 (grant.table.is_empty() || grant.table == name_of(table))

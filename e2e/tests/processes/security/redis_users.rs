@@ -60,6 +60,28 @@ async fn a_login_is_not_logged_as_a_refusal() -> anyhow::Result<()> {
     cluster.finish()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn patterns_need_a_right_and_have_limits() -> anyhow::Result<()> {
+    let (cluster, _certificates) = single_node_with_tls().await?;
+    let mut writer = connect_new_user(&cluster, "writer", "default:a/=write").await?;
+    expect(&mut writer, &["PSUBSCRIBE", "*"], "NOPERM").await?;
+    let slow = format!("*[{}]*", "Z".repeat(1000));
+    let mut first = redis::open(cluster.redis_address(0)?, None).await?;
+    for command in ["KEYS", "SCAN 0 MATCH", "CONFIG GET", "PUBSUB CHANNELS", "PSUBSCRIBE"] {
+        let words: Vec<_> = command.split(' ').chain([slow.as_str()]).collect();
+        expect(&mut first, &words, "ERR the pattern has more than").await?;
+    }
+    let [one, other] = ["x", "y"].map(|last| format!("*{}{last}*", "?".repeat(200)));
+    first.command(&["PSUBSCRIBE", &one]).await?.array_items()?;
+    let mut second = redis::open(cluster.redis_address(0)?, None).await?;
+    expect(&mut second, &["PSUBSCRIBE", "*", &other], "ERR the patterns of this user").await?;
+    expect(&mut second, &["PING"], "PONG").await?;
+    let mut ann = connect_new_user(&cluster, "ann", "default:a/=read").await?;
+    ann.command(&["PSUBSCRIBE", &other]).await?.array_items()?;
+    expect(&mut writer, &["PUBLISH", &format!("a/{}xy", "a".repeat(4000)), "m"], "2").await?;
+    cluster.finish()
+}
+
 async fn connect_new_user(cluster: &Cluster, name: &str, grant: &str) -> anyhow::Result<Connection> {
     let user = cluster.create_user(name, &["--grant", grant]).await?;
     redis::open(cluster.redis_address(0)?, Some(&user)).await

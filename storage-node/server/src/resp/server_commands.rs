@@ -1,5 +1,6 @@
 //! Commands about the connection, the server, its commands and its settings.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -136,7 +137,7 @@ fn kill(server: &RespServer, own: &Client, words: &[Bytes]) -> Result<Reply, Com
 }
 
 /// CONFIG GET
-pub fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
+pub async fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandError> {
     if !is(word(words, 1), "GET") {
         let message = "only CONFIG GET is supported: settings cannot be changed through the Redis protocol";
         return Err(CommandError::new(message));
@@ -156,13 +157,17 @@ pub fn config(server: &RespServer, words: &[Bytes]) -> Result<Reply, CommandErro
         ("save", String::new()),
         ("timeout", config.connection_idle_timeout.as_secs().to_string()),
     ];
-    let is_requested = |name: &str| {
-        let patterns = words.iter().skip(2);
-        patterns
-            .map(|pattern| pattern.to_ascii_lowercase())
-            .any(|pattern| glob::matches(&pattern, name.as_bytes()))
-    };
-    let requested = settings.into_iter().filter(|(name, _)| is_requested(name));
+    let pacer = &server.operations.node().pattern_pacer;
+    let mut names = BTreeSet::new();
+    for pattern in words.iter().skip(2) {
+        let pattern = glob::Pattern::parse(pattern.to_ascii_lowercase().into())?;
+        for (name, _) in &settings {
+            if pacer.matches(&pattern, name.as_bytes()).await {
+                names.insert(*name);
+            }
+        }
+    }
+    let requested = settings.into_iter().filter(|(name, _)| names.contains(name));
     Ok(Reply::Map(requested.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect()))
 }
 

@@ -275,7 +275,7 @@ impl Session {
             ConnectionCommand::Ignored => Reply::OK,
             ConnectionCommand::Unsupported(message) => return Err(CommandError::new(message)),
             ConnectionCommand::Command => server_commands::command(words)?,
-            ConnectionCommand::Config => server_commands::config(server, words)?,
+            ConnectionCommand::Config => server_commands::config(server, words).await?,
             ConnectionCommand::Info => info::info(server, words).await,
             ConnectionCommand::Cluster => cluster::execute(server, words).await?,
             ConnectionCommand::Wait => server_commands::wait(server, &self.table, words).await?,

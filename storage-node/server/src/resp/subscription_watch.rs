@@ -104,6 +104,11 @@ impl SubscriptionWatch {
         self.events.pop_front()
     }
 
+    /// Makes an event the next one again.
+    pub fn put_back(&mut self, event: Event) {
+        self.events.push_front(event);
+    }
+
     /// Waits for the next event. Fails only if the caller has lost its rights. Cancel safe: no event is
     /// lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Event, Failure> {

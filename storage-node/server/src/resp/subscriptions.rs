@@ -8,11 +8,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use commands::glob::Pattern;
 use commands::reply::Reply;
 pub use proto::v1::SubscriptionKind;
 use state_machine::access::AccessPolicy;
 use storage_node::node::Node;
-use storage_node::pub_sub::{Message, Subscriber};
+use storage_node::pub_sub::{Message, Subscriber, TooManyPatterns};
 use storage_node::security::access::{Action, Caller};
 use tokio::sync::watch;
 
@@ -23,7 +24,9 @@ pub mod notifications;
 pub mod queue;
 
 /// The approximate memory of a subscription without its name, in the connection and in the node.
-pub const SUBSCRIPTION_BYTES: usize = 400;
+const SUBSCRIPTION_BYTES: usize = 400;
+/// The same for a pattern, which is also in an index.
+const PATTERN_SUBSCRIPTION_BYTES: usize = 2400;
 
 /// The subscriptions of a connection.
 #[derive(Default)]
@@ -76,17 +79,23 @@ impl Subscriptions {
         self.active.iter().flat_map(|active| active.subscriber.names(kind)).cloned().collect()
     }
 
+    /// See [`Subscriber::admit_patterns`].
+    pub fn admit_patterns(&mut self, caller: &Caller, patterns: &[Pattern]) -> Result<(), TooManyPatterns> {
+        let Some(active) = self.active.as_mut().filter(|_| !patterns.is_empty()) else { return Ok(()) };
+        active.subscriber.admit_patterns(caller.user_name(), patterns)
+    }
+
     /// Subscribes to published messages, after [`Self::start`].
     pub fn add(&mut self, kind: SubscriptionKind, name: &Bytes) {
         if self.active.as_mut().is_some_and(|active| active.subscriber.add(kind, name.clone())) {
-            self.held_bytes += name.len() + SUBSCRIPTION_BYTES;
+            self.held_bytes += name.len() + subscription_bytes(kind);
         }
     }
 
     /// Unsubscribes from published messages.
     pub fn remove(&mut self, kind: SubscriptionKind, name: &Bytes) {
         if self.active.as_mut().is_some_and(|active| active.subscriber.remove(kind, name)) {
-            self.held_bytes -= name.len() + SUBSCRIPTION_BYTES;
+            self.held_bytes -= name.len() + subscription_bytes(kind);
         }
     }
 
@@ -121,10 +130,18 @@ impl ActiveSubscriptions {
             let mut names = self.subscriber.names(kind).iter();
             names.all(|name| !needs_read_right(kind, name, table) || policy.may_read(caller, table, name))
         };
+        let may_keep_patterns =
+            |user| user == caller.user_name() && policy.check(caller, Action::ReadTable(table)).is_ok();
         policy.check(caller, Action::Inspect).is_ok()
+            && self.subscriber.pattern_user().is_none_or(may_keep_patterns)
             && may_read_all(SubscriptionKind::Channel)
             && may_read_all(SubscriptionKind::Shard)
     }
+}
+
+/// The approximate memory of a subscription without its name.
+pub fn subscription_bytes(kind: SubscriptionKind) -> usize {
+    if kind == SubscriptionKind::Pattern { PATTERN_SUBSCRIPTION_BYTES } else { SUBSCRIPTION_BYTES }
 }
 
 /// Whether a subscription needs the right to read the key with its name. For a pattern, each message is

@@ -19,9 +19,10 @@ use super::cursors::at_bucket;
 use super::errors::CommandError;
 use super::retry::{COMMAND_TIMEOUT, Retries, retry};
 use crate::connection_memory::ConnectionMemory;
+use commands::Error;
 use commands::arguments::{integer, is, word};
+use commands::glob::Pattern;
 use commands::reply::Reply;
-use commands::{Error, glob};
 
 /// Timeout of a command on a whole table.
 const TABLE_COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,14 +55,23 @@ pub async fn scan(server: &RespServer, table: &str, words: &[Bytes]) -> Result<R
             return Err(Error::syntax().into());
         }
     }
+    let pattern = Pattern::parse(pattern.cloned().unwrap_or(Bytes::from_static(b"*")))?;
     let (bucket, from) = server.shared.cursors.position(table, cursor).ok_or_else(bad_cursor)?;
     let (next, items) = scan_page(server, table, bucket, from, count.min(MAX_SCAN_KEYS)).await?;
-    let matches = |item: &Item| {
-        kind.is_none_or(|kind| is(kind, kind_of(item.content()).name()))
-            && pattern.is_none_or(|pattern| glob::matches(pattern, &item.key))
-    };
-    let keys = items.into_iter().filter(matches).map(|item| Reply::Bulk(item.key)).collect();
+    let has_kind = |item: &Item| kind.is_none_or(|kind| is(kind, kind_of(item.content()).name()));
+    let keys = items.into_iter().filter(has_kind).map(|item| item.key).collect();
+    let keys = matching_keys(server, &pattern, keys).await.into_iter().map(Reply::Bulk).collect();
     Ok(Reply::Array(vec![Reply::bulk(next.to_string()), Reply::Array(keys)]))
+}
+
+async fn matching_keys(server: &RespServer, pattern: &Pattern, keys: Vec<Bytes>) -> Vec<Bytes> {
+    let mut found = Vec::new();
+    for key in keys {
+        if server.operations.node().pattern_pacer.matches(pattern, &key).await {
+            found.push(key);
+        }
+    }
+    found
 }
 
 async fn scan_page(
@@ -130,7 +140,7 @@ pub async fn keys(
     words: &[Bytes],
     memory: &ConnectionMemory,
 ) -> Result<Reply, CommandError> {
-    let pattern = word(words, 1);
+    let pattern = Pattern::parse(word(words, 1).clone())?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let member = server.operations.member()?;
     let mut scan = KeyScan::begin(&member.router, &context, table).await?;
@@ -149,8 +159,7 @@ pub async fn keys(
             found.clear();
             bytes = 0;
         }
-        let mut keys = page.keys;
-        keys.retain(|key| glob::matches(pattern, key));
+        let mut keys = matching_keys(server, &pattern, page.keys).await;
         if server.redirects() {
             retain_served_here(server, &context, table, &mut keys)?;
         }

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use commands::arguments::{is, rest, word};
+use commands::glob::{Pattern, literal_prefix};
 use commands::reply::{Reply, Version};
 use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt as _, StreamExt as _};
 use proto::v1::{ListSubscriptionsRequest, PubSubChannel};
 use proto::{Right, failure};
+use storage_node::pattern_pacer::{StepCount, TIME_SLICE_STEPS};
 use storage_node::security::access::Action;
 
 use super::Session;
@@ -17,15 +19,15 @@ use crate::Operations;
 use crate::channels::{admit, publish};
 use crate::resp::errors::CommandError;
 use crate::resp::subscription_watch::SubscriptionWatch;
-use crate::resp::subscriptions::notifications::{gets_notifications, literal_prefix};
+use crate::resp::subscriptions::notifications::{Notifications, gets_notifications};
 use crate::resp::subscriptions::queue::MessageQueue;
 use crate::resp::subscriptions::{
-    SUBSCRIPTION_BYTES, SubscriptionKind, Subscriptions, message_reply, needs_read_right,
+    SubscriptionKind, Subscriptions, message_reply, needs_read_right, subscription_bytes,
 };
 
 /// The most subscriptions of a connection. Some libraries use one channel for each running job.
 const MAX_SUBSCRIPTIONS: usize = 100_000;
-/// The most patterns of a connection. Each message of the table is compared with all of them.
+/// The most patterns of a connection. Those of a user also have a common limit.
 const MAX_PATTERNS: usize = 1_000;
 /// The most subscriptions of a connection that get keyspace notifications.
 const MAX_NOTIFICATION_SUBSCRIPTIONS: usize = 1_000;
@@ -65,14 +67,25 @@ impl Session {
         for name in names.iter().filter(|name| needs_read_right(kind, name, &table)) {
             check_right(&operations, &table, name, Right::Read)?;
         }
-        let bytes = names.iter().map(|name| CHANNEL_COPIES * name.len() + SUBSCRIPTION_BYTES).sum();
+        let bytes = names.iter().map(|name| CHANNEL_COPIES * name.len() + subscription_bytes(kind)).sum();
         let _memory = self.memory.reserve(bytes).map_err(|_| failure::memory_limit_reached())?;
         let names: Vec<Bytes> = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
-        self.watch_notifications(&table, kind, &names).await?;
+        let patterns = match kind {
+            SubscriptionKind::Pattern => parse_patterns(&operations, &table, &names).await?,
+            SubscriptionKind::Channel | SubscriptionKind::Shard => Vec::new(),
+        };
+        let extended = self.watch_notifications(&table, kind, &names, &patterns).await?;
         if !self.has_subscriptions() {
             let (client, memory) = (&self.registration.client, self.memory.empty_reservation());
             let queue = MessageQueue::new(operations.caller().clone(), memory, client.kill.clone());
             self.subscriptions.start(operations.node(), client.id, table, queue);
+        }
+        if let Err(error) = self.subscriptions.admit_patterns(operations.caller(), &patterns) {
+            self.release_unused(extended.is_some())?;
+            return Err(CommandError::new(error.to_string()));
+        }
+        if let Some(extended) = extended {
+            self.subscriptions.notifications = extended;
         }
         let command = ["subscribe", "psubscribe", "ssubscribe"][kind as usize];
         let mut replies = Vec::with_capacity(names.len());
@@ -84,19 +97,26 @@ impl Session {
         Ok(Reply::Each(replies))
     }
 
-    /// Extends the watch for those of the new subscriptions that get keyspace notifications.
+    /// Extends the watch for those of the new subscriptions that get keyspace notifications. Returns all that it
+    /// covers, or `None` if it is unchanged.
     async fn watch_notifications(
         &mut self,
         table: &Arc<str>,
         kind: SubscriptionKind,
         names: &[Bytes],
-    ) -> Result<(), CommandError> {
+        patterns: &[Pattern],
+    ) -> Result<Option<Notifications>, CommandError> {
         let names: Vec<&Bytes> = names.iter().filter(|name| gets_notifications(kind, name, table)).collect();
         if names.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let mut extended = self.subscriptions.notifications.clone();
-        names.into_iter().for_each(|name| extended.add(kind, name.clone()));
+        if kind == SubscriptionKind::Channel {
+            names.into_iter().for_each(|name| extended.add_channel(name.clone()));
+        }
+        for pattern in patterns.iter().filter(|pattern| gets_notifications(kind, pattern.source(), table)) {
+            extended.add_pattern(pattern.clone());
+        }
         let what = "subscriptions to keyspace notifications";
         check_count(what, extended.count(), MAX_NOTIFICATION_SUBSCRIPTIONS)?;
         if let Some(watch) = &mut self.subscription_watch {
@@ -109,8 +129,7 @@ impl Session {
             let watch = SubscriptionWatch::begin(self.server.clone(), Arc::clone(table), &extended).await;
             self.subscription_watch = Some(watch?);
         }
-        self.subscriptions.notifications = extended;
-        Ok(())
+        Ok(Some(extended))
     }
 
     /// UNSUBSCRIBE, PUNSUBSCRIBE and SUNSUBSCRIBE.
@@ -136,6 +155,12 @@ impl Session {
         // Publishers have counted this client as a receiver of these, and it expects none after the
         // confirmation.
         let queued = self.subscriptions.queue().map(MessageQueue::take_all).unwrap_or_default();
+        self.release_unused(changes_watch)?;
+        Ok(Reply::Each(queued.into_iter().map(message_reply).chain(confirmations).collect()))
+    }
+
+    /// Reduces the queue and the watch to what the subscriptions need.
+    fn release_unused(&mut self, changes_watch: bool) -> Result<(), CommandError> {
         if self.subscriptions.counts() == [0; 3] {
             self.forget_subscriptions();
         }
@@ -149,7 +174,7 @@ impl Session {
             self.closing = true;
             return Err(failure.into());
         }
-        Ok(Reply::Each(queued.into_iter().map(message_reply).chain(confirmations).collect()))
+        Ok(())
     }
 
     /// PUBLISH and SPUBLISH. The future does not borrow the session, which is not `Sync`.
@@ -186,15 +211,29 @@ impl Session {
             waited = self.subscriptions.wait(self.server.operations.caller()) => waited.ok().map(|()| None),
             Some(event) = event => event.ok().map(Some),
         };
-        let Some(mut next) = received else {
+        let Some(event) = received else {
             self.closing = true;
             return;
         };
-        while let (Some(event), Some(watch)) = (next.take(), &mut self.subscription_watch) {
-            for message in self.subscriptions.notifications.messages(watch.table(), &event) {
-                message_reply(message).write(self.version, out);
+        if let (Some(event), Some(watch)) = (event, &mut self.subscription_watch) {
+            let notifications = &self.subscriptions.notifications;
+            let first_steps = notifications.steps(&event);
+            // The watch keeps the event, because this future may be dropped while it waits.
+            watch.put_back(event);
+            self.server.operations.node().pattern_pacer.admit(first_steps).await;
+            // The connection yields after each call.
+            let mut steps = StepCount::default();
+            while out.len() < MESSAGE_BATCH_BYTES
+                && let Some(event) = watch.buffered()
+            {
+                if steps.0 > 0 && steps.0 + notifications.steps(&event) > TIME_SLICE_STEPS {
+                    watch.put_back(event);
+                    break;
+                }
+                for message in notifications.messages(watch.table(), &event, &mut steps) {
+                    message_reply(message).write(self.version, out);
+                }
             }
-            next = if out.len() < MESSAGE_BATCH_BYTES { watch.buffered() } else { None };
         }
         while out.len() < MESSAGE_BATCH_BYTES
             && let Some(message) = self.subscriptions.queue().and_then(MessageQueue::pop)
@@ -216,13 +255,31 @@ impl Session {
     }
 }
 
+/// Parses patterns for channels. They need the right to read some keys of the table.
+async fn parse_patterns(
+    operations: &Operations,
+    table: &str,
+    sources: &[Bytes],
+) -> Result<Vec<Pattern>, CommandError> {
+    operations.node().access.check(operations.protocol(), operations.caller(), Action::ReadTable(table))?;
+    let mut patterns = Vec::with_capacity(sources.len());
+    for source in sources {
+        StepCount(source.len()).charge().await;
+        patterns.push(Pattern::parse(source.clone())?);
+    }
+    Ok(patterns)
+}
+
 async fn pubsub(operations: Operations, table: String, words: Vec<Bytes>) -> Result<Reply, CommandError> {
     let (subcommand, arguments) = (word(&words, 1), rest(&words, 2));
     let is_shard = is(subcommand, "SHARDCHANNELS") || is(subcommand, "SHARDNUMSUB");
     let kind = if is_shard { SubscriptionKind::Shard } else { SubscriptionKind::Channel };
     let mut request = ListSubscriptionsRequest { table, kind: kind.into(), names: Vec::new(), pattern: None };
     if (is(subcommand, "CHANNELS") || is(subcommand, "SHARDCHANNELS")) && arguments.len() <= 1 {
-        request.pattern = arguments.first().cloned();
+        request.pattern = parse_patterns(&operations, &request.table, arguments)
+            .await?
+            .pop()
+            .map(|pattern| pattern.source().clone());
         let counts = count_subscribers(&operations, arguments, request).await?;
         Ok(Reply::Array(counts.into_keys().map(Reply::Bulk).collect()))
     } else if is(subcommand, "NUMSUB") || is(subcommand, "SHARDNUMSUB") {

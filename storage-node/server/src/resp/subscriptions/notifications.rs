@@ -7,13 +7,14 @@
 //!
 //! The table `default` has the number 0; other tables use their name instead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use commands::glob;
+use commands::glob::{self, literal_prefix};
 use proto::v1::event::Kind;
 use proto::v1::interest::Which;
 use proto::v1::{Event, Interest, SubscriptionKind};
+use storage_node::pattern_pacer::StepCount;
 use storage_node::pub_sub::Message;
 
 use crate::resp::DEFAULT_TABLE;
@@ -22,7 +23,7 @@ use crate::resp::DEFAULT_TABLE;
 #[derive(Debug, Clone, Default)]
 pub struct Notifications {
     channels: BTreeSet<Bytes>,
-    patterns: BTreeSet<Bytes>,
+    patterns: BTreeMap<Bytes, glob::Pattern>,
 }
 
 /// Whether a subscription gets the notifications of a table. A pattern such as `*` does not, because a watch
@@ -38,30 +39,25 @@ pub fn gets_notifications(kind: SubscriptionKind, name: &[u8], table: &str) -> b
         }
 }
 
-/// The part of a pattern before its first special character.
-pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
-    pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default()
-}
-
 impl Notifications {
     /// The number of subscriptions.
     pub fn count(&self) -> usize {
         self.channels.len() + self.patterns.len()
     }
 
-    pub fn add(&mut self, kind: SubscriptionKind, name: Bytes) {
-        match kind {
-            SubscriptionKind::Channel => self.channels.insert(name),
-            SubscriptionKind::Pattern => self.patterns.insert(name),
-            SubscriptionKind::Shard => false,
-        };
+    pub fn add_channel(&mut self, name: Bytes) {
+        self.channels.insert(name);
+    }
+
+    pub fn add_pattern(&mut self, pattern: glob::Pattern) {
+        self.patterns.insert(pattern.source().clone(), pattern);
     }
 
     /// Returns whether there was such a subscription.
     pub fn remove(&mut self, kind: SubscriptionKind, name: &Bytes) -> bool {
         match kind {
             SubscriptionKind::Channel => self.channels.remove(name),
-            SubscriptionKind::Pattern => self.patterns.remove(name),
+            SubscriptionKind::Pattern => self.patterns.remove(name).is_some(),
             SubscriptionKind::Shard => false,
         }
     }
@@ -78,7 +74,7 @@ impl Notifications {
         };
         let all = || Which::Prefix(Bytes::new());
         let channels = self.channels.iter().map(|channel| of_channel(channel).unwrap_or_else(all));
-        let patterns = self.patterns.iter().map(|pattern| of_pattern(pattern).unwrap_or_else(all));
+        let patterns = self.patterns.keys().map(|pattern| of_pattern(pattern).unwrap_or_else(all));
         let which: BTreeSet<(u8, Bytes)> = channels.chain(patterns).map(sort_key).collect();
         let interest = |(id, (kind, bytes)): (usize, (u8, Bytes))| Interest {
             id: id as u64,
@@ -89,8 +85,13 @@ impl Notifications {
         which.into_iter().enumerate().map(interest).collect()
     }
 
+    /// The approximate steps of [`Self::messages`].
+    pub fn steps(&self, event: &Event) -> usize {
+        self.patterns.values().map(|pattern| pattern.steps(event.key.len())).sum()
+    }
+
     /// The messages that an event of a table causes.
-    pub fn messages(&self, table: &str, event: &Event) -> Vec<Message> {
+    pub fn messages(&self, table: &str, event: &Event, steps: &mut StepCount) -> Vec<Message> {
         let name = match event.kind() {
             Kind::Put => "set",
             Kind::Delete => "del",
@@ -107,9 +108,9 @@ impl Notifications {
         let mut messages = Vec::new();
         for (channel, payload) in both {
             let exact = self.channels.get(&channel).map(|name| (SubscriptionKind::Channel, name));
-            let patterns = self.patterns.iter().filter(|pattern| glob::matches(pattern, &channel));
+            let patterns = self.patterns.iter().filter(|(_, pattern)| steps.matches(pattern, &channel));
             for (kind, name) in
-                exact.into_iter().chain(patterns.map(|name| (SubscriptionKind::Pattern, name)))
+                exact.into_iter().chain(patterns.map(|(name, _)| (SubscriptionKind::Pattern, name)))
             {
                 let (channel, payload) = (channel.clone(), payload.clone());
                 messages.push(Message { kind, subscription: name.clone(), channel, payload });
@@ -151,7 +152,7 @@ mod tests {
 
     fn messages(subscriptions: &Notifications, kind: Kind, key: &'static str) -> Vec<String> {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let messages = subscriptions.messages(DEFAULT_TABLE, &event(kind, key));
+        let messages = subscriptions.messages(DEFAULT_TABLE, &event(kind, key), &mut StepCount::default());
         messages
             .iter()
             .map(|message| {
@@ -165,9 +166,9 @@ mod tests {
     #[test]
     fn events_match_channels_and_patterns() {
         let mut all = Notifications::default();
-        all.add(Channel, "__keyspace@0__:a".into());
-        all.add(Channel, "__keyevent@0__:expired".into());
-        all.add(Pattern, "__key*__:a*".into());
+        all.add_channel("__keyspace@0__:a".into());
+        all.add_channel("__keyevent@0__:expired".into());
+        all.add_pattern(glob::Pattern::parse("__key*__:a*".into()).unwrap());
         assert_eq!(
             messages(&all, Kind::Put, "a"),
             [" __keyspace@0__:a set", "__key*__:a* __keyspace@0__:a set"]
@@ -181,16 +182,16 @@ mod tests {
     #[test]
     fn only_matching_keys_are_watched() {
         let mut some = Notifications::default();
-        some.add(Channel, "__keyspace@0__:a".into());
-        some.add(Pattern, "__keyspace@0__:user:*".into());
+        some.add_channel("__keyspace@0__:a".into());
+        some.add_pattern(glob::Pattern::parse("__keyspace@0__:user:*".into()).unwrap());
         let which = |subscriptions: &Notifications, table| -> Vec<Which> {
             subscriptions.interests(table).into_iter().filter_map(|interest| interest.which).collect()
         };
         assert_eq!(which(&some, DEFAULT_TABLE), [Which::Key("a".into()), Which::Prefix("user:".into())]);
-        some.add(Channel, "__keyevent@0__:del".into());
+        some.add_channel("__keyevent@0__:del".into());
         assert!(which(&some, DEFAULT_TABLE).contains(&Which::Prefix(Bytes::new())));
         let mut other = Notifications::default();
-        other.add(Channel, "__keyspace@orders__:a".into());
+        other.add_channel("__keyspace@orders__:a".into());
         assert_eq!(which(&other, "orders"), [Which::Key("a".into())]);
     }
 
