@@ -1,4 +1,4 @@
-//! Reads all keys of a table for one request, from one read snapshot of each partition.
+//! Reads the keys with a prefix for one request, from one read snapshot of each partition.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::read_snapshots::{self, SnapshotGuard};
 use super::whole_table::pause;
 use super::{Context, Router, cursor};
 
-/// A scan of all keys.
+/// A scan of all keys with a prefix.
 pub struct KeyScan<'a> {
     request: ScanRequest,
     snapshot: SnapshotGuard<'a>,
@@ -25,9 +25,15 @@ pub struct KeyPage {
 
 impl<'a> KeyScan<'a> {
     /// The rights are checked with each page.
-    pub async fn begin(router: &'a Arc<Router>, context: &'a Context, table: &str) -> Result<Self, Failure> {
+    pub async fn begin(
+        router: &'a Arc<Router>,
+        context: &'a Context,
+        table: &str,
+        prefix: Bytes,
+    ) -> Result<Self, Failure> {
         let request = ScanRequest {
             table: table.to_owned(),
+            prefix,
             keys_only: true,
             snapshot_ms: read_snapshots::request_ttl_ms(context),
             ..ScanRequest::default()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
-use placement::{Bucket, BucketRange, PartitionId};
+use placement::{Bucket, BucketRange, PartitionId, after_prefix};
 use proto::Right;
 use proto::failure;
 use proto::v1::{ClearRequest, Failure, KeyCount, KeyCounting, Reason, ScanPage, ScanPageRequest};
@@ -143,19 +143,20 @@ impl Router {
         }
     }
 
-    /// Keys of one bucket in key order, starting after the first key with a given hash: see
+    /// Keys of one bucket with a prefix in key order, after the first key with a given hash: see
     /// [`state_machine::partition::read::key_hash`]. The caller has looked up the table with
     /// [`Self::table_or_refresh`], and reads several buckets for one operation.
     pub async fn keys_of_bucket(
         self: &Arc<Self>,
         context: &Context,
         table: &str,
+        prefix: &[u8],
         bucket: Bucket,
         from: FromKey,
         limit: u64,
     ) -> Result<ScanPage, Failure> {
         loop {
-            let id = self.table(context, table, &[], Right::Read)?.id;
+            let id = self.table(context, table, prefix, Right::Read)?.id;
             let map = self.map();
             let Some(partition) = map.owner_of(id, bucket) else {
                 pause(context).await?;
@@ -167,7 +168,8 @@ impl Router {
                 FromKey::AfterHash(hash) => (bytes::Bytes::new(), Some(*hash)),
             };
             let request = ScanPageRequest {
-                start,
+                start: start.max(bytes::Bytes::copy_from_slice(prefix)),
+                end: after_prefix(prefix),
                 after_hash,
                 keys_only: true,
                 limit,

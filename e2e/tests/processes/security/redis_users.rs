@@ -1,7 +1,7 @@
 //! What the users of the Redis protocol see of each other.
 
-use anyhow::ensure;
-use e2e::redis::Connection;
+use anyhow::{bail, ensure};
+use e2e::redis::{Connection, Reply};
 use e2e::{Cluster, until};
 
 use super::matrix::redis;
@@ -82,9 +82,44 @@ async fn patterns_need_a_right_and_have_limits() -> anyhow::Result<()> {
     cluster.finish()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_with_a_prefix_lists_its_keys() -> anyhow::Result<()> {
+    let (cluster, _certificates) = single_node_with_tls().await?;
+    let mut ann = connect_new_user(&cluster, "ann", "default:p/=read").await?;
+    let mut owner = redis::open(cluster.redis_address(0)?, None).await?;
+    let mut scans = Vec::new();
+    for prefix in ["p", "a", "z"] {
+        for number in 0..10 {
+            expect(&mut owner, &["SET", &format!("{prefix}/{{tag}}{number}"), "1"], "OK").await?;
+        }
+        ensure!(ann.command(&["KEYS", "p/*"]).await?.array_items()?.len() == 10);
+        let pages = scan_pages(&mut ann, "p/*").await?;
+        ensure!(pages.iter().flat_map(|(_, keys)| keys).count() == 10, "{pages:?}");
+        scans.push(pages);
+    }
+    scans.dedup();
+    ensure!(scans.len() == 1, "the pages depend on other keys: {scans:?}");
+    expect(&mut ann, &["KEYS", "p*"], "NOPERM").await?;
+    expect(&mut ann, &["SCAN", "0", "MATCH", "z/*"], "NOPERM").await?;
+    cluster.finish()
+}
+
 async fn connect_new_user(cluster: &Cluster, name: &str, grant: &str) -> anyhow::Result<Connection> {
     let user = cluster.create_user(name, &["--grant", grant]).await?;
     redis::open(cluster.redis_address(0)?, Some(&user)).await
+}
+
+/// The cursor and the keys of each page of a scan.
+async fn scan_pages(connection: &mut Connection, pattern: &str) -> anyhow::Result<Vec<(String, Vec<Reply>)>> {
+    let mut pages = Vec::new();
+    let mut cursor = "0".to_owned();
+    while pages.is_empty() || cursor != "0" {
+        let reply = connection.command(&["SCAN", &cursor, "MATCH", pattern, "COUNT", "2"]).await?;
+        let [next, keys] = &reply.array_items()?[..] else { bail!("SCAN returned no cursor") };
+        cursor = String::from_utf8(next.bytes()?.to_vec())?;
+        pages.push((cursor.clone(), keys.clone().array_items()?));
+    }
+    Ok(pages)
 }
 
 /// Checks how the reply to a command begins.

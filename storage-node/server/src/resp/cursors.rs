@@ -56,8 +56,8 @@ impl Cursors {
         cursor
     }
 
-    /// The position of a cursor; `None` if the cursor is invalid.
-    pub fn position(&self, table: &str, cursor: u64) -> Option<(u16, FromKey)> {
+    /// The position of a cursor in a scan of a prefix; `None` if the cursor is invalid.
+    pub fn position(&self, table: &str, prefix: &[u8], cursor: u64) -> Option<(u16, FromKey)> {
         if cursor == 0 {
             return Some((0, FromKey::First));
         }
@@ -67,7 +67,8 @@ impl Cursors {
             return Some((bucket, FromKey::First));
         }
         let known = self.cached.lock().keys.get(&(table.to_owned(), cursor)).cloned();
-        Some(match known {
+        // A forged cursor must not reveal whether a scan of another user has returned a key.
+        Some(match known.filter(|key| key.starts_with(prefix)) {
             Some(key) => (bucket, FromKey::after(&key)),
             None => (bucket, FromKey::AfterHash(hash)),
         })
@@ -83,11 +84,18 @@ mod tests {
         let (issuer, other) = (Cursors::default(), Cursors::default());
         let cursor = issuer.after("t", Bucket(1023), b"k");
         assert!(cursor < 1 << 53, "a 64-bit float can represent the cursor exactly");
-        assert_eq!(issuer.position("t", cursor), Some((1023, FromKey::At(Bytes::from_static(b"k\0")))));
-        assert_eq!(other.position("t", cursor), Some((1023, FromKey::AfterHash(key_hash(b"k")))));
-        assert_eq!(other.position("t", at_bucket(5)), Some((5, FromKey::First)));
-        assert_eq!(other.position("t", 0), Some((0, FromKey::First)));
-        assert_eq!(other.position("t", 7), None);
+        assert_eq!(issuer.position("t", b"", cursor), Some((1023, FromKey::At(Bytes::from_static(b"k\0")))));
+        assert_eq!(other.position("t", b"", cursor), Some((1023, FromKey::AfterHash(key_hash(b"k")))));
+        assert_eq!(other.position("t", b"", at_bucket(5)), Some((5, FromKey::First)));
+        assert_eq!(other.position("t", b"", 0), Some((0, FromKey::First)));
+        assert_eq!(other.position("t", b"", 7), None);
+    }
+
+    #[test]
+    fn a_position_does_not_depend_on_keys_outside_of_the_prefix() {
+        let issuer = Cursors::default();
+        let cursor = issuer.after("t", Bucket(1), b"secret");
+        assert_eq!(issuer.position("t", b"p:", cursor), Cursors::default().position("t", b"p:", cursor));
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::retry::{COMMAND_TIMEOUT, Retries, retry};
 use crate::connection_memory::ConnectionMemory;
 use commands::Error;
 use commands::arguments::{integer, is, word};
-use commands::glob::Pattern;
+use commands::glob::{Pattern, literal_prefix};
 use commands::reply::Reply;
 
 /// Timeout of a command on a whole table.
@@ -56,12 +56,20 @@ pub async fn scan(server: &RespServer, table: &str, words: &[Bytes]) -> Result<R
         }
     }
     let pattern = Pattern::parse(pattern.cloned().unwrap_or(Bytes::from_static(b"*")))?;
-    let (bucket, from) = server.shared.cursors.position(table, cursor).ok_or_else(bad_cursor)?;
-    let (next, items) = scan_page(server, table, bucket, from, count.min(MAX_SCAN_KEYS)).await?;
+    let prefix = scanned_prefix(server, &pattern);
+    let (bucket, from) = server.shared.cursors.position(table, &prefix, cursor).ok_or_else(bad_cursor)?;
+    let (next, items) = scan_page(server, table, &prefix, bucket, from, count.min(MAX_SCAN_KEYS)).await?;
     let has_kind = |item: &Item| kind.is_none_or(|kind| is(kind, kind_of(item.content()).name()));
     let keys = items.into_iter().filter(has_kind).map(|item| item.key).collect();
     let keys = matching_keys(server, &pattern, keys).await.into_iter().map(Reply::Bulk).collect();
     Ok(Reply::Array(vec![Reply::bulk(next.to_string()), Reply::Array(keys)]))
+}
+
+/// Only the keys with this prefix are read, so the caller needs no right to others.
+fn scanned_prefix(server: &RespServer, pattern: &Pattern) -> Bytes {
+    let source = pattern.source();
+    // A scan rejects a prefix that is longer than a key.
+    source.slice(..literal_prefix(source).len().min(server.operations.node().config.max_key_bytes))
 }
 
 async fn matching_keys(server: &RespServer, pattern: &Pattern, keys: Vec<Bytes>) -> Vec<Bytes> {
@@ -77,17 +85,19 @@ async fn matching_keys(server: &RespServer, pattern: &Pattern, keys: Vec<Bytes>)
 async fn scan_page(
     server: &RespServer,
     table: &str,
+    prefix: &Bytes,
     first: u16,
     mut from: FromKey,
     count: u64,
 ) -> Result<(u64, Vec<Item>), CommandError> {
     let member = server.operations.member()?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
-    let buckets = member.router.table_or_refresh(&context, table, &[], Right::Read).await?.buckets.get();
+    let buckets = member.router.table_or_refresh(&context, table, prefix, Right::Read).await?.buckets.get();
     // As in Redis, the first call returns all keys of a small table. Some applications rely on that.
     if first == 0 && from == FromKey::First && !server.redirects() {
         let request = ScanRequest {
             table: table.to_owned(),
+            prefix: prefix.clone(),
             keys_only: true,
             limit: count + 1,
             ..ScanRequest::default()
@@ -107,11 +117,12 @@ async fn scan_page(
             return Ok((at_bucket(bucket), keys));
         }
         let start = std::mem::replace(&mut from, FromKey::First);
-        if server.redirects() && !is_served_here(server, &context, table, Bucket(bucket))? {
+        if server.redirects() && !is_served_here(server, &context, table, prefix, Bucket(bucket))? {
             continue;
         }
         scanned += 1;
-        let page = member.router.keys_of_bucket(&context, table, Bucket(bucket), start, missing).await?;
+        let page =
+            member.router.keys_of_bucket(&context, table, prefix, Bucket(bucket), start, missing).await?;
         keys.extend(page.items);
         if let Some(last) = keys.last().filter(|_| page.more) {
             let cursor = server.shared.cursors.after(table, Bucket(bucket), &last.key);
@@ -125,10 +136,11 @@ fn is_served_here(
     server: &RespServer,
     context: &Context,
     table: &str,
+    prefix: &[u8],
     bucket: Bucket,
 ) -> Result<bool, Failure> {
     let member = server.operations.member()?;
-    let table = member.router.table(context, table, &[], Right::Read)?.id;
+    let table = member.router.table(context, table, prefix, Right::Read)?.id;
     Ok(cluster::node_of(&member, table, bucket) == member.node)
 }
 
@@ -143,7 +155,8 @@ pub async fn keys(
     let pattern = Pattern::parse(word(words, 1).clone())?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
     let member = server.operations.member()?;
-    let mut scan = KeyScan::begin(&member.router, &context, table).await?;
+    let prefix = scanned_prefix(server, &pattern);
+    let mut scan = KeyScan::begin(&member.router, &context, table, prefix.clone()).await?;
     let (mut found, mut bytes) = (Vec::new(), 0);
     let mut memory = memory.empty_reservation();
     loop {
@@ -161,7 +174,7 @@ pub async fn keys(
         }
         let mut keys = matching_keys(server, &pattern, page.keys).await;
         if server.redirects() {
-            retain_served_here(server, &context, table, &mut keys)?;
+            retain_served_here(server, &context, table, &prefix, &mut keys)?;
         }
         for key in keys {
             bytes += key.len() + std::mem::size_of::<Reply>();
@@ -182,10 +195,11 @@ fn retain_served_here(
     server: &RespServer,
     context: &Context,
     table: &str,
+    prefix: &[u8],
     keys: &mut Vec<Bytes>,
 ) -> Result<(), Failure> {
     let member = server.operations.member()?;
-    let table = member.router.table(context, table, &[], Right::Read)?;
+    let table = member.router.table(context, table, prefix, Right::Read)?;
     let mut known = BTreeMap::new();
     keys.retain(|key| {
         let bucket = table.buckets.bucket_of(Slot::of_key(key));
@@ -207,7 +221,8 @@ async fn choose_random_key(server: &RespServer, table: &str) -> Result<Reply, Fa
     let first = runtime::random_between(0, buckets.saturating_sub(1));
     for step in 0..buckets {
         let bucket = Bucket(u16::try_from((first + step) % buckets).unwrap_or(0));
-        let read_keys = |from| member.router.keys_of_bucket(&context, table, bucket, from, RANDOM_KEY_SAMPLE);
+        let read_keys =
+            |from| member.router.keys_of_bucket(&context, table, &[], bucket, from, RANDOM_KEY_SAMPLE);
         let mut keys = read_keys(FromKey::First).await?.items;
         // If the bucket may have more keys, choose from the first ones or from those that follow
         // them.
@@ -257,7 +272,7 @@ pub async fn count_of_slot(server: &RespServer, table: &str, slot: Slot) -> Resu
         member.router.table_or_refresh(&context, table, &[], Right::Read).await?.buckets.bucket_of(slot);
     let (mut count, mut from) = (0, FromKey::First);
     loop {
-        let page = member.router.keys_of_bucket(&context, table, bucket, from, MAX_SCAN_KEYS).await?;
+        let page = member.router.keys_of_bucket(&context, table, &[], bucket, from, MAX_SCAN_KEYS).await?;
         count += page.items.iter().filter(|item| Slot::of_key(&item.key) == slot).count() as u64;
         match page.items.last().filter(|_| page.more) {
             Some(last) => from = FromKey::after(&last.key),
