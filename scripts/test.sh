@@ -26,6 +26,7 @@ operator    cluster kubernetes
 simulation
 faults      root ip nft
 load
+attacks     root
 backups     root go node versitygw azurite
 s3          root go versitygw
 redis       root ip nft go java node python redis sidekiq netcat socat clients libraries
@@ -67,7 +68,7 @@ run_part() {
         # Installation, writes, and scaling in both directions.
         operator) build && suite operator scripts/e2e.sh 1 2 ;;
         # These tests use all cores.
-        load | torture | benchmarks) max_jobs=1 rust_tests ;;
+        load | attacks | torture | benchmarks) max_jobs=1 rust_tests ;;
         # Many of their tests have limits on real time.
         suites) max_jobs=1 rust_tests ;;
         s3) E2E_BACKUP_STORE=s3 rust_tests ;;

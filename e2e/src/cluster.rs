@@ -12,6 +12,7 @@ use proto::v1::{CreateTableRequest, InitRequest, JoinRequest};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use self::control_group::ControlGroup;
 pub use self::tampering::DiskFault;
 use self::tampering::FaultInjection;
 use crate::network::loss::Loss;
@@ -21,6 +22,7 @@ use crate::until;
 use crate::{TIMEOUT, programs};
 
 pub mod ask;
+mod control_group;
 pub mod security;
 mod tampering;
 
@@ -43,6 +45,8 @@ pub struct ClusterOptions {
     pub fault_injection: bool,
     /// The time that proxies add to each round trip between nodes. This needs network namespaces.
     pub round_trip_ms: Option<u64>,
+    /// The memory above which the kernel kills a node. This needs root.
+    pub memory_limit_bytes: Option<u64>,
 }
 
 /// A cluster. Dropping it kills its processes and deletes its data folders.
@@ -55,6 +59,7 @@ pub struct Cluster {
     /// The library that injects faults, if the cluster uses it.
     fault_library: Option<PathBuf>,
     round_trip_ms: Option<u64>,
+    memory_limit_bytes: Option<u64>,
     nodes: Vec<Node>,
     /// Whether anonymous clients have no rights, so that queries use the admin sockets.
     requires_security: bool,
@@ -71,6 +76,8 @@ struct Node {
     /// The address at which other nodes reach this one, if that is a proxy.
     proxy: Option<(SocketAddr, Process)>,
     process: Option<Process>,
+    /// It must be dropped after the process.
+    control_group: Option<ControlGroup>,
     paused: bool,
 }
 
@@ -83,6 +90,7 @@ impl Default for ClusterOptions {
             network: Network::Loopback,
             fault_injection: false,
             round_trip_ms: None,
+            memory_limit_bytes: None,
         }
     }
 }
@@ -137,6 +145,7 @@ impl Cluster {
             arguments: shape.arguments,
             network: shape.network,
             round_trip_ms: shape.round_trip_ms,
+            memory_limit_bytes: shape.memory_limit_bytes,
             nodes: Vec::new(),
             requires_security: false,
             finished: false,
@@ -182,7 +191,18 @@ impl Cluster {
         let faults =
             self.fault_library.clone().map(|library| FaultInjection::new(library, file)).transpose()?;
         let proxy = self.round_trip_ms.map(|ms| start_proxy(&addresses, ms, &log)).transpose()?;
-        self.nodes.push(Node { name, addresses, data, log, faults, proxy, process: None, paused: false });
+        let control_group = self.memory_limit_bytes.map(ControlGroup::create).transpose()?;
+        self.nodes.push(Node {
+            name,
+            addresses,
+            data,
+            log,
+            faults,
+            proxy,
+            process: None,
+            control_group,
+            paused: false,
+        });
         Ok(self.nodes.len() - 1)
     }
 
@@ -244,7 +264,8 @@ impl Cluster {
     pub fn spawn(&mut self, node: usize, extra_arguments: &[&str]) -> anyhow::Result<()> {
         let (program, common) = (self.program.display().to_string(), self.arguments.clone());
         let node = self.node_mut(node)?;
-        let mut command = node.addresses.command_prefix.clone();
+        let mut command: Vec<_> = node.control_group.iter().flat_map(ControlGroup::prefix).collect();
+        command.extend(node.addresses.command_prefix.clone());
         command.extend(node.faults.iter().flat_map(FaultInjection::prefix));
         command.push(program);
         let pairs = [

@@ -27,6 +27,13 @@ impl HttpConnection {
         let length = body.len();
         let request =
             format!("PUT {path}/{key} HTTP/1.1\r\nHost: node\r\nContent-Length: {length}\r\n\r\n{body}");
+        let (head, body) = self.exchange(&request).await?;
+        ensure!(head.starts_with("HTTP/1.1 200 "), "{head}{body}");
+        Ok((!head.lines().any(|line| line == "connection: close")).then_some(self))
+    }
+
+    /// Sends a request, and returns the head and the body of the response.
+    pub async fn exchange(&mut self, request: &str) -> anyhow::Result<(String, String)> {
         self.stream.write_all(request.as_bytes()).await?;
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
@@ -37,7 +44,6 @@ impl HttpConnection {
         let length = header("content-length: ").context("the response has no length")?;
         let mut body = vec![0_u8; length.parse()?];
         self.stream.read_exact(&mut body).await?;
-        ensure!(head.starts_with("HTTP/1.1 200 "), "{head}{}", String::from_utf8_lossy(&body));
-        Ok((header("connection: ") != Some("close")).then_some(self))
+        Ok((head, String::from_utf8_lossy(&body).into_owned()))
     }
 }

@@ -23,6 +23,7 @@
 //!   model_workload      writes, index queries and watches on one table, compared with a model
 //!   replicas            whether all replicas have the same contents
 //!   key_count           the number of keys in the description of a table
+//!   metrics             the metrics of a node, summed by a label
 //!   driver              clients in other languages
 //!   curl, browser       HTTP clients
 //!   http_connection     an HTTP client that keeps its connection and does not retry
@@ -53,6 +54,7 @@ pub mod index_model;
 pub mod key_count;
 pub mod kubernetes;
 pub mod limit;
+pub mod metrics;
 pub mod model_workload;
 pub mod network;
 pub mod open_loop;

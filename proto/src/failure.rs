@@ -355,7 +355,10 @@ pub fn snapshot_expired(covered_up_to: Option<Bucket>) -> Failure {
 
 /// A node holds the maximum number of read snapshots.
 pub fn too_many_snapshots(limit: usize) -> Failure {
-    Failure::new(Reason::TooManySnapshots, format!("a node has reached its limit of {limit} read snapshots"))
+    Failure::new(
+        Reason::TooManySnapshots,
+        format!("this user or table has its share of the {limit} read snapshots of a node"),
+    )
 }
 
 /// The cursor is invalid or does not belong to this request.

@@ -169,14 +169,6 @@ impl OperationKind {
         first.iter().chain(second).filter_map(|operation| operation.operation.as_ref())
     }
 
-    /// The number of operations or commands, for rate limits. It is at least one.
-    pub fn count(&self) -> usize {
-        match self {
-            Self::Execute(execute) => execute.commands.len().max(1),
-            _ => self.inner().count().max(1),
-        }
-    }
-
     /// The operations in a batch or a transaction, mutable.
     pub fn inner_mut(&mut self) -> impl Iterator<Item = &mut Self> {
         let (first, second): (&mut [Operation], &mut [Operation]) = match self {

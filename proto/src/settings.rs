@@ -118,9 +118,8 @@ macro_rules! settings {
                 /// HTTP have one each, so that health probes are always served. Further connections are
                 /// closed with an error. The default is at most two for each MiB of `memory`.
                 Restart max_connections: usize = "10000";
-                /// The maximum memory for requests and unread responses. Redis and text clients share one
-                /// limit, and a connection that exceeds it is closed. HTTP and gRPC each have a limit of the
-                /// same size; a request that exceeds it is rejected. Default: a part of `memory`, or 256MiB.
+                /// The maximum memory for the requests and unread responses of all ports. One user gets at
+                /// most three quarters of it on one port. Default: a part of `memory`, or 512MiB.
                 Restart max_connection_bytes: Size;
                 /// An idle Redis or text connection is closed after this time. 0s: never.
                 Restart connection_idle_timeout: Time = "0s";

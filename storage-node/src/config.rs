@@ -216,14 +216,17 @@ impl From<&NodeConfig> for MemoryBudget {
     /// The memory budget of this configuration.
     fn from(config: &NodeConfig) -> Self {
         let size = |bytes: usize| ByteSize(bytes as u64);
-        Self {
-            block_cache: size(config.block_cache_bytes),
-            write_buffer: size(config.write_buffer_bytes),
-            log_buffer: size(config.raft_log_buffer_bytes),
-            raft_entry_cache: size(config.raft_entry_cache_bytes),
-            pending_writes: size(config.max_pending_write_bytes),
-            connections: size(config.max_connection_bytes),
-            replicas: Self::replicas_of(config.memory.map(size)),
+        let sizes = memory::MemoryOverrides {
+            block_cache: Some(size(config.block_cache_bytes)),
+            write_buffer: Some(size(config.write_buffer_bytes)),
+            log_buffer: Some(size(config.raft_log_buffer_bytes)),
+            raft_entry_cache: Some(size(config.raft_entry_cache_bytes)),
+            pending_writes: Some(size(config.max_pending_write_bytes)),
+            requests: Some(size(config.max_connection_bytes)),
+        };
+        match config.memory {
+            Some(memory) => Self::divide(size(memory), &sizes, size(config.max_batch_bytes)),
+            None => Self::without_limit(&sizes),
         }
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //!   server ──▶ router ──▶ raft::Group ──▶ state_machine (applies entries) ──▶ storage
-//!                            │
-//!                            └─▶ raft::log, raft::network ──▶ the other replicas
+//!                │           │
+//!                │           └─▶ raft::log, raft::network ──▶ the other replicas
+//!                └─▶ admission ──▶ security, memory
 //!
 //!   control ──▶ state_machine::meta (cluster state and decisions) ──▶ replicas on this node
 //!
@@ -14,13 +15,13 @@
 //! cluster decision. Time, randomness and threads are available only through [`seams`].
 
 pub mod admin;
+pub mod admission;
 pub mod backup;
 pub mod config;
 pub mod control;
-pub mod fair_share;
+pub mod memory;
 pub mod node;
 pub mod observability;
-pub mod pattern_pacer;
 pub mod pub_sub;
 pub mod raft;
 pub mod repair;

@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use encryption::Cipher;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
@@ -17,17 +16,19 @@ use proto::v1::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::admission::Admission;
+use crate::admission::pattern_pacer::PatternPacer;
 use crate::backup::{OpenStore, RealStores, Stores};
+use crate::config::MemoryBudget;
 use crate::config::NodeConfig;
 use crate::control::identity::{DataFolder, DefaultTable, FolderError, Identity, KnownNode};
 use crate::control::node_clock::NodeClock;
 use crate::control::node_settings::{SharedSettings, StartupSettings};
 use crate::control::{SUPPORTED_CLUSTER_VERSION, join};
-use crate::fair_share::FairShare;
+use crate::memory::Pools;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
 use crate::observability::traces::{Traces, TracesError, Tracing};
-use crate::pattern_pacer::PatternPacer;
 use crate::pub_sub::Channels;
 use crate::seams::clock::WallClock;
 use crate::seams::tasks::Tasks;
@@ -93,8 +94,8 @@ pub struct Node {
     pub disk: Arc<DiskMonitor>,
     /// The damaged files, and the errors of the disk.
     pub damage: Arc<Damage>,
-    /// The large requests of clients that are being read or executed, by the name of their table.
-    pub large_requests: Arc<FairShare<Bytes>>,
+    /// The limits on requests, and the memory pools.
+    pub admission: Arc<Admission>,
     /// The channels that have subscribers on this node.
     pub channels: Arc<Channels>,
     pub pattern_pacer: Arc<PatternPacer>,
@@ -188,7 +189,9 @@ impl Node {
             let slow =
                 SlowOperations::new(config.slow_operation, metrics.registry(), environment.clock.clone());
             let traces = Traces::start(tracing.as_ref(), &config.name, metrics.registry())?;
-            let access = AccessControl::new(config.security);
+            let pools = Pools::new(&MemoryBudget::from(&config));
+            memory_metrics::export_pools(metrics.registry(), &pools);
+            let access = AccessControl::with_pool(config.security, Arc::clone(&pools.large_evaluations));
             let tls = Tls::start(&config.certificates, Arc::clone(&access));
             let certificates = Arc::clone(&tls);
             metrics.registry().gauge_fn(
@@ -209,7 +212,7 @@ impl Node {
             let pattern_pacer = Arc::<PatternPacer>::default();
             let node = Arc::new(Self {
                 damage,
-                large_requests: Arc::default(),
+                admission: Admission::new(Arc::clone(&access), pools, &metrics),
                 channels: Channels::new(Arc::clone(&access), Arc::clone(&pattern_pacer), metrics.registry()),
                 pattern_pacer,
                 client_list: Arc::default(),

@@ -1,7 +1,7 @@
 //! Routes each operation to the leader of its partition.
 //!
 //! ```text
-//!   protocol ─▶ limits ─▶ table ─▶ slot ─▶ partition ─┬─ leader on this node ─▶ Raft group
+//!   protocol ─▶ permit ─▶ table ─▶ slot ─▶ partition ─┬─ leader on this node ─▶ Raft group
 //!                                                     └─ leader elsewhere ─▶ forwarded, at most once
 //! ```
 //!
@@ -10,7 +10,6 @@
 //! applied, the error says so.
 //! Start reading in [`operations`].
 
-pub mod admission;
 mod attempts;
 pub mod context;
 pub mod cursor;
@@ -27,8 +26,6 @@ pub mod operations;
 mod page_requests;
 mod pages;
 mod query;
-pub mod quotas;
-pub(crate) mod read_memory;
 pub mod read_snapshots;
 mod redaction;
 mod request_metrics;
@@ -40,9 +37,9 @@ mod table_lookup;
 mod touch;
 pub mod whole_table;
 
-pub use admission::Admission;
 pub use context::{ClientPresence, Context};
 pub use limits::Limits;
 pub use map_refresh::MapRefresh;
 pub use operations::Router;
 pub use pages::PagedRead;
+pub use table_lookup::AdmittedRead;

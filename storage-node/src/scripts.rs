@@ -8,13 +8,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use commands::scripts::ScriptEngine;
 use futures::future::BoxFuture;
-use tokio::sync::Semaphore;
+use state_machine::partition::execution::MAX_SMALL_MEMORY_BYTES;
 
 use crate::config::LiveConfig;
+use crate::memory::{Pools, Purpose, UserId};
 use crate::seams::{clock, runtime, threads};
-
-/// The number of scripts that are compiled at the same time for `load`. Further ones wait.
-const MAX_COMPILATIONS: usize = 2;
 
 /// The script caches of the other nodes. Those that do not respond in time are skipped.
 pub trait OtherCaches: Send + Sync {
@@ -30,16 +28,21 @@ pub struct Scripts {
     config: LiveConfig,
     /// None: the node is alone.
     others: Option<Box<dyn OtherCaches>>,
-    compilations: Arc<Semaphore>,
+    pools: Pools,
 }
 
 impl Scripts {
     /// `max_bytes` limits the cache and the idle interpreters together.
-    pub fn new(config: LiveConfig, others: Option<Box<dyn OtherCaches>>, max_bytes: usize) -> Arc<Self> {
+    pub fn new(
+        config: LiveConfig,
+        others: Option<Box<dyn OtherCaches>>,
+        pools: Pools,
+        max_bytes: usize,
+    ) -> Arc<Self> {
         let start = clock::now();
         let engine =
             Arc::new(lua::Engine::new(move || clock::now() - start, runtime::random_u64() as u32, max_bytes));
-        Arc::new(Self { engine, config, others, compilations: Arc::new(Semaphore::new(MAX_COMPILATIONS)) })
+        Arc::new(Self { engine, config, others, pools })
     }
 
     /// The memory of the cache and the idle interpreters.
@@ -79,12 +82,15 @@ impl Scripts {
         if self.engine().is_none() {
             return Err(commands::scripts::disabled());
         }
-        // The thread keeps the permit, because it continues if the caller is dropped.
-        let (engine, permit) =
-            (Arc::clone(&self.engine), Arc::clone(&self.compilations).acquire_owned().await);
+        let bytes = lua::compilation_bytes(&source);
+        let holder = UserId::named(user.as_bytes()).holder(Purpose::Compilations);
+        let memory =
+            self.pools.for_evaluation(bytes).reserve(holder, bytes.max(MAX_SMALL_MEMORY_BYTES)).await;
+        let engine = Arc::clone(&self.engine);
         let user = user.to_owned();
         threads::blocking(move || {
-            let _permit = permit;
+            // The thread continues if the caller is dropped.
+            let _memory = memory;
             engine.load(&user, &source)
         })
         .await

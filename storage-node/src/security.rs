@@ -8,6 +8,6 @@
 pub mod access;
 mod audit_log;
 mod insecure_clients;
-mod rate_limits;
+pub(crate) mod rate_limits;
 pub mod tls;
 pub mod tokens;

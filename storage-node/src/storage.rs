@@ -8,6 +8,7 @@ pub mod damage;
 pub mod disk;
 mod errors;
 mod files;
+mod large_values;
 mod options;
 mod read_cache;
 pub mod rocks;

@@ -596,8 +596,8 @@ data:
        "targets": [
         {
          "refId": "A",
-         "expr": "sum by (instance, protocols) (trilith_connection_bytes{namespace=~\"$namespace\", instance=~\"$node\"})",
-         "legendFormat": "{{instance}} {{protocols}}",
+         "expr": "sum by (instance) (trilith_memory_used_bytes{part=\"requests\", namespace=~\"$namespace\", instance=~\"$node\"})",
+         "legendFormat": "{{instance}}",
          "datasource": {
           "type": "prometheus",
           "uid": "${source}"
@@ -605,8 +605,8 @@ data:
         },
         {
          "refId": "B",
-         "expr": "max by (protocols) (trilith_connection_bytes_max{namespace=~\"$namespace\", instance=~\"$node\"})",
-         "legendFormat": "{{protocols}} limit",
+         "expr": "max(trilith_memory_budget_bytes{part=\"requests\", namespace=~\"$namespace\", instance=~\"$node\"})",
+         "legendFormat": "limit",
          "datasource": {
           "type": "prometheus",
           "uid": "${source}"

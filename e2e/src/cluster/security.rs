@@ -122,6 +122,23 @@ impl User {
         format!("Basic {}", BASE64_STANDARD.encode(format!("{}:{}", self.name, self.secret)))
     }
 
+    /// A gRPC request of this user.
+    pub fn request<T>(&self, message: T) -> anyhow::Result<tonic::Request<T>> {
+        let mut request = tonic::Request::new(message);
+        request.metadata_mut().insert("authorization", self.authorization().parse()?);
+        request.set_timeout(crate::TIMEOUT);
+        Ok(request)
+    }
+
+    /// The head of an HTTP request of this user, such as `PUT /api/v1/kv/a`, for a raw value.
+    pub fn http_head(&self, method_and_path: &str, body_bytes: usize) -> String {
+        format!(
+            "{method_and_path} HTTP/1.1\r\nHost: node\r\nAuthorization: {}\r\n\
+             Content-Type: application/octet-stream\r\nContent-Length: {body_bytes}\r\n\r\n",
+            self.authorization()
+        )
+    }
+
     /// The options of a client that authenticates as this user and uses TLS.
     pub fn options(&self, ca: &Path) -> Options {
         Options {

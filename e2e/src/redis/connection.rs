@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use super::reply::{Reply, format_bytes};
 use crate::TIMEOUT;
+use crate::cluster::security::User;
 
 /// A connection to a server that speaks RESP.
 #[derive(Debug)]
@@ -33,6 +34,21 @@ impl Connection {
         let reply = connection.command(&["SELECT", &database.to_string()]).await?;
         ensure!(reply == Reply::Simple("OK".to_owned()), "SELECT {database}: {reply}");
         Ok(connection)
+    }
+
+    /// Connects, authenticates, and selects a table.
+    pub async fn open_as(address: SocketAddr, user: &User, table: &str) -> anyhow::Result<Self> {
+        let mut connection = Self::open(address).await?;
+        connection.run(&["AUTH", &user.name, &user.secret]).await?;
+        connection.run(&["SELECT", table]).await?;
+        Ok(connection)
+    }
+
+    /// Like [`Connection::command`], but fails if the reply is an error.
+    pub async fn run(&mut self, words: &[&str]) -> anyhow::Result<Reply> {
+        let reply = self.command(words).await?;
+        ensure!(!matches!(reply, Reply::Error(_)), "{} returned {reply}", words.first().unwrap_or(&""));
+        Ok(reply)
     }
 
     /// Sends arbitrary bytes.

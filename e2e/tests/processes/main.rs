@@ -2,6 +2,7 @@
 //!
 //! They are one program, because each program would be linked separately.
 
+mod admission;
 mod any_keys;
 mod await_deletion;
 mod backup;

@@ -29,7 +29,8 @@ async fn netcat_is_a_client() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_line_gets_its_reply() -> anyhow::Result<()> {
     let scenario = Scenario::start("text lines")?;
-    let arguments = ["--max-connection-bytes", "64MiB"].map(str::to_owned).to_vec();
+    // The share of one user and protocol is then 64 MiB.
+    let arguments = ["--max-connection-bytes", "86MiB"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::form(ClusterOptions { arguments, ..ClusterOptions::default() }).await?;
 
     all_commands_work(cluster.text_address(0)?, cluster.text_address(1)?).await?;
@@ -129,6 +130,7 @@ async fn an_oversized_range_names_a_split_key(address: SocketAddr) -> anyhow::Re
 async fn unread_replies_are_bounded(scenario: &Scenario, cluster: &Cluster) -> anyhow::Result<()> {
     let address = cluster.text_address(0)?;
     let before = cluster.memory_of(0)?;
+    let began = std::time::Instant::now();
     let mut clients = Vec::new();
     for _ in 0..20 {
         let mut input = TcpStream::connect(address).await?;
@@ -152,7 +154,9 @@ async fn unread_replies_are_bounded(scenario: &Scenario, cluster: &Cluster) -> a
         Ok(())
     })
     .await?;
-    ensure!(clients.iter().all(|asking| !asking.is_finished()), "a client has stopped sending requests");
+    let is_closed = clients.iter().any(tokio::task::JoinHandle::is_finished);
+    // At its memory limit, the node closes clients that have stalled for ten seconds.
+    ensure!(!is_closed || began.elapsed().as_secs() >= 10, "a client was closed too early");
     let grown = max_bytes.saturating_sub(before);
     scenario.log(format_args!("20 clients that do not read replies: at most {} MiB more", grown >> 20));
     ensure!(grown < MAX_GROWTH_BYTES, "the node has grown by {} MiB", grown >> 20);

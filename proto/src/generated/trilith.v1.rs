@@ -383,7 +383,7 @@ pub mod lifetime {
         NoExpiry(bool),
     }
 }
-/// A change that depends on the current value. It is evaluated when the log entry is applied, so no
+/// A change that depends on the current value. The leader evaluates it in the order of writes, so no
 /// other write can happen between the read and the write.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ModifyRequest {
@@ -10251,6 +10251,9 @@ pub struct Pong {
     /// This node gets no responses from the caller, or cannot connect to it, also through a relay.
     #[prost(bool, tag = "4")]
     pub cannot_reach_caller: bool,
+    /// The timers of the node have recently run late.
+    #[prost(bool, tag = "5")]
+    pub is_starved: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HibernateRequest {
@@ -10420,6 +10423,9 @@ pub struct ForwardRequest {
     /// The parent span, if the trace is recorded.
     #[prost(message, optional, tag = "5")]
     pub trace: ::core::option::Option<TraceContext>,
+    /// Identifies the user whose share of the memory the request uses.
+    #[prost(uint64, tag = "6")]
+    pub user: u64,
     #[prost(message, optional, tag = "20")]
     pub index: ::core::option::Option<IndexPageRequest>,
 }

@@ -1,7 +1,7 @@
 //! Decimal numbers as Redis adds them: with 64 bits of precision, as an x86 `long double` has, and
 //! printed with up to 17 decimal places.
 //!
-//! The arithmetic uses integers, because every replica must get the same digits on any machine.
+//! The arithmetic uses integers, so it gives the same digits on any machine.
 
 use num_bigint::{BigInt, BigUint, Sign};
 

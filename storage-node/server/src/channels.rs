@@ -23,7 +23,7 @@ pub async fn publish(
     channel: PubSubChannel,
     payload: Bytes,
 ) -> Result<u64, Failure> {
-    operations.node().access.limit_rate(operations.caller(), 1)?;
+    operations.admit(Action::Inspect)?;
     deliver(operations, channel, payload).await
 }
 
@@ -53,7 +53,7 @@ pub async fn publish_for_scripts(operations: &Operations, table: &str, published
 /// counts one operation of the user.
 pub async fn admit(operations: &Operations, names: &[Bytes]) -> Result<Arc<Member>, Failure> {
     let member = check(operations, names).await?;
-    operations.node().access.limit_rate(operations.caller(), 1)?;
+    operations.admit(Action::Inspect)?;
     Ok(member)
 }
 

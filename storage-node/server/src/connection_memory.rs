@@ -1,15 +1,18 @@
 //! Memory accounting for one connection whose parts reserve memory separately.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use storage_node::admission::RequestTurn;
 
 use crate::connections::{ClientConnection, ConnectionPermit, Connections, MemoryLimitReached};
-use crate::large_requests::TableLease;
 
 /// The memory of one operation while it runs, without its key and value: its copies, futures and result.
 pub const OPERATION_BYTES: usize = 1 << 10;
+/// With a larger reservation, the tasks of a connection leave the worker threads.
+const LARGE_RESERVATION_BYTES: usize = 4 << 20;
 
 /// The memory that all parts of a connection reserve together. Clones share the same connection.
 #[derive(Debug, Clone)]
@@ -24,7 +27,7 @@ pub struct MemoryReservation {
     connection: ConnectionMemory,
     bytes: usize,
     /// The turn of a large request lasts as long as its memory.
-    pub lease: Option<TableLease>,
+    pub turn: Option<RequestTurn>,
 }
 
 impl ConnectionMemory {
@@ -39,7 +42,7 @@ impl ConnectionMemory {
 
     /// Returns an empty reservation.
     pub fn empty_reservation(&self) -> MemoryReservation {
-        MemoryReservation { connection: self.clone(), bytes: 0, lease: None }
+        MemoryReservation { connection: self.clone(), bytes: 0, turn: None }
     }
 
     pub fn reserve(&self, bytes: usize) -> Result<MemoryReservation, MemoryLimitReached> {
@@ -51,14 +54,20 @@ impl ConnectionMemory {
     pub fn reserve_anyway(&self, bytes: usize) -> MemoryReservation {
         let (permit, all) = &mut *self.shared.lock();
         *all += bytes;
-        // Nothing exceeds this limit.
-        let _ = permit.reserve_within(*all, usize::MAX);
-        MemoryReservation { connection: self.clone(), bytes, lease: None }
+        permit.reserve_anyway(*all);
+        self.count_if_large(0, bytes);
+        MemoryReservation { connection: self.clone(), bytes, turn: None }
     }
 
     /// About how many reservations the connection has.
     pub fn reservations(&self) -> usize {
         Arc::strong_count(&self.shared)
+    }
+
+    /// Whether the user of the connection has less than half of its share.
+    pub fn has_spare_share(&self) -> bool {
+        let all = self.connections();
+        all.reserved_by_user_of(&self.client) < all.max_bytes() / 2
     }
 
     /// The limits that the connection belongs to.
@@ -74,7 +83,17 @@ impl ConnectionMemory {
         let all = shared.1.saturating_sub(from) + to;
         shared.0.reserve(all)?;
         shared.1 = all;
+        self.count_if_large(from, to);
         Ok(())
+    }
+
+    fn count_if_large(&self, from: usize, to: usize) {
+        if to > LARGE_RESERVATION_BYTES {
+            self.client.large_reservations.fetch_add(1, Ordering::Relaxed);
+        }
+        if from > LARGE_RESERVATION_BYTES {
+            self.client.large_reservations.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 }
 

@@ -14,150 +14,43 @@ use std::fmt;
 use std::future::{Future, poll_fn};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::task::AtomicWaker;
 use parking_lot::Mutex;
-use proto::failure;
-use proto::v1::Failure;
-use state_machine::access::{AccessPolicy, SecurityMode};
+use storage_node::memory::{Pool, UserId};
 use storage_node::observability::Protocol;
 use storage_node::observability::metrics::Registry;
-use storage_node::seams::clock;
-use storage_node::seams::network::{Acceptor, Socket};
-use storage_node::security::access::{AccessControl, Action, Caller, Transport};
-use storage_node::security::tls::{ServerStream, Tls};
+use storage_node::seams::network::Acceptor;
+use storage_node::security::tls::Tls;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+
+pub use self::client::ClientConnection;
+use self::client::UserConnections;
+use self::memory::Account;
+pub use self::memory::{ALLOWANCE_BYTES, MemoryLimitReached, RequestMemory};
+pub use self::offload::Offloading;
+
+mod client;
+mod memory;
+mod offload;
 
 /// The delay after a failed accept, for example when no file descriptors are left.
 pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The timeout for writing the rejection to a connection over the limit.
 const REJECTION_TIMEOUT: Duration = Duration::from_millis(100);
-/// Each connection may always use this much memory, so small requests are served whatever others hold.
-pub const ALLOWANCE_BYTES: usize = 64 << 10;
-/// At the memory limit, connections are closed that have released none of their memory for this long.
-const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A user leaves this part of the connections to others.
+const OTHER_USERS_DIVISOR: usize = 8;
 
 /// The byte stream of a connection.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Duplex for T {}
-
-#[derive(Debug)]
-pub struct ClientConnection {
-    pub protocol: Protocol,
-    pub address: String,
-    /// Whether others can read the secrets that the client sends.
-    pub transport: Arc<Transport>,
-    /// Whether a new client may replace this one until it has authenticated.
-    must_authenticate: bool,
-    /// Whether a request had access.
-    has_made_request: AtomicBool,
-    /// Whether it has released no memory since the last search for such clients.
-    is_stalled: AtomicBool,
-    is_replaced: AtomicBool,
-    /// Wakes the task of the connection after it was replaced.
-    replaced: AtomicWaker,
-}
-
-impl ClientConnection {
-    /// Accepts a connection over TCP, with or without TLS.
-    pub fn accept(protocol: Protocol, stream: Box<dyn Socket>, tls: &Arc<Tls>) -> (ServerStream, Arc<Self>) {
-        let address = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
-        let must_authenticate = tls.access().policy().mode == SecurityMode::Required;
-        let stream = tls.accept(stream);
-        let client = Self::new(protocol, address, Arc::clone(stream.transport()), must_authenticate);
-        (stream, client)
-    }
-
-    /// The client of a new connection to a Unix socket.
-    pub fn local(protocol: Protocol) -> Arc<Self> {
-        Self::new(protocol, "unix:0".to_owned(), Transport::new(None), false)
-    }
-
-    fn new(
-        protocol: Protocol,
-        address: String,
-        transport: Arc<Transport>,
-        must_authenticate: bool,
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            protocol,
-            address,
-            transport,
-            must_authenticate,
-            has_made_request: AtomicBool::new(false),
-            is_stalled: AtomicBool::new(false),
-            is_replaced: AtomicBool::new(false),
-            replaced: AtomicWaker::new(),
-        })
-    }
-
-    /// Checks whether the caller may use this node over this connection. Security may have become
-    /// required after the client had authenticated without TLS.
-    pub fn check_access(
-        &self,
-        access: &AccessControl,
-        policy: &AccessPolicy,
-        caller: &Caller,
-    ) -> Result<(), Failure> {
-        let checked = self.check_policy(policy, caller);
-        let client = self.transport.client();
-        checked.inspect_err(|failure| access.record_refusal(self.protocol, client, caller, failure))
-    }
-
-    /// As [`Self::check_access`], without a line in the audit log.
-    pub fn check_policy(&self, policy: &AccessPolicy, caller: &Caller) -> Result<(), Failure> {
-        if policy.requires_client_tls() && !self.transport.is_secure() {
-            return Err(failure::tls_required());
-        }
-        policy.check(caller, Action::Inspect)
-    }
-
-    /// Records a request, if its caller has access. From the first one on, no other client replaces
-    /// this one. If it is anonymous or not encrypted, and from another machine, the client is reported
-    /// as insecure.
-    pub fn record_request(&self, access: &AccessControl, caller: &Caller) {
-        if self.has_made_request.load(Ordering::Relaxed)
-            || access.policy().check(caller, Action::Inspect).is_err()
-            || self.has_made_request.swap(true, Ordering::Relaxed)
-        {
-            return;
-        }
-        let is_secure = self.transport.is_secure() && !matches!(caller, Caller::Anonymous);
-        if let Some(client) = self.transport.client()
-            && !is_secure
-            && !self.transport.is_local()
-        {
-            access.note_insecure(self.protocol, client);
-        }
-    }
-
-    /// Whether the client must authenticate, and has not.
-    pub fn is_unauthenticated(&self) -> bool {
-        self.must_authenticate && !self.has_made_request.load(Ordering::Relaxed)
-    }
-
-    /// Ready once other clients need the place or the memory of this one. Then the connection must be closed.
-    pub fn poll_replaced(&self, context: &Context<'_>) -> Poll<()> {
-        self.replaced.register(context.waker());
-        if self.is_replaced.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
-    }
-
-    /// Closes the connection in favour of others.
-    pub fn replace(&self) {
-        self.is_replaced.store(true, Ordering::Release);
-        self.replaced.wake();
-    }
-}
 
 /// A TCP or Unix listener.
 pub enum Listener {
@@ -202,16 +95,15 @@ impl Listener {
 #[derive(Debug)]
 pub struct Connections {
     max_open: usize,
-    max_bytes: usize,
+    memory: Arc<RequestMemory>,
+    offloading: Arc<Offloading>,
     open: AtomicUsize,
-    bytes: AtomicUsize,
-    next_id: AtomicU64,
+    users: Arc<UserConnections>,
     /// The number of open connections for each protocol.
     open_by_protocol: [AtomicUsize; Protocol::ALL.len()],
     /// Clients that must authenticate, by connection ID. Those that have done so are removed when the
     /// connection limit is reached.
     unauthenticated: Mutex<BTreeMap<u64, Arc<ClientConnection>>>,
-    holders: Mutex<Holders>,
     /// Cancelled and replaced to disconnect all current clients.
     disconnection: Mutex<CancellationToken>,
     accepted: AtomicU64,
@@ -219,40 +111,38 @@ pub struct Connections {
     rejected_reservations: AtomicU64,
 }
 
-/// The clients that hold more than their allowance, by connection ID.
-#[derive(Debug, Default)]
-struct Holders {
-    clients: BTreeMap<u64, Arc<ClientConnection>>,
-    searched_at: Option<Instant>,
-}
-
 /// The permit of one open connection. Dropping it releases the connection's place and memory.
 #[derive(Debug)]
 pub struct ConnectionPermit {
     connections: Arc<Connections>,
-    reserved: usize,
+    memory: Account,
     /// The connection ID, unique within this process.
     pub id: u64,
     pub client: Arc<ClientConnection>,
 }
 
-/// The memory limit for all connections together is reached.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the node's memory limit for connections is reached")]
-pub struct MemoryLimitReached;
-
 impl Connections {
-    /// Creates the limits: a maximum of connections, and of bytes that they reserve together.
+    /// Creates the limits of listeners that share their memory with no others.
+    #[cfg(test)]
     pub fn new(max_connections: usize, max_bytes: usize) -> Arc<Self> {
+        Self::sharing(max_connections, RequestMemory::new(Pool::new(max_bytes)), Offloading::new())
+    }
+
+    /// Creates a connection limit. All listeners of a node share the other parts.
+    pub fn sharing(
+        max_connections: usize,
+        memory: Arc<RequestMemory>,
+        offloading: Arc<Offloading>,
+    ) -> Arc<Self> {
+        let max = max_connections - max_connections / OTHER_USERS_DIVISOR;
         Arc::new(Self {
             max_open: max_connections,
-            max_bytes,
+            memory,
+            offloading,
             open: AtomicUsize::new(0),
-            bytes: AtomicUsize::new(0),
-            next_id: AtomicU64::new(1),
+            users: Arc::new(UserConnections { max, open: Mutex::default(), rejected: AtomicU64::new(0) }),
             open_by_protocol: Default::default(),
             unauthenticated: Mutex::default(),
-            holders: Mutex::default(),
             disconnection: Mutex::default(),
             accepted: AtomicU64::new(0),
             rejected: AtomicU64::new(0),
@@ -268,12 +158,6 @@ impl Connections {
         };
         gauge("trilith_connections", "Open connections.", Self::open);
         gauge("trilith_connections_max", "Maximum number of open connections.", Self::max_connections);
-        gauge(
-            "trilith_connection_bytes",
-            "Memory that connections use for requests and responses.",
-            Self::reserved_bytes,
-        );
-        gauge("trilith_connection_bytes_max", "Maximum memory of all connections together.", Self::max_bytes);
         let counter = |name, help, value: fn(&Self) -> u64| {
             let all = Arc::clone(self);
             registry.counter_fn(name, help, labels, move || value(&all));
@@ -305,9 +189,11 @@ impl Connections {
         Some(self.permit(client))
     }
 
-    /// The permit of a connection that has a memory limit for itself.
-    pub fn single(client: Arc<ClientConnection>, max_bytes: usize) -> ConnectionPermit {
-        let own = Self::new(1, max_bytes);
+    /// A permit that stands for all connections of a listener for the system, which has no connection limit.
+    pub fn for_system(protocol: Protocol, pool: Arc<Pool>) -> ConnectionPermit {
+        let client = ClientConnection::local(protocol);
+        client.assign_to(UserId::SYSTEM);
+        let own = Self::sharing(1, RequestMemory::new(pool), Offloading::new());
         own.open.store(1, Ordering::Release);
         own.permit(client)
     }
@@ -315,11 +201,13 @@ impl Connections {
     fn permit(self: &Arc<Self>, client: Arc<ClientConnection>) -> ConnectionPermit {
         self.open_by_protocol[client.protocol as usize].fetch_add(1, Ordering::Relaxed);
         self.accepted.fetch_add(1, Ordering::Relaxed);
-        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        client.user_connections.get_or_init(|| Arc::clone(&self.users));
+        let memory = self.memory.open_account(Arc::clone(&client));
+        let id = memory.id;
         if client.must_authenticate {
             self.unauthenticated.lock().insert(id, Arc::clone(&client));
         }
-        ConnectionPermit { connections: Arc::clone(self), reserved: 0, id, client }
+        ConnectionPermit { connections: Arc::clone(self), memory, id, client }
     }
 
     fn replace_oldest(&self) -> bool {
@@ -333,19 +221,12 @@ impl Connections {
         false
     }
 
-    /// Closes the connections that have released no memory since the last search. Otherwise a client that
-    /// stops sending or reading would block all large requests.
-    fn close_stalled(&self) {
-        let (mut holders, now) = (self.holders.lock(), clock::now());
-        if holders.searched_at.is_some_and(|last| now < last + STALL_TIMEOUT) {
-            return;
-        }
-        holders.searched_at = Some(now);
-        for client in holders.clients.values() {
-            if client.is_stalled.swap(true, Ordering::Relaxed) {
-                client.replace();
-            }
-        }
+    /// Runs a task of a client, on other threads while it would delay the workers.
+    pub fn run<F>(&self, client: &Arc<ClientConnection>, task: F) -> impl Future<Output = ()> + use<F>
+    where
+        F: Future + Send + 'static,
+    {
+        Arc::clone(&self.offloading).run(Arc::clone(client), Box::pin(task))
     }
 
     /// Closes all connections that are open now. Those of gRPC and HTTP first complete their requests, which
@@ -380,19 +261,23 @@ impl Connections {
         self.accepted.load(Ordering::Relaxed)
     }
 
-    /// The number of connections rejected over the connection limit.
+    /// The number of connections rejected over the connection limit, or over the share of their user.
     pub fn rejected(&self) -> u64 {
-        self.rejected.load(Ordering::Relaxed)
+        self.rejected.load(Ordering::Relaxed) + self.users.rejected.load(Ordering::Relaxed)
     }
 
-    /// The bytes that all connections reserve together, without their allowances.
+    /// The bytes of the pool that are in use.
     pub fn reserved_bytes(&self) -> usize {
-        self.bytes.load(Ordering::Relaxed)
+        self.memory.pool.used()
     }
 
-    /// The maximum of bytes that all connections may reserve together.
+    pub fn reserved_by_user_of(&self, client: &ClientConnection) -> usize {
+        self.memory.used_by_user_of(client)
+    }
+
+    /// The maximum of bytes that the connections of one user and protocol may reserve together.
     pub fn max_bytes(&self) -> usize {
-        self.max_bytes
+        self.memory.pool.max_share()
     }
 
     /// The number of reservations rejected over the memory limit.
@@ -404,32 +289,14 @@ impl Connections {
 impl ConnectionPermit {
     /// Sets the memory that the connection reserves. On an error the old reservation stays.
     pub fn reserve(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
-        let max = self.connections.max_bytes;
-        let reserved =
-            self.reserve_within(bytes, if self.client.is_unauthenticated() { max / 2 } else { max });
-        if reserved.is_err() {
+        self.memory.resize(bytes).inspect_err(|_| {
             self.connections.rejected_reservations.fetch_add(1, Ordering::Relaxed);
-            self.connections.close_stalled();
-        }
-        reserved
+        })
     }
 
-    /// As [`Self::reserve`], with this limit for all connections.
-    pub fn reserve_within(&mut self, bytes: usize, max: usize) -> Result<(), MemoryLimitReached> {
-        let (all, before, bytes) = (&self.connections, self.reserved, bytes.saturating_sub(ALLOWANCE_BYTES));
-        if bytes < before {
-            all.bytes.fetch_sub(before - bytes, Ordering::AcqRel);
-            self.client.is_stalled.store(false, Ordering::Relaxed);
-        } else if bytes > before && !add_within(&all.bytes, bytes - before, max) {
-            return Err(MemoryLimitReached);
-        }
-        if before == 0 && bytes > 0 {
-            all.holders.lock().clients.insert(self.id, Arc::clone(&self.client));
-        } else if before > 0 && bytes == 0 {
-            all.holders.lock().clients.remove(&self.id);
-        }
-        self.reserved = bytes;
-        Ok(())
+    /// The same without a limit.
+    pub fn reserve_anyway(&mut self, bytes: usize) {
+        self.memory.force_resize(bytes);
     }
 
     /// The limits and counters that this connection belongs to.
@@ -443,8 +310,6 @@ impl Drop for ConnectionPermit {
         if self.client.must_authenticate {
             self.connections.unauthenticated.lock().remove(&self.id);
         }
-        // Releasing memory never fails.
-        let _ = self.reserve(0);
         self.connections.open_by_protocol[self.client.protocol as usize].fetch_sub(1, Ordering::Relaxed);
         self.connections.open.fetch_sub(1, Ordering::AcqRel);
     }
@@ -513,7 +378,7 @@ pub async fn serve<C, F, R>(
         };
         match connections.admit(Arc::clone(&client)) {
             Some(permit) => {
-                let handling = handle(stream, permit);
+                let handling = connections.run(&client, handle(stream, permit));
                 let disconnection = connections.disconnection();
                 running.spawn(async move {
                     tokio::select! {
@@ -535,8 +400,11 @@ pub async fn serve<C, F, R>(
 
 #[cfg(test)]
 mod tests {
-    use std::task::Waker;
+    use std::task::{Context, Waker};
 
+    use storage_node::security::access::{Caller, Transport};
+
+    use super::memory::STALL_TIMEOUT;
     use super::*;
     use crate::node_for_tests;
 
@@ -589,7 +457,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn at_the_memory_limit_only_stalled_clients_are_closed() {
-        let all = Connections::new(3, 100);
+        let all = Connections::new(3, 134);
         let [mut stalled, mut active, mut small] =
             [(); 3].map(|()| all.admit(ClientConnection::local(Protocol::Grpc)).unwrap());
         stalled.reserve(ALLOWANCE_BYTES + 50).unwrap();
@@ -607,9 +475,25 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_user_at_its_limit_closes_no_connection_of_a_user_with_less() {
+        let all = Connections::new(2, 100);
+        let [mut greedy, mut idle] = [b"eve", b"ann"].map(|name| {
+            let permit = all.admit(ClientConnection::local(Protocol::Redis)).unwrap();
+            permit.client.assign_to(UserId::named(name));
+            permit
+        });
+        idle.reserve(ALLOWANCE_BYTES + 10).unwrap();
+        for _ in 0..3 {
+            greedy.reserve(ALLOWANCE_BYTES + 90).unwrap_err();
+            tokio::time::advance(STALL_TIMEOUT).await;
+        }
+        assert!(!idle.client.is_replaced.load(Ordering::Acquire));
+    }
+
     #[test]
     fn rejected_connections_and_reservations_are_never_counted() {
-        let all = Connections::new(2, 100);
+        let all = Connections::new(2, 136);
         let mut one = all.admit(ClientConnection::local(Protocol::Text)).unwrap();
         let mut two = all.admit(ClientConnection::local(Protocol::Text)).unwrap();
         one.reserve(ALLOWANCE_BYTES + 100).unwrap();
@@ -617,7 +501,7 @@ mod tests {
             let rejected = threads.spawn(|| {
                 for _ in 0..100_000 {
                     assert!(all.admit(ClientConnection::local(Protocol::Text)).is_none());
-                    assert_eq!(two.reserve(ALLOWANCE_BYTES + 1), Err(MemoryLimitReached));
+                    assert_eq!(two.reserve(ALLOWANCE_BYTES + 3), Err(MemoryLimitReached));
                 }
             });
             while !rejected.is_finished() {
@@ -628,7 +512,7 @@ mod tests {
 
     #[test]
     fn the_memory_of_all_connections_is_limited_together() {
-        let all = Connections::new(10, 100);
+        let all = Connections::new(10, 134);
         let mut one = all.admit(ClientConnection::local(Protocol::Text)).unwrap();
         let mut two = all.admit(ClientConnection::local(Protocol::Text)).unwrap();
         assert_eq!(one.reserve(ALLOWANCE_BYTES + 60), Ok(()));

@@ -10,10 +10,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use proto::v1::{Failure, QueryRequest, QueryResponse, Result as OperationResult, ScanRequest, ScanResponse};
 use proto::{OperationKind, TypedOperation};
+use storage_node::admission::{Permit, RequestTurn};
 use storage_node::node::{Member, Node, ReceivedCall};
 use storage_node::observability::Protocol;
 use storage_node::router::{ClientPresence, Context};
-use storage_node::security::access::Caller;
+use storage_node::security::access::{Action, Caller};
+
+/// The wait of a large request until it may be read.
+pub type PendingTurn = BoxFuture<'static, Option<RequestTurn>>;
 
 /// The operations of a node, for the requests of one protocol and one caller.
 #[derive(Clone)]
@@ -76,6 +80,18 @@ impl Operations {
     pub fn context(&self, timeout: Duration) -> Context {
         let context = Context::with_timeout(self.protocol, timeout, self.caller.clone());
         Context { client: self.client.clone(), ..context }
+    }
+
+    /// Admits a request that reads no keys.
+    pub fn admit(&self, action: Action<'_>) -> Result<Permit, Failure> {
+        self.node.admission.authorize(self.protocol, &self.caller, action)?.admit_without_quota()
+    }
+
+    /// The wait until a large request for a table may be read. Fails if the caller has no right on the table.
+    pub fn await_turn(&self, table: &str, bytes: usize) -> Result<PendingTurn, Failure> {
+        let authorized =
+            self.node.admission.authorize(self.protocol, &self.caller, Action::UseTable(table))?;
+        Ok(authorized.await_turn(table, bytes).boxed())
     }
 
     /// Starts an operation: see [`storage_node::router::Router::begin`].

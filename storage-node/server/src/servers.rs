@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
-use crate::connections::{Connections, Listener};
+use crate::connections::{Connections, Listener, Offloading, RequestMemory};
 use crate::resp::{self, RespServer};
 use crate::text::connection::Limits;
 use crate::{Operations, grpc, http, readiness, text};
@@ -55,9 +55,12 @@ impl Servers {
     ) -> Result<Self, tonic_reflection::server::Error> {
         let stop = CancellationToken::new();
         let config = &node.config;
+        let memory = RequestMemory::new(Arc::clone(&node.admission.pools.requests));
+        let offloading = Offloading::new();
         let mut all_connections = Vec::new();
         let mut connections = |labels| {
-            let connections = Connections::new(config.max_connections, config.max_connection_bytes);
+            let connections =
+                Connections::sharing(config.max_connections, Arc::clone(&memory), Arc::clone(&offloading));
             connections.register(node.metrics.registry(), labels);
             all_connections.push(Arc::clone(&connections));
             connections

@@ -20,6 +20,7 @@ use crate::backup::Backups;
 use crate::control::meta_leader::{ALIVE_TIMEOUT, MetaLeader, not_leader};
 use crate::control::new_table::new_table;
 use crate::seams::clock;
+use crate::seams::threads;
 
 pub struct Tables {
     pub meta: Arc<MetaLeader>,
@@ -163,7 +164,9 @@ pub fn find_table(state: &MetaState, name: &str) -> Result<(TableName, TableEntr
 /// Rejects an invalid schema before it is stored.
 fn check_values(options: Option<&TableOptions>) -> Result<(), Failure> {
     match options.and_then(|options| options.values.as_ref()).filter(|values| !values.schema.is_empty()) {
-        Some(values) => Schema::parse(&values.schema).map(drop).map_err(failure::invalid),
+        Some(values) => {
+            threads::block_in_place(|| Schema::parse(&values.schema).map(drop)).map_err(failure::invalid)
+        }
         None => Ok(()),
     }
 }

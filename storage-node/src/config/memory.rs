@@ -1,14 +1,16 @@
 //! Division of the memory limit into caches and buffers.
 //!
 //! ```text
-//!     memory ─┬─ 10 %  everything without a limit of its own: code, threads, active requests
+//!     memory ─┬─ 10 %  everything without a limit of its own: code, threads, idle connections
 //!             ├─ 11 %  replicas, and the client sessions of their partitions
 //!             ├─ 16 %  memtables of the state, four
 //!             ├─  8 %  memtables of the log, four
-//!             ├─ 10 %  Raft entry cache
+//!             ├─  3 %  Raft entry cache
 //!             ├─  5 %  pending writes
-//!             ├─ 10 %  connections: half for Redis and text clients, half for HTTP
-//!             └─ rest  up to 128 MiB of headroom for large requests, and the block cache
+//!             ├─ 10 %  requests and responses
+//!             ├─ 92 MiB for each GiB: reads, evaluations, peer frames, watch queues, cached scripts
+//!             ├─ 80 MiB for each GiB: large evaluations
+//!             └─ rest  block cache
 //! ```
 //!
 //! A part whose size is set individually keeps that size. Each part has a minimum and a maximum.
@@ -21,8 +23,6 @@ use units::ByteSize;
 
 /// The memtables of each database: one is active, three may wait to be flushed.
 pub const MEMTABLE_COUNT: u64 = 4;
-/// Connection limits: one for Redis and text clients, one for HTTP.
-const CONNECTION_LIMITS: u64 = 2;
 /// The memory of a replica without client sessions: the tasks, channels and buffers of its Raft
 /// group. `docs/internals/benchmarks/data-plane.md` has the measurement.
 const IDLE_REPLICA_MEMORY: ByteSize = ByteSize::kib(170);
@@ -42,8 +42,14 @@ pub struct MemoryBudget {
     pub log_buffer: ByteSize,
     pub raft_entry_cache: ByteSize,
     pub pending_writes: ByteSize,
-    /// Buffers of connections, for each of the two limits.
-    pub connections: ByteSize,
+    pub requests: ByteSize,
+    pub reads: ByteSize,
+    pub evaluations: ByteSize,
+    pub large_evaluations: ByteSize,
+    pub peer_frames: ByteSize,
+    pub watch_queues: ByteSize,
+    /// Cached scripts and idle interpreters.
+    pub scripts: ByteSize,
     /// Replicas and client sessions.
     pub replicas: ByteSize,
 }
@@ -58,27 +64,18 @@ pub struct MemoryOverrides {
     pub log_buffer: Option<ByteSize>,
     pub raft_entry_cache: Option<ByteSize>,
     pub pending_writes: Option<ByteSize>,
-    /// Buffers of connections, for each of the two limits.
-    pub connections: Option<ByteSize>,
+    pub requests: Option<ByteSize>,
 }
-
-/// The sizes without a memory limit. With one, these are the maximum sizes of all parts except the
-/// block cache.
-const DEFAULT_BUDGET: MemoryBudget = MemoryBudget {
-    block_cache: ByteSize::mib(256),
-    write_buffer: ByteSize::mib(128),
-    log_buffer: ByteSize::mib(64),
-    raft_entry_cache: ByteSize::mib(256),
-    pending_writes: ByteSize::mib(64),
-    connections: ByteSize::mib(256),
-    replicas: ByteSize::mib(256),
-};
 
 /// With a smaller block cache, index blocks would be read from disk for every request.
 const MIN_BLOCK_CACHE: ByteSize = ByteSize::mib(8);
-/// Four fifths of the rest stay free, up to this size. Large requests need it when the caches are full: for
-/// gRPC, for reads that are not complete, and for copies that the allocator has not returned yet.
-const MAX_HEADROOM: ByteSize = ByteSize::mib(128);
+/// With less memory, the pools are too small for the largest requests. Those then run alone, and exceed them.
+const MEMORY_FOR_LARGEST_REQUESTS: ByteSize = ByteSize::mib(512);
+/// The pools have their maximum size with this much memory.
+const MEMORY_FOR_MAX_POOLS: ByteSize = ByteSize::mib(4096);
+/// The pool of a node with enough memory for the largest requests, and that of a smaller one.
+const REQUEST_MEMORY: ByteSize = ByteSize::mib(64);
+const SMALL_REQUEST_MEMORY: ByteSize = ByteSize::mib(40);
 /// A smaller memtable would produce too many small files.
 pub const MIN_MEMTABLE: ByteSize = ByteSize::mib(1);
 /// The largest request must fit.
@@ -87,9 +84,27 @@ pub const MIN_CONNECTION_MEMORY: ByteSize = ByteSize::mib(32);
 const MIN_OTHER_MEMORY: ByteSize = ByteSize::mib(48);
 
 impl MemoryBudget {
+    /// The sizes without a memory limit. With one, these are the maximum sizes of all parts except the
+    /// block cache and the replicas.
+    pub const DEFAULT: Self = Self {
+        block_cache: ByteSize::mib(256),
+        write_buffer: ByteSize::mib(128),
+        log_buffer: ByteSize::mib(64),
+        raft_entry_cache: ByteSize::mib(256),
+        pending_writes: ByteSize::mib(64),
+        requests: ByteSize::mib(512),
+        reads: ByteSize::mib(128),
+        evaluations: ByteSize::mib(96),
+        large_evaluations: ByteSize::mib(320),
+        peer_frames: ByteSize::mib(80),
+        watch_queues: ByteSize::mib(32),
+        scripts: ByteSize::mib(32),
+        replicas: ByteSize::mib(256),
+    };
+
     /// The parts without a memory limit.
     pub fn without_limit(overrides: &MemoryOverrides) -> Self {
-        DEFAULT_BUDGET.with_overrides(overrides)
+        Self::DEFAULT.with_overrides(overrides)
     }
 
     /// Divides a memory limit. Pending writes get at least the size of the largest batch.
@@ -97,28 +112,29 @@ impl MemoryBudget {
     /// If the limit is smaller than [`min_memory`], the parts exceed it.
     pub fn divide(memory: ByteSize, chosen: &MemoryOverrides, largest_batch: ByteSize) -> Self {
         let share = |percent, least, most| share(memory, percent, least).min(most).max(least);
+        let least_requests = ByteSize::mib((memory.0 >> 20) / 8).clamp(SMALL_REQUEST_MEMORY, REQUEST_MEMORY);
         let mut parts = Self {
             block_cache: ByteSize(0),
-            write_buffer: share(4, MIN_MEMTABLE, DEFAULT_BUDGET.write_buffer),
-            log_buffer: share(2, MIN_MEMTABLE, DEFAULT_BUDGET.log_buffer),
-            raft_entry_cache: share(10, ByteSize(0), DEFAULT_BUDGET.raft_entry_cache),
-            pending_writes: share(5, largest_batch, DEFAULT_BUDGET.pending_writes),
-            connections: share(5, MIN_CONNECTION_MEMORY, DEFAULT_BUDGET.connections),
-            replicas: Self::replicas_of(Some(memory)),
+            write_buffer: share(4, MIN_MEMTABLE, Self::DEFAULT.write_buffer),
+            log_buffer: share(2, MIN_MEMTABLE, Self::DEFAULT.log_buffer),
+            raft_entry_cache: share(3, ByteSize(0), Self::DEFAULT.raft_entry_cache),
+            pending_writes: share(5, largest_batch, Self::DEFAULT.pending_writes),
+            requests: share(10, least_requests, Self::DEFAULT.requests),
+            reads: pool(memory, Self::DEFAULT.reads),
+            evaluations: pool(memory, Self::DEFAULT.evaluations),
+            large_evaluations: large_pool(memory),
+            peer_frames: pool(memory, Self::DEFAULT.peer_frames),
+            watch_queues: pool(memory, Self::DEFAULT.watch_queues),
+            scripts: pool(memory, Self::DEFAULT.scripts),
+            // It has no maximum, because the number of replicas must be able to grow with the memory.
+            replicas: share(11, ByteSize(0), memory),
         }
         .with_overrides(chosen);
         if chosen.block_cache.is_none() {
             let rest = ByteSize(memory.0.saturating_sub(parts.total_with_other(memory).0));
-            let headroom = self::share(rest, 80, ByteSize(0)).min(MAX_HEADROOM);
-            parts.block_cache = ByteSize(rest.0 - headroom.0).max(MIN_BLOCK_CACHE);
+            parts.block_cache = rest.max(MIN_BLOCK_CACHE);
         }
         parts
-    }
-
-    /// The part for replicas. It has no maximum, because the number of replicas must be able to grow
-    /// with the memory.
-    pub fn replicas_of(memory: Option<ByteSize>) -> ByteSize {
-        memory.map_or(DEFAULT_BUDGET.replicas, |memory| share(memory, 11, ByteSize(0)))
     }
 
     /// The number of replicas that the node can hold.
@@ -143,7 +159,7 @@ impl MemoryBudget {
     }
 
     /// The maximum size of each part, with its name in metrics.
-    pub fn max_sizes(&self) -> [(&'static str, ByteSize); 7] {
+    pub fn max_sizes(&self) -> [(&'static str, ByteSize); 13] {
         let times = |count: u64, size: ByteSize| ByteSize(size.0.saturating_mul(count));
         [
             ("block_cache", self.block_cache),
@@ -151,7 +167,13 @@ impl MemoryBudget {
             ("raft_log_buffers", times(MEMTABLE_COUNT, self.log_buffer)),
             ("raft_entry_cache", self.raft_entry_cache),
             ("pending_writes", self.pending_writes),
-            ("connections", times(CONNECTION_LIMITS, self.connections)),
+            ("requests", self.requests),
+            ("reads", self.reads),
+            ("evaluations", self.evaluations),
+            ("large_evaluations", self.large_evaluations),
+            ("peer_frames", self.peer_frames),
+            ("watch_queues", self.watch_queues),
+            ("scripts", self.scripts),
             ("replicas", self.replicas),
         ]
     }
@@ -163,8 +185,8 @@ impl MemoryBudget {
             log_buffer: chosen.log_buffer.unwrap_or(self.log_buffer),
             raft_entry_cache: chosen.raft_entry_cache.unwrap_or(self.raft_entry_cache),
             pending_writes: chosen.pending_writes.unwrap_or(self.pending_writes),
-            connections: chosen.connections.unwrap_or(self.connections),
-            replicas: self.replicas,
+            requests: chosen.requests.unwrap_or(self.requests),
+            ..self
         }
     }
 }
@@ -176,6 +198,18 @@ pub fn min_memory(chosen: &MemoryOverrides, largest_batch: ByteSize) -> Option<B
     candidates.find(|memory| {
         MemoryBudget::divide(*memory, chosen, largest_batch).total_with_other(*memory) <= *memory
     })
+}
+
+/// The size of a pool. It is the same from 512 MiB to 1 GiB, where the block cache needs the memory more.
+fn pool(memory: ByteSize, max_size: ByteSize) -> ByteSize {
+    let scaled = memory.0.max(2 * memory.min(MEMORY_FOR_LARGEST_REQUESTS).0).min(MEMORY_FOR_MAX_POOLS.0);
+    ByteSize::mib((max_size.0 >> 20) * scaled / MEMORY_FOR_MAX_POOLS.0).max(ByteSize::mib(1))
+}
+
+/// The pool for large evaluations. The smallest nodes have almost no room for it.
+fn large_pool(memory: ByteSize) -> ByteSize {
+    let missing = MEMORY_FOR_LARGEST_REQUESTS.0.saturating_sub(memory.0);
+    pool(ByteSize(memory.0.saturating_sub(missing)), MemoryBudget::DEFAULT.large_evaluations)
 }
 
 /// A percentage of the memory in whole MiB, but at least `least`.
@@ -194,20 +228,18 @@ mod tests {
         MemoryBudget::divide(ByteSize::mib(mib), chosen, BATCH)
     }
 
-    fn in_mib(parts: MemoryBudget) -> [u64; 7] {
+    fn in_mib(parts: MemoryBudget) -> [u64; 13] {
         parts.max_sizes().map(|(_, bytes)| bytes.0 >> 20)
     }
 
     #[test]
     fn parts_of_common_memory_limits() {
         let none = MemoryOverrides::default();
-        // Block cache, state memtables, log memtables, Raft entry cache, pending writes,
-        // connections, replicas.
-        assert_eq!(in_mib(of(256, &none)), [8, 40, 20, 25, 16, 64, 28]);
-        assert_eq!(in_mib(of(512, &none)), [30, 80, 40, 51, 25, 64, 56]);
-        assert_eq!(in_mib(of(1024, &none)), [187, 160, 80, 102, 51, 102, 112]);
-        assert_eq!(in_mib(of(4096, &none)), [1_613, 512, 256, 256, 64, 408, 450]);
-        assert_eq!(in_mib(of(16_384, &none)), [11_216, 512, 256, 256, 64, 512, 1_802]);
+        // In the order of `max_sizes`.
+        assert_eq!(in_mib(of(256, &none)), [10, 40, 20, 7, 16, 40, 16, 12, 1, 10, 4, 4, 28]);
+        assert_eq!(in_mib(of(512, &none)), [9, 80, 40, 15, 25, 64, 32, 24, 80, 20, 8, 8, 56]);
+        assert_eq!(in_mib(of(1024, &none)), [215, 160, 80, 30, 51, 102, 32, 24, 80, 20, 8, 8, 112]);
+        assert_eq!(in_mib(of(4096, &none)), [1_186, 512, 256, 122, 64, 409, 128, 96, 320, 80, 32, 32, 450]);
     }
 
     #[test]
@@ -228,13 +260,12 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_and_the_headroom_add_up_to_the_memory_limit() {
+    fn the_parts_add_up_to_the_memory_limit() {
         let none = MemoryOverrides::default();
         for mib in (min_memory(&none, BATCH).unwrap().0 >> 20)..3_000 {
             let memory = ByteSize::mib(mib);
             let parts = of(mib, &none);
-            let headroom = memory.0.checked_sub(parts.total_with_other(memory).0).unwrap();
-            assert!(headroom == MAX_HEADROOM.0 || headroom <= 4 * parts.block_cache.0, "{parts:?}");
+            assert_eq!(parts.total_with_other(memory), memory, "{parts:?}");
             assert!(parts.block_cache >= MIN_BLOCK_CACHE, "{parts:?}");
         }
     }
@@ -251,9 +282,9 @@ mod tests {
     #[test]
     fn an_individual_size_is_kept_and_the_block_cache_gets_the_rest() {
         let chosen = MemoryOverrides { write_buffer: Some(ByteSize::mib(32)), ..MemoryOverrides::default() };
-        assert_eq!(in_mib(of(512, &chosen)), [20, 128, 40, 51, 25, 64, 56]);
+        assert_eq!(in_mib(of(1024, &chosen))[..2], [247, 128]);
         let chosen = MemoryOverrides { block_cache: Some(ByteSize::mib(64)), ..MemoryOverrides::default() };
-        assert_eq!(in_mib(of(512, &chosen)), [64, 80, 40, 51, 25, 64, 56]);
+        assert_eq!(in_mib(of(1024, &chosen))[..2], [64, 160]);
     }
 
     #[test]
@@ -270,9 +301,9 @@ mod tests {
     fn without_a_memory_limit_the_sizes_are_fixed() {
         assert_eq!(
             in_mib(MemoryBudget::without_limit(&MemoryOverrides::default())),
-            [256, 512, 256, 256, 64, 512, 256]
+            [256, 512, 256, 256, 64, 512, 128, 96, 320, 80, 32, 32, 256]
         );
         let chosen = MemoryOverrides { log_buffer: Some(ByteSize::mib(8)), ..MemoryOverrides::default() };
-        assert_eq!(in_mib(MemoryBudget::without_limit(&chosen)), [256, 512, 32, 256, 64, 512, 256]);
+        assert_eq!(in_mib(MemoryBudget::without_limit(&chosen))[..3], [256, 512, 32]);
     }
 }

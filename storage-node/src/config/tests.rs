@@ -277,18 +277,14 @@ fn without_any_memory_limit_the_sizes_are_fixed() {
     assert_eq!(config.raft_log_buffer_bytes, 64 << 20);
     assert_eq!(config.raft_entry_cache_bytes, 256 << 20);
     assert_eq!(config.max_pending_write_bytes, 64 << 20);
-    assert_eq!(config.max_connection_bytes, 256 << 20);
+    assert_eq!(config.max_connection_bytes, 512 << 20);
 }
 
 #[test]
 fn sizes_are_parts_of_the_memory_setting_or_of_the_container_limit() {
     let given = configured("--data /data --memory 512Mi").unwrap();
     assert_eq!(given.memory, Some(512 << 20));
-    let headroom = 115;
-    assert_eq!(
-        MemoryBudget::from(&given).total_with_other(ByteSize::mib(512)),
-        ByteSize::mib(512 - headroom)
-    );
+    assert_eq!(MemoryBudget::from(&given).total_with_other(ByteSize::mib(512)), ByteSize::mib(512));
     let found = validate(flags("--data /data").settings, &CONTAINER).unwrap();
     assert_eq!(found, given);
     let off = validate(flags("--data /data --memory off").settings, &CONTAINER).unwrap();

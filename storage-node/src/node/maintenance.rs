@@ -240,7 +240,7 @@ pub async fn compact_for_quotas(
                 (compacted.get(&table).copied().unwrap_or_default(), log.metrics().bytes());
             // All writes since then may belong to this table, and be in a memtable.
             let unflushed = (written - last_written).min(buffer_bytes as u64);
-            if index == last_index || router.quotas.bytes(table) + unflushed < max_bytes(table) {
+            if index == last_index || router.admission().quotas.bytes(table) + unflushed < max_bytes(table) {
                 continue;
             }
             let mut rest = keys::all_of_table(table);

@@ -239,6 +239,7 @@ impl Member {
             Arc::clone(&scratch),
             Arc::clone(&throttle),
             Arc::clone(&counters),
+            node.admission.pools.clone(),
         );
         peers.removed_nodes().add(identity.lost_nodes.iter().copied());
         let clocks = node.clocks.clone();
@@ -247,6 +248,8 @@ impl Member {
             log: Arc::clone(&log),
             engine: Arc::clone(&engine),
             peers: Arc::clone(&peers),
+            pools: node.admission.pools.clone(),
+            entries: Arc::clone(&node.admission.entries),
             timing: Timing {
                 heartbeat_interval: config.heartbeat_interval,
                 election_timeout_min: config.election_timeout_min,
@@ -267,7 +270,14 @@ impl Member {
             peers: Arc::clone(&peers),
             meta_client: Arc::clone(&meta_client),
         };
-        let scripts = Scripts::new(node.settings.live.clone(), Some(Box::new(other_caches)), 32 << 20);
+        let script_bytes = MemoryBudget::from(&**config).scripts.as_usize();
+        let scripts = Scripts::new(
+            node.settings.live.clone(),
+            Some(Box::new(other_caches)),
+            node.admission.pools.clone(),
+            script_bytes,
+        );
+        super::memory_metrics::export_scripts(node.metrics.registry(), &scripts);
         let map_refresh = Arc::new(MapRefresh::default());
         let router = Router::new(Parts {
             cluster,
@@ -285,8 +295,7 @@ impl Member {
                 page_bytes: config.scan_page_bytes as u64,
             },
             map_refresh: Arc::clone(&map_refresh),
-            max_pending_write_bytes: config.max_pending_write_bytes,
-            max_read_bytes: node.config.max_connection_bytes,
+            admission: Arc::clone(&node.admission),
             disk: Arc::clone(&node.disk),
             metrics: Arc::clone(&node.metrics),
             slow: Arc::clone(&node.slow),
@@ -692,7 +701,6 @@ async fn watch_disk(node: Arc<Node>) {
                 .replicas_hibernating
                 .set(groups.iter().filter(|group| group.hibernation().is_hibernating()).count() as u64);
             metrics.leaders.set(groups.iter().filter(|group| group.is_leader()).count() as u64);
-            metrics.pending_write_bytes.set(member.router.admission.waiting() as u64);
             member.update_lag_metrics(&groups, metrics);
             let (health, problems) = member.published_health();
             metrics.publish_health(health);

@@ -5,8 +5,10 @@ use std::sync::{Arc, Weak};
 use units::ByteSize;
 
 use crate::config::{Compression, Format as _, MemoryBudget, NodeConfig};
+use crate::memory::Pools;
 use crate::observability::metrics::{Gauge, Registry};
 use crate::raft::log::Log;
+use crate::scripts::Scripts;
 use crate::storage::{ReadCache, RocksState};
 
 const USED: &str = "trilith_memory_used_bytes";
@@ -36,6 +38,19 @@ pub fn export_budgets(registry: &Registry, config: &NodeConfig) {
     ];
     let help = "Always 1. The labels have the storage options of the state.";
     registry.register("trilith_storage_info", help, &labels, Gauge::default()).set(1);
+}
+
+pub fn export_scripts(registry: &Registry, scripts: &Arc<Scripts>) {
+    let scripts = Arc::downgrade(scripts);
+    let bytes = move || scripts.upgrade().map_or(0, |scripts| scripts.used_bytes());
+    registry.gauge_fn(USED, USED_HELP, &[("part", "scripts")], bytes);
+}
+
+pub fn export_pools(registry: &Registry, pools: &Pools) {
+    for (part, pool) in pools.named() {
+        let pool = Arc::clone(pool);
+        registry.gauge_fn(USED, USED_HELP, &[("part", part)], move || pool.used());
+    }
 }
 
 /// Exports the memory usage of the databases until they are closed.

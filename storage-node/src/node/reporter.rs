@@ -190,7 +190,7 @@ impl Reporter {
             operations,
             broken_links: broken_links.into_iter().map(proto::convert::node_bytes).collect(),
             sample: Some(sample),
-            quota_demand: self.router.quotas.demand(&self.router.map(), clock::now()),
+            quota_demand: self.router.admission().quotas.demand(&self.router.map(), clock::now()),
         }
     }
 
@@ -238,7 +238,7 @@ impl Reporter {
         if response.removed {
             self.removed.cancel();
         }
-        self.router.quotas.record_usage(&response.quota_usage);
+        self.router.admission().quotas.record_usage(&response.quota_usage);
         for hint in &response.leaders {
             if let Some(node) = NodeId::from_bytes(&hint.node) {
                 self.router.note_leader(PartitionId(hint.partition), node);

@@ -53,8 +53,6 @@ pub struct Metrics {
     pub entries_applied: Counter,
     /// Elections that a replica of this node won.
     pub leaderships_won: Counter,
-    /// Bytes of writes in this node's queue.
-    pub pending_write_bytes: Gauge,
     /// Requests that were rejected because the write queue was full, or the processors were overloaded.
     pub writes_rejected_overload: Counter,
     /// Writes that were rejected because a disk was nearly full.
@@ -124,7 +122,6 @@ impl Metrics {
                 "trilith_leaderships_won_total",
                 "Elections won by replicas of this node.",
             ),
-            pending_write_bytes: gauge("trilith_pending_write_bytes", "Bytes of writes in the write queue."),
             writes_rejected_overload: counter(
                 "trilith_writes_rejected_overload_total",
                 "Requests rejected because the write queue was full, or the processors were overloaded.",

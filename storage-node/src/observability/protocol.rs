@@ -1,7 +1,7 @@
 //! The client protocols.
 
 /// A client protocol. Also a metric label.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
     /// gRPC.
     Grpc,

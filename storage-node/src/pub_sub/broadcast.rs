@@ -17,8 +17,8 @@ use tonic::transport::Channel;
 
 use super::Channels;
 use super::send_queue::SendQueue;
+use crate::admission::pattern_pacer::StepCount;
 use crate::control::node_calls::NodeCall as _;
-use crate::pattern_pacer::StepCount;
 use crate::router::Router;
 use crate::seams::runtime;
 use crate::seams::tasks::Tasks;

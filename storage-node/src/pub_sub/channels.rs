@@ -14,8 +14,8 @@ use proto::v1::{
 };
 
 use super::pattern_index::{self, PatternIndex, REFERENCE_CHANNEL_BYTES, TooManyPatterns};
+use crate::admission::pattern_pacer::{PatternPacer, StepCount};
 use crate::observability::metrics::Registry;
-use crate::pattern_pacer::{PatternPacer, StepCount};
 use crate::security::access::{AccessControl, Caller};
 
 /// The number of links whose sequence numbers are remembered. Each start of another node adds at most one. At

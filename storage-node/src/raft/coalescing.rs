@@ -85,11 +85,14 @@ pub async fn run(groups: Arc<Groups>, peers: Arc<Peers>, processors: f64) {
         let due = clock::now() + interval;
         tokio::time::sleep_until(due).await;
         let lateness = due.elapsed();
+        if lateness > interval {
+            peers.liveness().record_starvation();
+        }
         let awake = groups.matching(|group| !group.hibernation().is_hibernating());
         pause = next_pause(pause, awake.len(), lateness, interval);
         let is_busy = awake.len() as f64 > processors * AWAKE_REPLICAS_PER_PROCESSOR
             || pause.is_some()
-            || peers.entry_slots.is_overloaded()
+            || groups.is_overloaded()
             || simulation::happens_once_in(SIMULATED_CHECKS_PER_OVERLOAD);
         let (is_announced, may_coalesce) = period.update(is_busy, clock::now(), timing.node_timeout());
         peers.liveness().announce_coalescing(is_announced);

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -18,17 +18,12 @@ use state_machine::watch::interest::Interest;
 use tokio::sync::Notify;
 
 use super::signal::Signal;
+use crate::memory::Reservation;
 
 /// The maximum size of changes that are not dispatched yet.
 const MAX_INBOX_BYTES: usize = 8 << 20;
 /// The maximum size of one interest's queue.
 const MAX_QUEUE_BYTES: usize = 256 << 10;
-/// The maximum size of all queues of the node. Above it, a queue that receives a change drops
-/// everything.
-const MAX_TOTAL_QUEUE_BYTES: usize = 32 << 20;
-
-/// The current size of all queues of the node.
-static TOTAL_QUEUED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// The recent changes of a group.
 #[derive(Debug, Default)]
@@ -73,12 +68,13 @@ struct Queue {
     state: Mutex<QueueState>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct QueueState {
     /// The queue has all matching changes after this revision.
     since: u64,
     changes: VecDeque<ChangeRef>,
     bytes: usize,
+    memory: Reservation,
     wake_pending: bool,
     subscribers: HashMap<u64, (PartitionId, Arc<Signal>)>,
     next_subscriber: u64,
@@ -147,17 +143,19 @@ impl Feed {
         self.dispatched_up_to.load(Ordering::Acquire)
     }
 
-    /// Subscribes to an interest. From now on matching changes raise the signal.
+    /// Subscribes to an interest. From now on matching changes raise the signal. A new queue counts its
+    /// changes in `memory`.
     pub fn subscribe(
         self: &Arc<Self>,
         interest: &Interest,
         partition: PartitionId,
         signal: &Arc<Signal>,
+        memory: Reservation,
     ) -> Subscription {
         let mut index = self.index.lock();
         // Earlier changes are on disk. Later ones arrive through the inbox.
         self.inbox.lock().has_subscribers = true;
-        let queue = index.queue_for(interest, self.dispatched_up_to());
+        let queue = index.queue_for(interest, self.dispatched_up_to(), memory);
         let subscriber = {
             let mut state = queue.state.lock();
             state.next_subscriber += 1;
@@ -247,10 +245,18 @@ impl Index {
         self.keys.values().chain(prefixes).chain(&self.ranges)
     }
 
-    fn queue_for(&mut self, interest: &Interest, since: u64) -> Arc<Queue> {
+    fn queue_for(&mut self, interest: &Interest, since: u64, memory: Reservation) -> Arc<Queue> {
         let since = since.max(self.complete_since);
         let make = || {
-            let state = Mutex::new(QueueState { since, ..QueueState::default() });
+            let state = Mutex::new(QueueState {
+                since,
+                changes: VecDeque::new(),
+                bytes: 0,
+                memory,
+                wake_pending: false,
+                subscribers: HashMap::new(),
+                next_subscriber: 0,
+            });
             Arc::new(Queue { interest: interest.clone(), state })
         };
         match interest {
@@ -308,15 +314,9 @@ impl Queue {
     /// Appends a change. Returns whether it is the first since the subscribers were last woken.
     fn push(&self, seen: ChangeRef) -> bool {
         let mut state = self.state.lock();
-        let size = seen.size();
-        state.bytes += size;
-        TOTAL_QUEUED_BYTES.fetch_add(size, Ordering::Relaxed);
+        state.bytes += seen.size();
         state.changes.push_back(seen);
-        if TOTAL_QUEUED_BYTES.load(Ordering::Relaxed) > MAX_TOTAL_QUEUE_BYTES {
-            state.drop_oldest(usize::MAX);
-        } else if state.bytes > MAX_QUEUE_BYTES {
-            state.drop_oldest(MAX_QUEUE_BYTES / 2);
-        }
+        state.trim();
         !std::mem::replace(&mut state.wake_pending, true)
     }
 
@@ -335,9 +335,16 @@ impl Queue {
 
 impl QueueState {
     fn clear(&mut self) {
-        TOTAL_QUEUED_BYTES.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.memory.force_resize(0);
         self.bytes = 0;
         self.changes.clear();
+    }
+
+    /// Drops the older half of the changes while they exceed the limit of a queue, or find no memory.
+    fn trim(&mut self) {
+        while self.bytes > MAX_QUEUE_BYTES || self.memory.resize(self.bytes).is_err() {
+            self.drop_oldest(self.bytes.div_ceil(2));
+        }
     }
 
     /// Drops the oldest changes, at least `bytes` of them, and never only a part of a revision.
@@ -349,15 +356,8 @@ impl QueueState {
             }
             self.since = self.since.max(front.revision());
             self.bytes -= front.size();
-            TOTAL_QUEUED_BYTES.fetch_sub(front.size(), Ordering::Relaxed);
             self.changes.pop_front();
         }
-    }
-}
-
-impl Drop for Queue {
-    fn drop(&mut self) {
-        self.state.get_mut().clear();
     }
 }
 
@@ -391,8 +391,13 @@ mod tests {
     use state_machine::change::ChangeSet;
 
     use super::*;
+    use crate::memory::{Pool, Purpose, UserId};
 
     const PARTITION: PartitionId = PartitionId(7);
+
+    fn memory() -> Reservation {
+        Pool::new(1 << 20).empty_reservation(UserId::SYSTEM.holder(Purpose::Peers))
+    }
 
     fn fresh(revision: u64, key: &'static str) -> Vec<FeedChanges> {
         let kind = ChangeKind::Removed { key: key.into(), expired: false, before: None };
@@ -418,7 +423,7 @@ mod tests {
     async fn subscribers_receive_exactly_the_matching_changes() {
         let (feed, signal) = (Arc::new(Feed::default()), Arc::new(Signal::default()));
         feed.publish(fresh(1, "before"), 1);
-        let subscribe = |interest| feed.subscribe(&interest, PARTITION, &signal);
+        let subscribe = |interest| feed.subscribe(&interest, PARTITION, &signal, memory());
         let of_a = subscribe(Interest::Prefix("a".into()));
         let also_of_a = subscribe(Interest::Prefix("a".into()));
         let all = subscribe(Interest::Prefix(Bytes::new()));
@@ -440,7 +445,7 @@ mod tests {
     #[tokio::test]
     async fn a_full_queue_drops_its_oldest_changes_and_reports_it() {
         let (feed, signal) = (Arc::new(Feed::default()), Arc::new(Signal::default()));
-        let all = feed.subscribe(&Interest::Prefix(Bytes::new()), PARTITION, &signal);
+        let all = feed.subscribe(&Interest::Prefix(Bytes::new()), PARTITION, &signal, memory());
         let count = 10_000;
         for revision in 1..=count {
             feed.publish(fresh(revision, "key"), revision);
@@ -451,13 +456,13 @@ mod tests {
         sorted(&feed, count).await;
         assert_eq!(all.between(0, count).map(|seen| seen.len()), None);
         assert_eq!(revisions(&all, count - 2, count), Some(vec![count - 1, count]));
-        assert!(TOTAL_QUEUED_BYTES.load(Ordering::Relaxed) <= 2 * MAX_QUEUE_BYTES);
+        assert!((1..=MAX_QUEUE_BYTES).contains(&all.queue.state.lock().memory.bytes()));
     }
 
     #[tokio::test]
     async fn after_a_gap_all_subscribers_must_use_history() {
         let (feed, signal) = (Arc::new(Feed::default()), Arc::new(Signal::default()));
-        let all = feed.subscribe(&Interest::Prefix(Bytes::new()), PARTITION, &signal);
+        let all = feed.subscribe(&Interest::Prefix(Bytes::new()), PARTITION, &signal, memory());
         feed.publish(fresh(1, "a"), 1);
         sorted(&feed, 1).await;
         feed.mark_gap();
@@ -474,7 +479,7 @@ mod tests {
         let (feed, signal) = (Arc::new(Feed::default()), Arc::new(Signal::default()));
         for round in 0..3_u64 {
             let base = round * 10;
-            let all = feed.subscribe(&Interest::Prefix(Bytes::new()), PARTITION, &signal);
+            let all = feed.subscribe(&Interest::Prefix(Bytes::new()), PARTITION, &signal, memory());
             let since = feed.dispatched_up_to();
             feed.publish(fresh(base + 1, "a"), base + 1);
             sorted(&feed, base + 1).await;

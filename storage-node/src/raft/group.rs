@@ -35,9 +35,11 @@ use super::network::endpoint::Endpoint;
 use super::network::peers::Peers;
 use super::network::raft_endpoint::RaftEndpoint;
 use super::network::vote_guard::VoteGuard;
-use super::proposals::{Evaluation, MemoryReservation, Proposals, ProposeError, Proposer};
+use super::proposals::{Evaluation, Proposals, ProposeError, Proposer};
 use super::raft_state_machine::{AppliedState, FlushPoint, StateMachine, meta_of};
 use super::type_config::{ReplicaLocation, SnapshotMeta, TypeConfig, log_id_of};
+use crate::admission::EntryLimits;
+use crate::memory::{Pools, Reservation};
 use crate::observability::metrics::Metrics;
 use crate::seams::simulation;
 
@@ -125,6 +127,8 @@ pub struct StartOptions {
     pub engine: Arc<dyn StateEngine>,
     /// The connections to other nodes.
     pub peers: Arc<Peers>,
+    pub pools: Pools,
+    pub entries: Arc<EntryLimits>,
     /// The timing of heartbeats and elections.
     pub timing: Timing,
     /// The clock for the timestamps of entries.
@@ -157,6 +161,8 @@ pub struct Group {
     /// That number at the last check of the heartbeats.
     checked_reads: AtomicU64,
     pub operations: BucketCounters,
+    /// Those of the node.
+    pub pools: Pools,
     flushed: Arc<Mutex<Option<FlushPoint>>>,
     retention: Mutex<Retention>,
     proposals: Arc<Proposals>,
@@ -225,6 +231,8 @@ impl Group {
             log,
             engine,
             peers,
+            pools,
+            entries,
             timing,
             stamp,
             guard,
@@ -234,7 +242,7 @@ impl Group {
         } = start;
         let failed = |why: String| StartError::Raft { group, replica, why };
         let mut machine = StateMachine::load(group, bootstrap, Arc::clone(&engine))?;
-        machine.set_counters(metrics.entries_applied.clone(), Arc::clone(&peers.recent_writes));
+        machine.set_counters(metrics.entries_applied.clone(), Arc::clone(&entries.recent_writes));
         machine.set_ownership(ownership);
         machine.set_log(log.clone());
         if let Some(split_children) = split_children {
@@ -296,11 +304,11 @@ impl Group {
             raft: raft.clone(),
             table: applied.descriptor().map(|owned| owned.table),
             peers: Arc::clone(&peers),
+            entries,
             stamp: Arc::clone(&stamp),
             metrics,
         };
-        let evaluation =
-            Evaluation::new(group, Arc::clone(&engine), Arc::clone(&applied), Arc::clone(&peers.large_turns));
+        let evaluation = Evaluation::new(group, Arc::clone(&engine), Arc::clone(&applied), pools.clone());
         let tasks = vec![tokio::spawn(allow_elections), tokio::spawn(proposer.run(evaluation, ready))];
         Ok(Arc::new(Self {
             group,
@@ -323,6 +331,7 @@ impl Group {
             leadership,
             hibernation,
             peers,
+            pools,
             tasks,
         }))
     }
@@ -387,7 +396,7 @@ impl Group {
     pub fn propose<P: Into<Proposal>>(
         &self,
         proposal: P,
-        reservation: MemoryReservation,
+        reservation: Option<Arc<Reservation>>,
     ) -> impl Future<Output = Result<CommandResult, GroupError>> + use<P> {
         self.propose_with_scripts(proposal.into(), reservation, None)
     }
@@ -406,7 +415,7 @@ impl Group {
     pub fn propose_with_scripts(
         &self,
         proposal: Proposal,
-        reservation: MemoryReservation,
+        reservation: Option<Arc<Reservation>>,
         scripts: Option<Arc<dyn ScriptEngine>>,
     ) -> impl Future<Output = Result<CommandResult, GroupError>> + use<> {
         let is_known = match proposal.command() {

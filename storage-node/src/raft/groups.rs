@@ -42,6 +42,8 @@ use super::network::peers::Peers;
 use super::network::vote_guard::VoteGuard;
 use super::raft_state_machine;
 use super::type_config::ReplicaLocation;
+use crate::admission::EntryLimits;
+use crate::memory::Pools;
 use crate::observability::metrics::Metrics;
 use crate::raft::log::Log;
 use crate::raft::log::engine::{ReplicaRecord, ReplicaState};
@@ -80,6 +82,8 @@ pub struct Parts {
     pub engine: Arc<dyn StateEngine>,
     /// The connections to other nodes.
     pub peers: Arc<Peers>,
+    pub pools: Pools,
+    pub entries: Arc<EntryLimits>,
     /// The timing of heartbeats and elections.
     pub timing: Timing,
     /// The clock for the timestamps of entries.
@@ -244,6 +248,11 @@ impl Groups {
     /// The other nodes.
     pub fn peers(&self) -> &Peers {
         &self.parts.peers
+    }
+
+    /// Whether groups have recently waited long to propose an entry.
+    pub fn is_overloaded(&self) -> bool {
+        self.parts.entries.slots.is_overloaded()
     }
 
     /// Creates the meta group of a new cluster, with this node as its only voter.
@@ -453,6 +462,8 @@ impl Groups {
             log,
             engine: Arc::clone(&self.parts.engine),
             peers: Arc::clone(&self.parts.peers),
+            pools: self.parts.pools.clone(),
+            entries: Arc::clone(&self.parts.entries),
             timing: self.parts.timing,
             stamp: Arc::clone(&self.parts.stamp),
             guard,

@@ -64,7 +64,7 @@ use self::timers::{Role, Timers};
 use super::group::{RaftHandle, Timing};
 use super::network::connection::{ConnectionKind, Route};
 use super::network::leader_lease::LeaderLease;
-use super::network::liveness::Process;
+use super::network::liveness::{Process, STARVED_TIMEOUT};
 use super::network::peers::Peers;
 use super::network::vote_guard::VoteGuard;
 use super::network::wire;
@@ -75,6 +75,8 @@ use crate::seams::clock;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 /// A follower wakes up if its hibernation is not renewed for this long.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// A leader on a starved node may be silent for this long. Its timers may be throttled too.
+const MAX_SLOW_SILENCE: Duration = STARVED_TIMEOUT.saturating_mul(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// With more awake replicas on a node, idle groups hibernate sooner. Otherwise, the heartbeats of a
 /// thousand new groups could use all processor time, and late heartbeats would cause elections.
@@ -404,19 +406,45 @@ impl Hibernation {
     }
 
     /// Whether vote requests are rejected: the leader sends no heartbeats because it hibernates,
-    /// or few because it coalesces them, but its node responds. A leader that asks for votes itself
-    /// has given up its role.
+    /// few because it coalesces them, or late ones, but its node responds. A leader that asks for votes
+    /// itself has given up its role.
     fn rejects_votes_for(&self, candidate: u64) -> bool {
         if self.raft.server_metrics().borrow_watched().current_leader == Some(candidate) {
             return false;
         }
+        let is_leader_slow = self.is_leader_slow(candidate);
         match &*self.timers.lock() {
             Timers::Hibernating { role: Role::Follower { leader, process }, .. } => {
+                let liveness = self.peers.liveness();
                 self.alive(*leader) == Some(*process)
+                    || liveness.is_slow(*leader) && !liveness.is_gone(*leader, *process, Duration::ZERO)
             }
             Timers::Hibernating { role: Role::Leader { .. }, .. } | Timers::Coalescing => true,
-            Timers::Running | Timers::Deferred | Timers::Throttled { .. } => false,
+            Timers::Running | Timers::Deferred | Timers::Throttled { .. } => is_leader_slow,
         }
+    }
+
+    /// Whether a lack of processor time explains why a candidate has missed the heartbeats.
+    fn is_leader_slow(&self, candidate: u64) -> bool {
+        let metrics = self.raft.server_metrics().borrow_watched().clone();
+        let term = metrics.vote.leader_id().term;
+        let is_slow = |replica| {
+            let place = metrics.membership_config.get_node(&replica);
+            place.is_some_and(|place| self.peers.liveness().is_slow(place.node))
+        };
+        match metrics.vote.is_committed().then(|| metrics.vote.leader_id().voted_for) {
+            Some(leader) if leader == self.replica.0 => !self.lease.is_released(term) && is_slow(candidate),
+            Some(leader) => is_slow(leader) && self.has_heard_within(MAX_SLOW_SILENCE, term),
+            None => false,
+        }
+    }
+
+    /// Tells why this replica has given up its leader.
+    fn log_pre_vote(&self) {
+        let leader = self.raft.server_metrics().borrow_watched().current_leader;
+        let silence = self.heard_at.lock().map(|at| at.elapsed());
+        let timers = self.timers.lock();
+        tracing::debug!(partition = %self.group, replica = %self.replica, ?leader, ?silence, ?timers, "a pre-vote is granted");
     }
 
     /// As a hibernating leader: renews the hibernation at the next check.

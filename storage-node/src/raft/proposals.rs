@@ -27,19 +27,16 @@ use tokio::time::Instant;
 
 use super::group::RaftHandle;
 use super::type_config::{EntryData, ReplicaLocation, TypeConfig};
+use crate::memory::Reservation;
 use crate::seams::clock;
 
 mod decision;
-mod entry_slots;
 mod evaluation;
 mod pacer;
 mod proposer;
-mod recent_writes;
 
-pub use entry_slots::EntrySlots;
-pub use evaluation::{Evaluation, LargeWork};
+pub use evaluation::Evaluation;
 pub use proposer::Proposer;
-pub use recent_writes::RecentWrites;
 
 /// The maximum size of an entry with more than one command.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
@@ -69,9 +66,6 @@ pub enum ProposeError {
 type Reply = oneshot::Sender<Result<CommandResult, ProposeError>>;
 type EntryResult = Result<Vec<CommandResult>, ProposeError>;
 
-/// The memory that a command occupies on the node. It is held until the command has a result.
-pub type MemoryReservation = Option<Box<dyn Send>>;
-
 struct QueuedProposal {
     proposal: Proposal,
     /// Its place in the order of all proposals.
@@ -83,7 +77,8 @@ struct QueuedProposal {
     scripts: Option<Arc<dyn ScriptEngine>>,
     /// What was added to the age of a retried write. A write can return to the queue.
     added_age: Duration,
-    _reservation: MemoryReservation,
+    /// The memory of the write of a client, until it has a result.
+    reservation: Option<Arc<Reservation>>,
 }
 
 impl QueuedProposal {
@@ -199,7 +194,7 @@ impl Proposals {
     pub fn push(
         &self,
         proposal: Proposal,
-        reservation: MemoryReservation,
+        reservation: Option<Arc<Reservation>>,
         scripts: Option<Arc<dyn ScriptEngine>>,
     ) -> oneshot::Receiver<Result<CommandResult, ProposeError>> {
         let (reply, answer) = oneshot::channel();
@@ -218,7 +213,7 @@ impl Proposals {
             queued_at: clock::now(),
             scripts,
             added_age: Duration::ZERO,
-            _reservation: reservation,
+            reservation,
         };
         queue.bytes += bytes;
         queue.commands.push_back(queued);

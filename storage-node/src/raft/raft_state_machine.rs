@@ -33,18 +33,22 @@ use super::health::{Health, PinnedEntry, ReplicaHealth};
 use super::log_store::LogStore;
 use super::network::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource};
 use super::network::wire::{decode_snapshot_meta, encode_snapshot_meta};
-use super::proposals::RecentWrites;
 use super::type_config::{
     EntryResults, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id_of, position_of,
 };
 use super::waiters::Waiters;
-use crate::fair_share::MIN_SHARED_BYTES;
+use crate::admission::RecentWrites;
+use crate::admission::fair_share::MIN_SHARED_BYTES;
 use crate::observability::metrics::Counter;
 use crate::raft::feed::Feed;
 use crate::seams::{clock, fatal, threads};
 
 /// The maximum size of a write when many entries are applied at once.
 const MAX_WRITE_BYTES: usize = 4 << 20;
+/// An entry with larger changes would delay the heartbeats on its worker thread.
+const MAX_INLINE_BYTES: usize = 2 << 20;
+/// After such an entry, this many others count as large.
+const SUSPECT_ENTRIES: u32 = 256;
 
 /// During a write stall, groups apply entries one after another. Otherwise each would wait on a thread of its
 /// own, with all its changes in memory.
@@ -273,6 +277,7 @@ pub struct StateMachine {
     started: Arc<AtomicBool>,
     entries_applied: Counter,
     recent_writes: Arc<RecentWrites>,
+    suspect_entries: u32,
     /// Creates replicas of partitions that are split off.
     split_children: Option<Arc<SplitChildren>>,
     ownership: Ownership,
@@ -317,6 +322,7 @@ impl StateMachine {
             started: Arc::default(),
             entries_applied: Counter::default(),
             recent_writes: Arc::default(),
+            suspect_entries: 0,
             split_children: None,
             ownership: Ownership::default(),
             log: None,
@@ -416,7 +422,7 @@ impl StateMachine {
                 EntryPayload::Normal(data) => Some(data.0.clone()),
                 EntryPayload::Blank | EntryPayload::Membership(_) => None,
             };
-            let results = self.state.apply(position_of(&entry.log_id), commands, &*self.engine);
+            let results = self.apply_entry(entry.log_id, commands);
             let results = results.map_err(|error| match error {
                 ApplyError::State(error) => io::Error::from(error),
                 error @ ApplyError::UnknownCommand { .. } => io::Error::other(error),
@@ -461,6 +467,24 @@ impl StateMachine {
             self.recent_writes.record(owned.table, clock::now());
         }
         self.write(&mut pending)
+    }
+
+    /// Leaves the worker thread for a large entry. What a small one derives is known only afterwards, so the
+    /// recent entries stand in for it.
+    fn apply_entry(
+        &mut self,
+        log_id: LogId,
+        commands: Option<Bytes>,
+    ) -> Result<Vec<CommandResult>, ApplyError> {
+        let is_large =
+            self.suspect_entries > 0 || commands.as_ref().is_some_and(|data| data.len() > MAX_INLINE_BYTES);
+        let before = self.state.pending_bytes();
+        let apply = || self.state.apply(position_of(&log_id), commands, &*self.engine);
+        let results = if is_large { threads::block_in_place(apply) } else { apply() };
+        let was_large = self.state.pending_bytes() > before + MAX_INLINE_BYTES;
+        self.suspect_entries =
+            if was_large { SUSPECT_ENTRIES } else { self.suspect_entries.saturating_sub(1) };
+        results
     }
 
     /// Whether an entry of this size must slow down. The control plane never does.

@@ -18,6 +18,8 @@ use super::operation_properties::operation_label;
 use super::operations::{Prepared, RoutedResult, Router};
 use super::request_metrics::{self, Attempts};
 use super::retry;
+use crate::admission::{Demand, Permit};
+use crate::memory::UserId;
 use crate::observability::Protocol;
 use crate::raft::Group;
 use crate::raft::network::forward::ForwardError;
@@ -48,7 +50,7 @@ enum Attempt {
     Retry(Option<NodeId>),
     /// Nothing was done. The map was stale.
     MapChanged,
-    /// The attempt did not begin, because its client has left.
+    /// Nothing was done, and the client has left.
     Abandoned,
     Failed(Failure),
 }
@@ -77,7 +79,8 @@ impl Router {
             return std::future::ready((Ok(outcome), Attempts::default())).boxed();
         }
         // Only the first attempt begins before this returns.
-        let pending = first.map(|(id, target)| self.begin_attempt(context, id, target, &prepared.kind));
+        let pending = first
+            .map(|(id, target)| self.begin_attempt(context, &prepared.permit, id, target, &prepared.kind));
         let pending = (pending, map.revision());
         let (router, context) = (Arc::clone(self), context.clone());
         async move {
@@ -115,7 +118,11 @@ impl Router {
                 partition = id;
                 attempts.count += 1;
                 attempts.forwarded_to = forwarded_to;
-                match attempt.await {
+                let outcome = match kind.is_write() {
+                    true => attempt.await,
+                    false => context.while_client_waits(attempt).await.unwrap_or(Attempt::Abandoned),
+                };
+                match outcome {
                     Attempt::Done(outcome) => return Ok(outcome),
                     Attempt::Failed(failure)
                         if retry::may_tell(&failure) && retries_unknown(&context, &kind) =>
@@ -171,7 +178,7 @@ impl Router {
             attempts.last_began = Some(clock::now());
             pending = map.owner_of(prepared.table.id, bucket).map(|partition| {
                 let target = self.target(partition, &kind, retries);
-                self.begin_attempt(&context, partition.id, target, &kind)
+                self.begin_attempt(&context, &prepared.permit, partition.id, target, &kind)
             });
         }
     }
@@ -217,6 +224,7 @@ impl Router {
     fn begin_attempt(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
         partition: PartitionId,
         target: Target,
         kind: &OperationKind,
@@ -225,12 +233,13 @@ impl Router {
             Target::Remote(node) => Some(*node),
             Target::Local(_) | Target::Unknown => None,
         };
-        (partition, forwarded_to, self.attempt(context, partition, target, kind))
+        (partition, forwarded_to, self.attempt(context, permit, partition, target, kind))
     }
 
     fn attempt(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
         partition: PartitionId,
         target: Target,
         kind: &OperationKind,
@@ -247,17 +256,20 @@ impl Router {
         let kind = || retry::with_waiting_time(kind, context.received_at.elapsed());
         match target {
             Target::Unknown => std::future::ready(Attempt::Retry(None)).boxed(),
-            Target::Local(group) => self.begin_local(&group, kind(), deadline).map(from_local).boxed(),
+            Target::Local(group) => {
+                self.begin_local(&group, permit, kind(), deadline).map(from_local).boxed()
+            }
             Target::Remote(node) => {
                 let router = Arc::clone(self);
                 let context = context.clone().with_deadline(deadline);
                 let kind = kind();
+                let user = permit.user();
                 let (operation, writes) = (encoded(&kind), kind.is_write());
                 let can_be_abandoned = writes && retries_unknown(&context, &kind);
                 async move {
                     tokio::select! {
                         biased;
-                        attempt = router.forward(&context, partition, node, operation, writes) => attempt,
+                        attempt = router.forward(&context, user, partition, node, operation, writes) => attempt,
                         () = router.leader_lost(partition, node), if can_be_abandoned => {
                             Attempt::Failed(failure::outcome_unknown("the leader changed, or does not respond"))
                         }
@@ -283,25 +295,21 @@ impl Router {
     async fn forward(
         &self,
         context: &Context,
+        user: UserId,
         partition: PartitionId,
         node: NodeId,
         operation: Bytes,
         writes: bool,
     ) -> Attempt {
-        // Reserved until the response has arrived.
-        let table = writes.then(|| self.map().partition(partition).map(|known| known.table)).flatten();
-        let reserved = table.map(|table| self.admission.admit(table, operation.len()));
-        if let Some(None) = reserved {
-            return Attempt::Failed(failure::write_queue_full());
-        }
         self.parts.metrics.forwarded.inc();
         let timeout =
-            if writes { context.remaining() } else { context.remaining().min(FORWARDED_READ_TIMEOUT) };
+            if writes { context.remaining() } else { context.attempt_timeout(FORWARDED_READ_TIMEOUT) };
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         let request = ForwardRequest {
             operation,
             timeout_ms,
             partition: partition.0,
+            user: user.0,
             trace: self.parts.traces.context_to_forward(&context.trace),
             ..ForwardRequest::default()
         };
@@ -344,10 +352,11 @@ impl Router {
         let Some(group) = self.parts.groups.get(id) else {
             return Err(failure::not_leader(id, None, String::new()));
         };
+        let permit = self.admit_forwarded(&group, request.user, Demand::of(&kind, 0))?;
         let deadline = clock::now() + Duration::from_millis(request.timeout_ms);
         let span =
             request_metrics::begin_forwarded(self, request.trace.as_ref(), operation_label(&kind), &group);
-        let result = self.begin_local(&group, kind, deadline).await;
+        let result = self.begin_local(&group, &permit, kind, deadline).await;
         let result = result.map_err(|error| self.failure_of(id, error));
         if let Some(span) = span {
             span.end(
@@ -355,6 +364,18 @@ impl Router {
             );
         }
         result
+    }
+
+    pub(super) fn admit_forwarded(
+        &self,
+        group: &Group,
+        user: u64,
+        demand: Demand,
+    ) -> Result<Permit, Failure> {
+        // A replica that has no state yet is not the leader.
+        let not_leader = || self.failure_of(group.group, LocalError::NotLeader(group.leader()));
+        let table = group.applied().descriptor().ok_or_else(not_leader)?.table;
+        self.parts.admission.admit_forwarded(UserId(user), table, demand)
     }
 
     /// The error for the node that forwarded a request.

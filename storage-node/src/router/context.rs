@@ -1,7 +1,9 @@
 //! The context of an operation: caller, protocol, deadline and trace.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use proto::v1::Failure;
@@ -16,6 +18,8 @@ use crate::security::access::{AccessControl, Action, Caller};
 
 /// Timeout of a request without a deadline.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A client that has closed only its side looks as if it had left. So its read may still take this long.
+const HALF_CLOSED_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The context of an operation. It always names the caller, whose rights the router checks.
 #[derive(Debug, Clone)]
@@ -31,8 +35,8 @@ pub struct Context {
     pub trace: Trace,
     /// Absent in protocols that drop the request of a client that leaves.
     pub client: Option<ClientPresence>,
-    /// The Redis commands of the request that rate limits have counted already, with an earlier request.
-    pub resent_commands: usize,
+    /// The first operations of the request, which rate limits have counted already with an earlier one.
+    pub counted_operations: usize,
 }
 
 /// Whether the client of a connection still waits for its request. Clones share the state.
@@ -66,7 +70,15 @@ impl Context {
     pub fn with_timeout(protocol: Protocol, timeout: Duration, caller: Caller) -> Self {
         let received_at = clock::now();
         let deadline = received_at + timeout;
-        Self { caller, protocol, received_at, deadline, trace: Trace::None, client: None, resent_commands: 0 }
+        Self {
+            caller,
+            protocol,
+            received_at,
+            deadline,
+            trace: Trace::None,
+            client: None,
+            counted_operations: 0,
+        }
     }
 
     /// Checks whether the caller may do this. The rights of anonymous clients depend on the security mode
@@ -96,6 +108,24 @@ impl Context {
         self.client.as_ref().is_some_and(ClientPresence::has_left)
     }
 
+    /// Runs a read until its client has left. The task that notices that also polls the read.
+    pub async fn while_client_waits<T>(&self, read: impl Future<Output = T>) -> Option<T> {
+        let has_left = async {
+            poll_fn(|_| if self.has_client_left() { Poll::Ready(()) } else { Poll::Pending }).await;
+            Box::pin(tokio::time::sleep_until(self.received_at + HALF_CLOSED_READ_TIMEOUT)).await;
+        };
+        tokio::select! {
+            biased;
+            output = read => Some(output),
+            () = has_left => None,
+        }
+    }
+
+    /// The timeout of an attempt at a read on another node. It grows, so that a read gets through a long queue.
+    pub fn attempt_timeout(&self, first: Duration) -> Duration {
+        first.max(self.received_at.elapsed()).min(self.remaining())
+    }
+
     /// The time until the deadline.
     pub fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(clock::now())
@@ -120,6 +150,18 @@ fn parse_timeout(text: &str) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_read_ends_only_if_its_client_has_left() {
+        for (has_left, seconds, is_complete) in [(false, 9, true), (true, 1, true), (true, 9, false)] {
+            let client = ClientPresence::default();
+            client.set_left(has_left);
+            let context = Context::with_timeout(Protocol::Redis, DEFAULT_TIMEOUT, Caller::Anonymous);
+            let context = Context { client: Some(client), ..context };
+            let read = context.while_client_waits(tokio::time::sleep(Duration::from_secs(seconds)));
+            assert_eq!(read.await.is_some(), is_complete);
+        }
+    }
 
     #[test]
     fn timeouts_are_parsed_in_every_unit() {

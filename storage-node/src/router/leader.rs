@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::local::{self, LocalError, PendingResult};
 use super::operations::Router;
+use crate::admission::Permit;
 use crate::raft::Group;
 
 impl Router {
@@ -18,6 +19,7 @@ impl Router {
     pub(super) fn begin_local(
         &self,
         group: &Arc<Group>,
+        permit: &Permit,
         kind: OperationKind,
         deadline: Instant,
     ) -> PendingResult {
@@ -37,7 +39,7 @@ impl Router {
                 return std::future::ready(Err(LocalError::Failed(failure.clone()))).boxed();
             }
         }
-        local::begin(self, group, kind, no_space.map(Box::new), deadline)
+        local::begin(self, group, permit, kind, no_space.map(Box::new), deadline)
     }
 
     /// Why a partition must not grow. Only the leader decides, because all replicas' nodes report to it.
@@ -46,12 +48,12 @@ impl Router {
     }
 
     fn reached_quota(&self, group: &Group) -> Option<Failure> {
-        if !self.quotas.has_usage() {
+        if !self.admission().quotas.has_usage() {
             return None;
         }
         let map = self.map();
         let table = map.map().tables.get(&group.applied().descriptor()?.table)?;
-        self.quotas.check_bytes(table, map.stored_settings(table.id)?.max_bytes).err()
+        self.admission().quotas.check_bytes(table, map.stored_settings(table.id)?.max_bytes).err()
     }
 
     /// The disk of any node with a replica counts: a node that cannot write its log stops.

@@ -41,6 +41,9 @@ impl Limits {
 
     /// Checks one operation of a non-atomic batch.
     pub fn check_batched(&self, kind: &OperationKind) -> Result<(), Failure> {
+        if let OperationKind::Txn(txn) = kind {
+            self.check_size(count_of(txn), 0)?;
+        }
         self.check_inner(kind, Some(Inner::Transactions))
     }
 
@@ -85,8 +88,7 @@ impl Limits {
                     self.check_value(patch)?;
                     patching::Patch::parse(change)?;
                 }
-                // A quiet renewal must extend the item's life: expiry would not notice a deadline
-                // in the past.
+                // A quiet renewal must extend the item's life.
                 Some(Change::Renew(renew)) if renew.keep_version && !has_ttl(renew) => {
                     return Err(failure::invalid("a quiet renewal needs a TTL greater than zero"));
                 }

@@ -14,9 +14,10 @@ use state_machine::partition::execution::WriteRequest;
 use tokio::time::Instant;
 
 use super::Router;
-use super::admission::Admission;
+use crate::admission::Permit;
 use crate::raft::{Group, GroupError};
 
+mod cancellable;
 mod commands;
 pub mod pages;
 pub mod reads;
@@ -90,6 +91,7 @@ pub type PendingResult = BoxFuture<'static, Result<ResultKind, LocalError>>;
 pub fn begin(
     router: &Router,
     group: &Arc<Group>,
+    permit: &Permit,
     kind: OperationKind,
     no_space: Option<Box<Failure>>,
     deadline: Instant,
@@ -98,9 +100,11 @@ pub fn begin(
         return std::future::ready(Err(LocalError::NotLeader(group.leader()))).boxed();
     }
     match kind {
-        OperationKind::Execute(request) => commands::begin(router, group, request, no_space, deadline),
-        kind if kind.is_write() => begin_write(group, kind, no_space, &router.admission, deadline),
-        kind => reads::begin(group, kind, &router.read_memory, deadline),
+        OperationKind::Execute(request) => {
+            commands::begin(router, group, permit, request, no_space, deadline)
+        }
+        kind if kind.is_write() => begin_write(group, kind, no_space, permit, deadline),
+        kind => reads::begin(group, kind, permit.user(), deadline),
     }
 }
 
@@ -117,19 +121,15 @@ fn begin_write(
     group: &Arc<Group>,
     operation: OperationKind,
     no_space: Option<Box<Failure>>,
-    admission: &Admission,
+    permit: &Permit,
     deadline: Instant,
 ) -> PendingResult {
-    let bytes = operation.encoded_len();
-    let Some(owned) = group.applied().descriptor() else {
+    if group.applied().descriptor().is_none() {
         return std::future::ready(Err(LocalError::WrongEpoch)).boxed();
-    };
-    let Some(reserved) = admission.admit(owned.table, bytes) else {
-        return std::future::ready(Err(LocalError::Failed(failure::write_queue_full()))).boxed();
-    };
-    group.count_operation(&operation, bytes);
+    }
+    group.count_operation(&operation, operation.encoded_len());
     let write = WriteRequest::Operation { operation, no_space };
-    write_result(group.propose(write, Some(Box::new(reserved))), deadline).boxed()
+    write_result(group.propose(write, permit.pending_write()), deadline).boxed()
 }
 
 async fn write_result(

@@ -2,9 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -19,20 +17,18 @@ use state_machine::meta::MapCache;
 use state_machine::partition::execution;
 use tokio::sync::watch;
 
-use super::admission::Admission;
 use super::context::Context;
 use super::in_flight::InFlightRequests;
 use super::limits::Limits;
 use super::map_refresh::MapRefresh;
 use super::numbering::{Number, Numbering};
 use super::operation_properties::fill_in;
-use super::quotas::Quotas;
-use super::read_memory::ReadMemory;
 use super::read_snapshots::ReadSnapshots;
 use super::redaction::Redaction;
 use super::request_metrics::{Attempts, RequestMetrics};
 use super::retry;
 use super::touch::{self, Touches};
+use crate::admission::{Admission, Demand, Permit};
 use crate::observability::Protocol;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
@@ -40,12 +36,8 @@ use crate::observability::traces::Traces;
 use crate::raft::Groups;
 use crate::raft::network::peers::Peers;
 use crate::scripts::Scripts;
-use crate::seams::{clock, runtime};
-use crate::security::access::{AccessControl, Caller};
+use crate::security::access::{AccessControl, Action, Caller};
 use crate::storage::disk::DiskMonitor;
-
-/// The shortest retry delay for a client of an overloaded node.
-const OVERLOAD_RETRY_DELAY_MS: u64 = 1_000;
 
 /// Everything that the router needs.
 pub struct Parts {
@@ -64,10 +56,7 @@ pub struct Parts {
     pub limits: Limits,
     /// Refreshes the map cache.
     pub map_refresh: Arc<MapRefresh>,
-    /// The maximum size of the write queue.
-    pub max_pending_write_bytes: usize,
-    /// The maximum size of the partial results of all reads.
-    pub max_read_bytes: usize,
+    pub admission: Arc<Admission>,
     /// Watches the free space of the disk.
     pub disk: Arc<DiskMonitor>,
     /// The metrics of the node.
@@ -83,25 +72,28 @@ pub struct Parts {
 /// Routes operations to the leaders of their partitions.
 pub struct Router {
     pub(super) parts: Parts,
-    /// The write queue's limit.
-    pub admission: Admission,
-    pub quotas: Quotas,
     /// The requests in flight, for a graceful shutdown.
     pub in_flight: InFlightRequests,
     pub(super) leader_hints: Mutex<HashMap<PartitionId, NodeId>>,
     /// The read snapshots of scans and queries on this node.
     pub(super) read_snapshots: Arc<ReadSnapshots>,
-    pub(crate) read_memory: ReadMemory,
     numbering: Numbering,
 }
 
-/// A validated operation and its table.
+/// An admitted operation and its table.
 pub(super) struct Prepared {
     pub(super) table: Table,
     pub(super) kind: OperationKind,
+    pub(super) permit: Permit,
 }
 
 impl Prepared {
+    /// The request, if it runs scripts.
+    fn scripts(&self) -> Option<&ExecuteRequest> {
+        let OperationKind::Execute(request) = &self.kind else { return None };
+        (self.kind.may_grow() && execution::has_script(request)).then_some(request)
+    }
+
     /// The bucket that determines the partition.
     pub(super) fn bucket(&self) -> Option<Bucket> {
         match &self.kind {
@@ -142,13 +134,8 @@ pub(super) type RoutedResult = (Result<ResultKind, Failure>, Attempts);
 impl Router {
     /// Creates the router of a node.
     pub fn new(parts: Parts) -> Arc<Self> {
-        let refused = parts.metrics.writes_rejected_overload.clone();
-        let admission = Admission::new(parts.max_pending_write_bytes, refused);
         Arc::new(Self {
-            quotas: Quotas::new(parts.metrics.rejected_by_quota.clone()),
-            read_memory: ReadMemory::new(parts.max_read_bytes),
             parts,
-            admission,
             leader_hints: Mutex::default(),
             in_flight: InFlightRequests::default(),
             read_snapshots: Arc::default(),
@@ -183,6 +170,10 @@ impl Router {
     /// The other nodes.
     pub fn peers(&self) -> &Arc<Peers> {
         &self.parts.peers
+    }
+
+    pub fn admission(&self) -> &Admission {
+        &self.parts.admission
     }
 
     /// The rights of callers.
@@ -225,37 +216,13 @@ impl Router {
         if matches!(context.caller, Caller::User(_)) {
             self.parts.access.policy().describe_caller(&context.caller, &request.table, &mut environment)?;
         }
-        if environment.may_grow {
-            for line in &request.commands {
-                // The request is rejected below if the caller lacks the right.
-                let is_permitted = || {
-                    self.parts
-                        .access
-                        .policy()
-                        .check_command(&context.caller, &request.table, &line.words)
-                        .is_ok()
-                };
-                if let Some(source) = commands::scripts::source_of(&line.words)
-                    && is_permitted()
-                {
-                    self.parts.scripts.remember(&environment.user, source).await;
-                } else if let Some(digest) = commands::scripts::digest_of(&line.words)
-                    && is_permitted()
-                {
-                    // The client must not get NOSCRIPT after the loss of the only node that has its script.
-                    self.parts.scripts.fetch(&environment.user, digest).await;
-                }
-            }
-        }
         request.environment = Some(environment);
         self.run(context, request).await
     }
 
-    /// Checks whether the caller may have a script compiled. That needs the right and the rate of EVAL.
-    pub fn admit_script(&self, context: &Context, table: &str) -> Result<(), Failure> {
-        let eval = ["eval", "", "0"].map(Bytes::from);
-        self.parts.access.check_command(context.protocol, &context.caller, table, &eval)?;
-        self.parts.access.limit_rate(&context.caller, 1)
+    /// Admits a request that reads no keys, or counts for no quota.
+    pub fn admit_without_quota(&self, context: &Context, action: Action<'_>) -> Result<Permit, Failure> {
+        self.parts.admission.authorize(context.protocol, &context.caller, action)?.admit_without_quota()
     }
 
     fn begin_measured(
@@ -270,10 +237,7 @@ impl Router {
         let in_flight = self.in_flight.begin();
         let redaction = Redaction::of(&self.parts.access, &context.caller, &kind);
         let prepared = if self.parts.access.knows_rights_of(&context.caller) {
-            let permitted = self.admit_operation(context, &kind);
-            permitted
-                .map_err(PrepareError::Rejected)
-                .and_then(|()| self.prepare(kind, context.resent_commands))
+            self.prepare(context, kind)
         } else {
             // The node receives the security mode together with the tables.
             Err(PrepareError::UnknownTable(kind))
@@ -301,18 +265,6 @@ impl Router {
             .boxed()
     }
 
-    /// Checks the rights and the rate limit of the caller.
-    fn admit_operation(&self, context: &Context, kind: &OperationKind) -> Result<(), Failure> {
-        let access = &self.parts.access;
-        access.check_operation(context.protocol, &context.caller, kind)?;
-        match kind {
-            // Clearing a table takes one operation for each partition, and must not stop halfway.
-            OperationKind::Clear(_) => Ok(()),
-            kind => new_operations(kind, context.resent_commands)
-                .map_or(Ok(()), |count| access.limit_rate(&context.caller, count)),
-        }
-    }
-
     pub async fn run<O: TypedOperation>(
         self: &Arc<Self>,
         context: &Context,
@@ -330,8 +282,18 @@ impl Router {
         let number = self.number(context, &mut prepared);
         let touches = Touches::of(prepared.table.name.as_str(), &prepared.kind);
         let outcome = match prepared {
-            Prepared { kind: OperationKind::Batch(batch), table } if !batch.atomic => {
-                self.scatter(context, &table, batch).map(|outcome| (Ok(outcome), Attempts::default())).boxed()
+            Prepared { kind: OperationKind::Batch(batch), table, permit } if !batch.atomic => self
+                .scatter(context, &permit, &table, batch)
+                .map(|outcome| (Ok(outcome), Attempts::default()))
+                .boxed(),
+            prepared if prepared.scripts().is_some() => {
+                let router = Arc::clone(self);
+                let context = context.clone();
+                async move {
+                    router.cache_scripts(context.caller.user_name(), &prepared).await;
+                    router.begin_routed(&context, Arc::new(prepared)).await
+                }
+                .boxed()
             }
             prepared => self.begin_routed(context, Arc::new(prepared)),
         };
@@ -350,6 +312,18 @@ impl Router {
         .boxed()
     }
 
+    /// The client must not get NOSCRIPT after the loss of the only node that has its script.
+    async fn cache_scripts(&self, user: &str, prepared: &Prepared) {
+        let Some(request) = prepared.scripts() else { return };
+        for line in &request.commands {
+            if let Some(source) = commands::scripts::source_of(&line.words) {
+                self.parts.scripts.remember(user, source).await;
+            } else if let Some(digest) = commands::scripts::digest_of(&line.words) {
+                self.parts.scripts.fetch(user, digest).await;
+            }
+        }
+    }
+
     /// Completes the retry information of a write, and numbers it unless its client can.
     fn number(&self, context: &Context, prepared: &mut Prepared) -> Option<Number> {
         retry::sanitize(&mut prepared.kind);
@@ -358,7 +332,7 @@ impl Router {
             let partition =
                 prepared.bucket().and_then(|bucket| Some(self.map().owner_of(prepared.table.id, bucket)?.id));
             let kind = &mut prepared.kind;
-            let responses = if kind.may_span_partitions() { kind.count() } else { 1 };
+            let responses = if kind.may_span_partitions() { kind.inner().count().max(1) } else { 1 };
             let may_block = matches!(kind, OperationKind::Execute(execute) if execute.blocked_since_ms > 0);
             if let (Some(field), Some(partition)) = (kind.retry_mut(), partition) {
                 let (retry, next) = self.numbering.next(partition, responses, may_block);
@@ -395,7 +369,7 @@ impl Router {
             AfterRefresh::Reject => return rejected(failure::wrong_epoch(self.map_entries(None))),
             AfterRefresh::Run => {}
         }
-        match self.prepare(kind, context.resent_commands) {
+        match self.prepare(context, kind) {
             Ok(prepared) => self.begin_with_touches(context, prepared).await,
             Err(PrepareError::Rejected(failure)) => rejected(failure),
             // The table was dropped in the meantime.
@@ -404,56 +378,38 @@ impl Router {
         }
     }
 
+    /// Validates and admits an operation.
     pub(super) fn prepare(
         &self,
+        context: &Context,
         mut kind: OperationKind,
-        resent_commands: usize,
     ) -> Result<Prepared, PrepareError> {
-        self.parts.limits.check(&kind)?;
-        let table = match self.find_table(kind.table()) {
+        let authorized =
+            self.parts.admission.authorize_operation(context.protocol, &context.caller, &kind)?;
+        let table = match self.parts.limits.check(&kind).and_then(|()| self.find_table(kind.table())) {
             Ok(table) => table,
-            Err(failure) if failure.reason() == Reason::UnknownTable => {
-                return Err(PrepareError::UnknownTable(kind));
+            Err(failure) => {
+                // An invalid request has its cost too.
+                authorized.admit_without_quota()?;
+                let is_unknown = failure.reason() == Reason::UnknownTable;
+                return Err(if is_unknown { PrepareError::UnknownTable(kind) } else { failure.into() });
             }
-            Err(failure) => return Err(failure.into()),
         };
         if self.check_slots(table.id, &kind).is_err() {
+            authorized.admit_without_quota()?;
             return Err(PrepareError::CrossSlot(kind));
         }
         fill_in(&mut kind, &table, &self.parts.limits);
         let options = |settings: &TableSettings| (settings.max_rate, settings.touch_on_read_ms);
         let (max_rate, touch_on_read_ms) =
             self.map().stored_settings(table.id).map(options).unwrap_or_default();
-        // Deletes always work.
-        if max_rate > 0
-            && (kind.may_grow() || !kind.is_write())
-            && let Some(count) = new_operations(&kind, resent_commands)
-        {
-            self.quotas.limit_rate(&table, max_rate, count, clock::now())?;
-        }
+        let permit = authorized.admit(&table, max_rate, Demand::of(&kind, context.counted_operations))?;
         touch::fill_in(&mut kind, touch_on_read_ms);
-        Ok(Prepared { table, kind })
-    }
-
-    /// Rejects a request while the processors of this node are overloaded. The delay is long, because each retry
-    /// costs processor time too.
-    pub fn check_overload(&self) -> Result<(), Failure> {
-        if !self.parts.peers.entry_slots.is_overloaded() {
-            return Ok(());
-        }
-        self.parts.metrics.writes_rejected_overload.inc();
-        let delay_ms = runtime::random_between(OVERLOAD_RETRY_DELAY_MS, 2 * OVERLOAD_RETRY_DELAY_MS);
-        Err(failure::overloaded().with_retry_delay(Duration::from_millis(delay_ms)))
+        Ok(Prepared { table, kind, permit })
     }
 }
 
 /// The error of a read whose deadline has passed. The outcome of a write would be unknown.
 pub fn deadline_exceeded() -> Failure {
     Failure::new(Reason::DeadlineExceeded, "the deadline passed before there was a response")
-}
-
-/// The number of operations that count for rate limits. None: all were counted before, so no limit applies.
-fn new_operations(kind: &OperationKind, resent_commands: usize) -> Option<usize> {
-    let count = kind.count().saturating_sub(resent_commands);
-    (count > 0 || resent_commands == 0).then_some(count)
 }

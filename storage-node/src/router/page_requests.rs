@@ -14,8 +14,10 @@ use tokio::time::Instant;
 
 use super::context::Context;
 use super::local::LocalError;
-use super::operations::Router;
+use super::operations::{Router, deadline_exceeded};
 use super::{query, read_snapshots, request_metrics, scan};
+use crate::admission::{Demand, Permit};
+use crate::memory::UserId;
 use crate::observability::metrics::{Operation, Outcome};
 use crate::raft::Group;
 use crate::seams::{clock, runtime};
@@ -72,6 +74,7 @@ pub trait PageRequest: Clone + Send + Sync + 'static {
         self,
         router: &Router,
         group: &Arc<Group>,
+        permit: &Permit,
         deadline: Instant,
     ) -> impl Future<Output = Result<Self::Page, LocalError>> + Send;
 
@@ -125,9 +128,10 @@ macro_rules! page_request {
                 self,
                 router: &Router,
                 group: &Arc<Group>,
+                permit: &Permit,
                 deadline: Instant,
             ) -> Result<$page, LocalError> {
-                $read_local(self, router, group, deadline).await
+                $read_local(self, router, group, permit, deadline).await
             }
 
             fn into_forward(self) -> ForwardRequest {
@@ -153,11 +157,22 @@ impl Router {
     pub(super) async fn fetch_page<P: PageRequest>(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
+        request: P,
+    ) -> Result<P::Page, PageError> {
+        let page = context.while_client_waits(self.fetch_until_done(context, permit, request)).await;
+        page.unwrap_or_else(|| Err(PageError::Failed(deadline_exceeded())))
+    }
+
+    async fn fetch_until_done<P: PageRequest>(
+        self: &Arc<Self>,
+        context: &Context,
+        permit: &Permit,
         request: P,
     ) -> Result<P::Page, PageError> {
         let PageScope { partition: id, stale, snapshot, .. } = request.scope();
         if read_snapshots::is_held_already(snapshot.as_ref()) {
-            return self.fetch_snapshot_page(context, request).await;
+            return self.fetch_snapshot_page(context, permit, request).await;
         }
         let mut leader = None;
         for retries in 0.. {
@@ -168,8 +183,10 @@ impl Router {
             let Some(partition) = map.partition(id) else { return Err(PageError::MapChanged) };
             let request = request.clone();
             let result = match self.replica_for(partition, stale) {
-                Some(group) => request.read_local(self, &group, context.deadline).await,
-                None => self.fetch_remote_page(context, partition, request, leader.take(), retries).await,
+                Some(group) => request.read_local(self, &group, permit, context.deadline).await,
+                None => {
+                    self.fetch_remote_page(context, permit, partition, request, leader.take(), retries).await
+                }
             };
             match result {
                 Ok(page) => return Ok(page),
@@ -193,6 +210,7 @@ impl Router {
     async fn fetch_remote_page<P: PageRequest>(
         &self,
         context: &Context,
+        permit: &Permit,
         partition: &Partition,
         request: P,
         leader: Option<NodeId>,
@@ -205,22 +223,24 @@ impl Router {
             .filter(|node| *node != self.parts.node)
             .or_else(|| others.get(retries % others.len().max(1)).copied());
         let Some(node) = node else { return Err(LocalError::NoLeader) };
-        self.fetch_page_from(context, partition.id, node, request).await
+        self.fetch_page_from(context, permit.user(), partition.id, node, request).await
     }
 
     /// Fetches a page from another node with a replica of the partition.
     pub(super) async fn fetch_page_from<P: PageRequest>(
         &self,
         context: &Context,
+        user: UserId,
         partition: PartitionId,
         node: NodeId,
         request: P,
     ) -> Result<P::Page, LocalError> {
         let timeout = if request.scope().count_only { COUNT_TIMEOUT } else { PAGE_TIMEOUT };
-        let timeout = context.remaining().min(timeout);
+        let timeout = context.attempt_timeout(timeout);
         let request = ForwardRequest {
             timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
             partition: partition.0,
+            user: user.0,
             trace: self.parts.traces.context_to_forward(&context.trace),
             ..request.into_forward()
         };
@@ -259,8 +279,9 @@ impl Router {
         self.parts.metrics.forwarded_here.inc();
         let group = self.parts.groups.get(id);
         let group = group.ok_or_else(|| failure::not_leader(id, None, String::new()))?;
+        let permit = self.admit_forwarded(&group, forward.user, Demand::READ)?;
         let span = request_metrics::begin_forwarded(self, forward.trace.as_ref(), Operation::Scan, &group);
-        let result = request.read_local(self, &group, deadline).await;
+        let result = request.read_local(self, &group, &permit, deadline).await;
         let result = result.map_err(|error| self.failure_of(id, error));
         if let Some(span) = span {
             span.end(result.as_ref().err().map_or(Outcome::Done, request_metrics::failure_label));

@@ -15,7 +15,6 @@ use futures::stream::{self, StreamExt};
 use placement::slot::has_tag;
 use placement::{Bucket, BucketRange, ClusterId, Partition, PartitionId, Table, TableId};
 use prost::Message;
-use proto::Right;
 use proto::failure;
 use proto::v1::{Failure, IndexPage, IndexPosition, Item, QueryPlan, QueryResponse};
 
@@ -23,9 +22,11 @@ use super::context::Context;
 use super::cursor::CursorPosition;
 use super::operations::{Router, deadline_exceeded};
 use super::page_requests::{MAX_CONCURRENT_PARTITIONS, PageError, PageRequest, PageScope};
-use super::read_memory::PartialResults;
 use super::read_snapshots::SnapshotHandle;
 use super::request_metrics::RequestMetrics;
+use super::table_lookup::AdmittedRead;
+use crate::admission::Permit;
+use crate::memory::{PartialResults, Purpose};
 use crate::seams::runtime;
 
 /// Each partition returns a little more than its share, so that most pages need one round of
@@ -107,6 +108,7 @@ struct Part {
 }
 
 struct MergedPage {
+    permit: Permit,
     memory: PartialResults,
     /// The size of the items.
     bytes: u64,
@@ -147,7 +149,8 @@ impl Router {
         context: &Context,
         read: &P,
     ) -> Result<QueryResponse, Failure> {
-        let table = self.table_or_refresh(context, read.target().0, read.prefix(), Right::Read).await?;
+        let AdmittedRead { table, permit, .. } =
+            self.admit_read(context, read.target().0, read.prefix()).await?;
         let valid = read.validate(self, &table)?;
         let bucket = Some(read.prefix())
             .filter(|prefix| has_tag(prefix))
@@ -156,14 +159,16 @@ impl Router {
         loop {
             let held = valid.position.as_ref().map(|position| &position.snapshot_id);
             let snapshot = SnapshotHandle::of(held, valid.snapshot_ms);
-            let page =
-                match self.merge::<P>(context, (table.id, bucket), &valid, &snapshot, &boundaries).await {
-                    Ok(page) => page,
-                    Err(error) => {
-                        self.handle_page_error(context, &table, snapshot, &mut boundaries, error).await?;
-                        continue;
-                    }
-                };
+            let page = match self
+                .merge::<P>(context, &permit, (table.id, bucket), &valid, &snapshot, &boundaries)
+                .await
+            {
+                Ok(page) => page,
+                Err(error) => {
+                    self.handle_page_error(context, &table, snapshot, &mut boundaries, error).await?;
+                    continue;
+                }
+            };
             let cursor = match page.last {
                 Some(after) => {
                     let position = CursorPosition { after, snapshot_id: snapshot.id };
@@ -190,13 +195,16 @@ impl Router {
     async fn merge<P: PagedRead>(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
         (table, bucket): (TableId, Option<Bucket>),
         read: &ValidRead<P::Request>,
         snapshot: &SnapshotHandle,
         boundaries: &SnapshotBoundaries,
     ) -> Result<MergedPage, PageError> {
+        let holder = permit.user().holder(Purpose::Scans(table));
         let mut merged = MergedPage {
-            memory: self.read_memory.partial_results(),
+            permit: permit.clone(),
+            memory: PartialResults::new(&self.admission().pools.requests, holder),
             bytes: 0,
             items: Vec::new(),
             last: None,
@@ -277,8 +285,9 @@ impl Router {
                 P::continue_after(&mut request, last);
             }
             let (router, context) = (Arc::clone(self), context.clone());
+            let permit = merged.permit.clone();
             pending.push(async move {
-                let page = router.fetch_page(&context, request).await?;
+                let page = router.fetch_page(&context, &permit, request).await?;
                 Ok::<_, PageError>((index, P::index_page_of(page)))
             });
         }

@@ -19,6 +19,7 @@ use super::operations::Router;
 use super::page_requests::PageRequest;
 use super::pages::{PagedRead, ValidRead};
 use super::read_snapshots;
+use crate::admission::Permit;
 use crate::raft::Group;
 
 impl PagedRead for QueryRequest {
@@ -94,12 +95,13 @@ pub(super) async fn read_local(
     request: IndexPageRequest,
     router: &Router,
     group: &Arc<Group>,
+    permit: &Permit,
     deadline: Instant,
 ) -> Result<IndexPage, LocalError> {
     if group.is_leader() {
         router.update_settings(group);
     }
-    pages::read_page(router, group, request.scope(), deadline, move |source| {
+    pages::read_page(router, group, permit, request.scope(), deadline, move |source| {
         let settings = source.group.applied().settings().unwrap_or_default();
         let index = settings.indexes.iter().find(|index| index.id == request.index);
         let Some(definition) = index.and_then(|index| Definition::parse(index).ok()) else {

@@ -12,6 +12,7 @@
 //! it. A snapshot keeps overwritten data on disk, so its lifetime and the number of snapshots are
 //! limited.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +34,8 @@ use super::context::Context;
 use super::local::LocalError;
 use super::operations::Router;
 use super::page_requests::{PageError, PageRequest};
+use crate::admission::Permit;
+use crate::memory::{Pool, Purpose, Reservation, UserId};
 use crate::raft::Group;
 use crate::seams::{clock, runtime};
 
@@ -57,8 +60,10 @@ pub struct ReadSnapshot {
 }
 
 /// The read snapshots of a node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct ReadSnapshots {
+    /// One unit for each set.
+    places: Arc<Pool>,
     sets: Mutex<HashMap<Bytes, SnapshotSet>>,
 }
 
@@ -67,25 +72,37 @@ pub struct ReadSnapshots {
 struct SnapshotSet {
     expires: Instant,
     snapshots: Vec<Arc<ReadSnapshot>>,
+    _place: Reservation,
+}
+
+impl Default for ReadSnapshots {
+    fn default() -> Self {
+        Self { places: Pool::new(MAX_SNAPSHOT_HOLDERS), sets: Mutex::default() }
+    }
 }
 
 impl ReadSnapshots {
-    /// Holds a read snapshot, unless the node has reached its limit.
+    /// Holds a read snapshot, unless its user or table has its share of the limit.
     pub fn hold(
         &self,
+        user: UserId,
         reference: &ReadSnapshotRef,
         snapshot: ReadSnapshot,
         now: Instant,
     ) -> Result<Arc<ReadSnapshot>, Failure> {
         let mut sets = self.sets.lock();
         sets.retain(|_, set| set.expires > now);
-        if sets.len() >= MAX_SNAPSHOT_HOLDERS && !sets.contains_key(&reference.id) {
-            return Err(failure::too_many_snapshots(MAX_SNAPSHOT_HOLDERS));
-        }
-        let until = now + Duration::from_millis(reference.ttl_ms).min(MAX_SNAPSHOT_TTL);
-        let set = sets
-            .entry(reference.id.clone())
-            .or_insert_with(|| SnapshotSet { expires: until, snapshots: Vec::new() });
+        let set = match sets.entry(reference.id.clone()) {
+            Entry::Occupied(set) => set.into_mut(),
+            Entry::Vacant(vacant) => {
+                let place = self.places.try_reserve(user.holder(Purpose::Scans(snapshot.owned.table)), 1);
+                vacant.insert(SnapshotSet {
+                    expires: now + Duration::from_millis(reference.ttl_ms).min(MAX_SNAPSHOT_TTL),
+                    snapshots: Vec::new(),
+                    _place: place.map_err(|_| failure::too_many_snapshots(MAX_SNAPSHOT_HOLDERS))?,
+                })
+            }
+        };
         let snapshot = Arc::new(snapshot);
         set.snapshots.push(Arc::clone(&snapshot));
         Ok(snapshot)
@@ -204,6 +221,7 @@ impl Router {
     pub(super) async fn fetch_snapshot_page<P: PageRequest>(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
         request: P,
     ) -> Result<P::Page, PageError> {
         let id = request.scope().partition;
@@ -224,9 +242,9 @@ impl Router {
             for node in candidates {
                 let local = self.parts.groups.get(id).filter(|_| node == self.parts.node);
                 let result = match local {
-                    Some(group) => request.clone().read_local(self, &group, context.deadline).await,
+                    Some(group) => request.clone().read_local(self, &group, permit, context.deadline).await,
                     None if node == self.parts.node => Err(LocalError::NoLeader),
-                    None => self.fetch_page_from(context, id, node, request.clone()).await,
+                    None => self.fetch_page_from(context, permit.user(), id, node, request.clone()).await,
                 };
                 match result {
                     Ok(page) => return Ok(page),
@@ -276,7 +294,7 @@ impl Router {
                     snapshot: Some(release),
                     ..ScanPageRequest::default()
                 };
-                router.fetch_page_from(&context, partition, node, request)
+                router.fetch_page_from(&context, UserId::SYSTEM, partition, node, request)
             });
             join_all(releases).await;
         });
@@ -286,6 +304,7 @@ impl Router {
 /// Everything needed to find or create the read snapshot of a page.
 pub(super) struct SnapshotSource<'a> {
     pub(super) group: &'a Group,
+    pub(super) user: UserId,
     pub(super) snapshots: &'a ReadSnapshots,
     /// The reference to the snapshot in the request.
     pub(super) reference: Option<&'a ReadSnapshotRef>,
@@ -320,7 +339,7 @@ impl SnapshotSource<'_> {
         match (self.snapshots.find(&reference.id, &self.wanted, now), reference.action()) {
             (Ok(snapshot), _) => Ok(snapshot),
             (Err(_), Action::Create) => {
-                self.snapshots.hold(reference, pin(), now).map_err(LocalError::Failed)
+                self.snapshots.hold(self.user, reference, pin(), now).map_err(LocalError::Failed)
             }
             (Err(up_to), Action::Use | Action::Release) => {
                 Err(LocalError::Failed(failure::snapshot_expired(up_to)))

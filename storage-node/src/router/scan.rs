@@ -19,6 +19,7 @@ use super::operations::{Router, deadline_exceeded};
 use super::page_requests::{PageError, PageRequest};
 use super::pages::{PagedRead, ValidRead};
 use super::read_snapshots;
+use crate::admission::Permit;
 use crate::raft::Group;
 
 /// How many rounds of requests a filtered scan makes for one page. With few matching items it would
@@ -112,11 +113,12 @@ impl Router {
     pub async fn revision_of(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
         partition: PartitionId,
         buckets: BucketRange,
     ) -> Result<Option<u64>, Failure> {
         let request = ScanPageRequest { enable_history: true, ..request_for(partition, buckets) };
-        match self.fetch_page(context, request).await {
+        match self.fetch_page(context, permit, request).await {
             Ok(page) => Ok(Some(page.revision)),
             Err(PageError::MapChanged | PageError::SnapshotEndsAt(_)) => Ok(None),
             Err(PageError::Failed(failure)) => Err(failure),
@@ -135,6 +137,7 @@ pub(super) async fn read_local(
     request: ScanPageRequest,
     router: &Router,
     group: &Arc<Group>,
+    permit: &Permit,
     deadline: Instant,
 ) -> Result<ScanPage, LocalError> {
     if request.enable_history {
@@ -150,7 +153,7 @@ pub(super) async fn read_local(
         router.read_snapshots.release(&snapshot.id);
         return Ok(ScanPage::default());
     }
-    pages::read_page(router, group, request.scope(), deadline, move |source| {
+    pages::read_page(router, group, permit, request.scope(), deadline, move |source| {
         let snapshot = source.snapshot()?;
         let clocks = source.clocks_of(&snapshot);
         let page = match request.count_only {

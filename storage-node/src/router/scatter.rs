@@ -28,7 +28,8 @@ use tokio::sync::Semaphore;
 
 use super::context::Context;
 use super::operations::{Prepared, Router};
-use super::read_memory::PartialResults;
+use crate::admission::Permit;
+use crate::memory::{PartialResults, Purpose};
 use crate::seams::runtime;
 
 /// How many partitions a batch reads from at the same time: each response may fill a whole message.
@@ -67,6 +68,7 @@ impl Router {
     pub(super) fn scatter(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
         table: &Table,
         batch: BatchRequest,
     ) -> BoxFuture<'static, ResultKind> {
@@ -81,7 +83,7 @@ impl Router {
                 Err(failure) => rejected.push((index, failure.into())),
             }
         }
-        let parts = self.begin_shares(context, table, valid);
+        let parts = self.begin_shares(context, permit, table, valid);
         async move {
             let mut results = vec![OperationResult::default(); count];
             for (index, result) in parts.await.into_iter().chain(rejected) {
@@ -98,6 +100,7 @@ impl Router {
     fn begin_shares(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
         table: &Table,
         operations: Vec<(usize, OperationKind)>,
     ) -> BoxFuture<'static, Vec<(usize, OperationResult)>> {
@@ -125,11 +128,13 @@ impl Router {
                 || !shares.written.is_empty() && kind.keys().iter().any(|key| shares.written.contains(*key));
             if in_order { shares.writes.push(index, kind) } else { shares.reads.push(index, kind) }
         }
-        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_READS));
+        let turns = Arc::new(Semaphore::new(MAX_CONCURRENT_READS));
         let is_limited = of_partitions.len() > MAX_CONCURRENT_READS;
         let mut begun = Vec::with_capacity(of_partitions.len());
         let waits = of_partitions.len() > 1 || some_read && some_write;
-        let memory = waits.then(|| Arc::new(Mutex::new(self.read_memory.partial_results())));
+        let holder = permit.user().holder(Purpose::Reads(table.id));
+        let memory = waits
+            .then(|| Arc::new(Mutex::new(PartialResults::new(&self.admission().pools.requests, holder))));
         let mut push = |share| {
             begun.push(match &memory {
                 Some(memory) => with_memory_limit(share, Arc::clone(memory)),
@@ -138,20 +143,21 @@ impl Router {
         };
         for shares in of_partitions.into_values() {
             if !shares.writes.places.is_empty() {
-                push(self.begin_share(context, table, shares.writes));
+                push(self.begin_share(context, permit, table, shares.writes));
             }
             if shares.reads.places.is_empty() {
                 continue;
             }
             if !is_limited {
-                push(self.begin_share(context, table, shares.reads));
+                push(self.begin_share(context, permit, table, shares.reads));
                 continue;
             }
             let (router, context, table) = (Arc::clone(self), context.clone(), table.clone());
-            let permits = Arc::clone(&permits);
+            let turns = Arc::clone(&turns);
+            let permit = permit.clone();
             let read = async move {
-                let _permit = permits.acquire().await;
-                router.begin_share(&context, &table, shares.reads).await
+                let _turn = turns.acquire().await;
+                router.begin_share(&context, &permit, &table, shares.reads).await
             };
             push(read.boxed());
         }
@@ -168,6 +174,7 @@ impl Router {
     fn begin_share(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
         table: &Table,
         mut share: PartitionOperations,
     ) -> BoxFuture<'static, Vec<(usize, OperationResult)>> {
@@ -175,13 +182,16 @@ impl Router {
             let place = *place;
             let kind = share.operations.pop().and_then(|operation| operation.operation);
             let Some(kind) = kind else { return std::future::ready(Vec::new()).boxed() };
-            let done = self.begin_routed(context, Arc::new(Prepared { table: table.clone(), kind }));
+            let done = self.begin_routed(
+                context,
+                Arc::new(Prepared { table: table.clone(), kind, permit: permit.clone() }),
+            );
             return done
                 .map(move |(outcome, _)| vec![(place, outcome.unwrap_or_else(ResultKind::Failure).into())])
                 .boxed();
         }
         let PartitionOperations { mut places, operations } = share;
-        let mut prepared = prepare(table, operations);
+        let mut prepared = prepare(permit, table, operations);
         let done = self.begin_routed(context, Arc::clone(&prepared));
         let (router, context) = (Arc::clone(self), context.clone());
         async move {
@@ -200,7 +210,8 @@ impl Router {
                         earlier.push((place, result));
                     }
                 }
-                (places, prepared) = (rest.places, prepare(&prepared.table, rest.operations));
+                (places, prepared) =
+                    (rest.places, prepare(&prepared.permit, &prepared.table, rest.operations));
                 outcome = router.begin_routed(&context, Arc::clone(&prepared)).await.0;
             }
             let mut results: Vec<_> = match outcome {
@@ -222,7 +233,7 @@ impl Router {
                             Err(failure) => earlier.push((place, failure.into())),
                         }
                     }
-                    router.begin_shares(&context, &prepared.table, retried).await
+                    router.begin_shares(&context, &prepared.permit, &prepared.table, retried).await
                 }
                 Err(failure) => refuse_all(places, &failure),
             };
@@ -269,8 +280,9 @@ fn with_memory_limit(
     }
 }
 
-fn prepare(table: &Table, operations: Vec<Operation>) -> Arc<Prepared> {
+fn prepare(permit: &Permit, table: &Table, operations: Vec<Operation>) -> Arc<Prepared> {
     Arc::new(Prepared {
+        permit: permit.clone(),
         table: table.clone(),
         kind: BatchRequest { operations, ..BatchRequest::default() }.into(),
     })

@@ -10,23 +10,18 @@ use proto::v1::{Failure, Reason, WrongEpoch};
 
 use super::context::Context;
 use super::operations::{Prepared, Router};
+use crate::admission::{Demand, Permit};
 use crate::raft::Group;
 use crate::security::access::Action;
 
-impl Router {
-    /// Looks up a table for a caller who wants to use keys that begin with `prefix`.
-    pub fn table(
-        &self,
-        context: &Context,
-        name: &str,
-        prefix: &[u8],
-        right: Right,
-    ) -> Result<Table, Failure> {
-        let action = Action::Keys { table: name, prefix, right };
-        self.parts.access.check(context.protocol, &context.caller, action)?;
-        self.find_table(name)
-    }
+/// A read of many keys that has its permit.
+pub struct AdmittedRead<'a> {
+    pub table: Table,
+    pub(super) prefix: &'a [u8],
+    pub(super) permit: Permit,
+}
 
+impl Router {
     /// Looks up a table in the map cache, without a check of rights. All users may see the properties of
     /// all tables; operations on their keys are checked separately.
     pub fn find_table(&self, name: &str) -> Result<Table, Failure> {
@@ -34,21 +29,25 @@ impl Router {
         self.map().table(&name).cloned().ok_or_else(|| failure::unknown_table(name.as_str()))
     }
 
-    /// As [`Self::table`], for reads of many keys, which count as one operation of the user. If the map
-    /// cache does not have the table, refreshes the cache from the metadata leader first.
-    pub async fn table_or_refresh(
+    /// Admits a read of many keys that begin with `prefix`. It counts as one operation. If the map cache does not
+    /// have the table, refreshes the cache from the metadata leader first.
+    pub async fn admit_read<'a>(
         &self,
         context: &Context,
         name: &str,
-        prefix: &[u8],
-        right: Right,
-    ) -> Result<Table, Failure> {
-        context.authorize(&self.parts.access, Action::Keys { table: name, prefix, right }).await?;
-        self.parts.access.limit_rate(&context.caller, 1)?;
+        prefix: &'a [u8],
+    ) -> Result<AdmittedRead<'a>, Failure> {
+        self.parts.access.wait_for_rights_of(&context.caller, context.deadline).await?;
+        let action = Action::Keys { table: name, prefix, right: Right::Read };
+        let authorized = self.parts.admission.authorize(context.protocol, &context.caller, action)?;
+        if self.find_table(name).is_err() {
+            // The refresh has its cost too.
+            self.admit_without_quota(context, action)?;
+        }
         let table = self.find_table_or_refresh(context, name).await?;
         let max_rate = self.map().stored_settings(table.id).map_or(0, |settings| settings.max_rate);
-        self.quotas.limit_rate(&table, max_rate, 1, crate::seams::clock::now())?;
-        Ok(table)
+        let permit = authorized.admit(&table, max_rate, Demand::READ)?;
+        Ok(AdmittedRead { table, prefix, permit })
     }
 
     /// As [`Self::find_table`], after a refresh if the map cache does not have the table.

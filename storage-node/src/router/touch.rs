@@ -17,6 +17,7 @@ use state_machine::partition::operations::is_worth_a_touch;
 
 use super::context::Context;
 use super::operations::Router;
+use crate::security::access::Caller;
 
 /// The TTL that a read gives to the item of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,7 +106,9 @@ async fn touch(router: &Arc<Router>, context: &Context, table: &str, request: To
         change: Some(Change::Renew(renew)),
         ..ModifyRequest::default()
     };
-    let Ok(prepared) = router.prepare(modify.into(), 0) else { return };
+    // A table may extend TTLs for users that may only read.
+    let system = Context { caller: Caller::System, ..context.clone() };
+    let Ok(prepared) = router.prepare(&system, modify.into()) else { return };
     let (response, _) = router.begin_routed(context, Arc::new(prepared)).await;
     if let Ok(ResultKind::Modify(response)) = response
         && response.applied

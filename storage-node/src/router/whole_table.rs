@@ -15,7 +15,10 @@ use super::operations::{Router, deadline_exceeded};
 use super::page_requests::{MAX_CONCURRENT_PARTITIONS, PageError};
 use super::read_snapshots::{self, SnapshotGuard, SnapshotHandle};
 use super::scan;
+use super::table_lookup::AdmittedRead;
+use crate::admission::Permit;
 use crate::seams::{clock, runtime};
+use crate::security::access::Action;
 
 /// How long one counting request to a partition should take.
 const COUNT_STEP_DURATION: Duration = Duration::from_millis(50);
@@ -32,8 +35,8 @@ impl Router {
         table: &str,
         only_led_here: bool,
     ) -> Result<u64, Failure> {
-        self.table_or_refresh(context, table, &[], Right::Read).await?;
-        let count = self.count_partitions(context, table, only_led_here, KeyCounting::Exact).await?;
+        let AdmittedRead { permit, .. } = self.admit_read(context, table, &[]).await?;
+        let count = self.count_partitions(context, &permit, table, only_led_here, KeyCounting::Exact).await?;
         Ok(count.keys)
     }
 
@@ -44,12 +47,14 @@ impl Router {
         context: &Context,
         table: &str,
     ) -> Result<KeyCount, Failure> {
-        self.count_partitions(context, table, false, KeyCounting::Quick).await
+        let permit = self.admit_without_quota(context, Action::Inspect)?;
+        self.count_partitions(context, &permit, table, false, KeyCounting::Quick).await
     }
 
     async fn count_partitions(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
         table: &str,
         only_led_here: bool,
         counting: KeyCounting,
@@ -70,8 +75,10 @@ impl Router {
                 let (router, context) = (Arc::clone(self), context.clone());
                 async move {
                     match counting {
-                        KeyCounting::Quick => router.estimate_partition(&context, partition, buckets).await,
-                        _ => router.count_partition(&context, partition, buckets, snapshot).await,
+                        KeyCounting::Quick => {
+                            router.estimate_partition(&context, permit, partition, buckets).await
+                        }
+                        _ => router.count_partition(&context, permit, partition, buckets, snapshot).await,
                     }
                 }
             }));
@@ -98,6 +105,7 @@ impl Router {
     async fn estimate_partition(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
         partition: PartitionId,
         buckets: BucketRange,
     ) -> Result<KeyCount, PageError> {
@@ -108,7 +116,7 @@ impl Router {
             max_bytes: MAX_COUNTED_BYTES,
             ..scan::request_for(partition, buckets)
         };
-        let page = self.fetch_page(context, request).await?;
+        let page = self.fetch_page(context, permit, request).await?;
         Ok(KeyCount { keys: page.count, is_estimate: page.more })
     }
 
@@ -116,6 +124,7 @@ impl Router {
     async fn count_partition(
         self: &Arc<Self>,
         context: &Context,
+        permit: &Permit,
         partition: PartitionId,
         buckets: BucketRange,
         snapshot: &SnapshotHandle,
@@ -133,7 +142,7 @@ impl Router {
                 ..scan::request_for(partition, BucketRange { first: remaining.first, last })
             };
             let began = clock::now();
-            count += self.fetch_page(context, request).await?.count;
+            count += self.fetch_page(context, permit, request).await?.count;
             if last == buckets.last {
                 return Ok(KeyCount { keys: count, is_estimate: false });
             }
@@ -144,19 +153,17 @@ impl Router {
     }
 
     /// Keys of one bucket with a prefix in key order, after the first key with a given hash: see
-    /// [`state_machine::partition::read::key_hash`]. The caller has looked up the table with
-    /// [`Self::table_or_refresh`], and reads several buckets for one operation.
+    /// [`state_machine::partition::read::key_hash`]. One admitted read may have several buckets.
     pub async fn keys_of_bucket(
         self: &Arc<Self>,
         context: &Context,
-        table: &str,
-        prefix: &[u8],
+        AdmittedRead { table, prefix, permit }: &AdmittedRead<'_>,
         bucket: Bucket,
         from: FromKey,
         limit: u64,
     ) -> Result<ScanPage, Failure> {
         loop {
-            let id = self.table(context, table, prefix, Right::Read)?.id;
+            let id = self.find_table(table.name.as_str())?.id;
             let map = self.map();
             let Some(partition) = map.owner_of(id, bucket) else {
                 pause(context).await?;
@@ -177,7 +184,7 @@ impl Router {
                 bucket: Some(bucket.0.into()),
                 ..scan::request_for(partition.id, BucketRange { first: bucket, last: bucket })
             };
-            match self.fetch_page(context, request).await {
+            match self.fetch_page(context, permit, request).await {
                 Ok(page) => return Ok(page),
                 Err(PageError::Failed(failure)) => return Err(failure),
                 Err(PageError::MapChanged | PageError::SnapshotEndsAt(_)) => pause(context).await?,
@@ -185,8 +192,12 @@ impl Router {
         }
     }
 
-    /// Removes all items of a table, partition by partition. [`Self::run`] checks the rights.
+    /// Removes all items of a table, partition by partition.
     pub async fn clear(self: &Arc<Self>, context: &Context, table: &str) -> Result<(), Failure> {
+        self.parts.access.wait_for_rights_of(&context.caller, context.deadline).await?;
+        self.admit_without_quota(context, Action::Keys { table, prefix: &[], right: Right::Write })?;
+        // A rate limit must not stop it halfway.
+        let context = &Context { counted_operations: 1, ..context.clone() };
         let id = self.find_table_or_refresh(context, table).await?.id;
         let runs: Vec<_> =
             self.map().map().partitions_of(id).iter().map(|partition| partition.buckets).collect();

@@ -1,14 +1,23 @@
 //! Threads outside of tokio's thread pool.
 
+use std::cell::Cell;
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
+use std::sync::OnceLock;
 use std::thread::JoinHandle;
 
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::task::{JoinError, JoinSet};
 
 use super::simulation;
 
 /// Such a thread gets a tenth of the processor time of a busy normal one, so it never starves.
 const BACKGROUND_NICENESS: i32 = 10;
+
+thread_local! {
+    static IS_OFFLOAD_THREAD: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Starts a named thread for blocking work that lasts as long as the node.
 #[expect(clippy::disallowed_methods, reason = "this is the seam")]
@@ -24,7 +33,11 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     if simulation::is_active() {
         return work();
     }
-    match tokio::task::spawn_blocking(work).await {
+    output_of(tokio::task::spawn_blocking(work).await).await
+}
+
+async fn output_of<T>(joined: Result<T, JoinError>) -> T {
+    match joined {
         Ok(value) => value,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
@@ -53,9 +66,45 @@ pub async fn background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'st
 /// Runs an operation on this thread that may block for long. Other threads take over the tasks of
 /// this one meanwhile.
 pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
-    let has_others =
-        Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    if has_others && !simulation::is_active() { tokio::task::block_in_place(work) } else { work() }
+    if has_workers() && !IS_OFFLOAD_THREAD.get() { tokio::task::block_in_place(work) } else { work() }
+}
+
+/// Polls a task on threads that serve no heartbeats. Its timers, sockets and new tasks still belong to the
+/// current runtime. It ends if this future is dropped.
+pub async fn offload<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> T {
+    let Some(threads) = has_workers().then(offload_threads).flatten() else { return task.await };
+    let workers = Handle::current();
+    let task = async move {
+        let mut task = pin!(task);
+        poll_fn(|context| {
+            let _entered = workers.enter();
+            task.as_mut().poll(context)
+        })
+        .await
+    };
+    let mut running = JoinSet::new();
+    running.spawn_on(task, threads.handle());
+    output_of(running.join_next().await.expect("the set has a task")).await
+}
+
+/// Half as many threads as there are workers. None: they cannot be started.
+fn offload_threads() -> Option<&'static Runtime> {
+    static THREADS: OnceLock<Option<Runtime>> = OnceLock::new();
+    let start = || {
+        Builder::new_multi_thread()
+            .worker_threads(Handle::current().metrics().num_workers().div_ceil(2))
+            .thread_name("offload")
+            .on_thread_start(|| IS_OFFLOAD_THREAD.set(true))
+            .enable_all()
+            .build()
+            .ok()
+    };
+    THREADS.get_or_init(start).as_ref()
+}
+
+fn has_workers() -> bool {
+    !simulation::is_active()
+        && Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
 #[cfg(all(test, target_os = "linux"))]

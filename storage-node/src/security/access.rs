@@ -25,6 +25,7 @@ use super::insecure_clients::InsecureClients;
 use super::rate_limits::RateLimits;
 use super::tokens::{CLOCK_TOLERANCE, Tokens};
 use super::{audit_log, tokens};
+use crate::memory::{Pool, Purpose, UserId};
 use crate::observability::Protocol;
 use crate::seams::clock::WallClock;
 use crate::seams::{clock, runtime, threads};
@@ -32,8 +33,9 @@ use crate::seams::{clock, runtime, threads};
 pub use super::audit_log::audited;
 pub use state_machine::access::{Action, Caller};
 
-/// Each check of a password takes some 20 ms and 19 MiB. Further ones wait.
+/// Each check of a password takes some 20 ms. Further ones wait.
 const MAX_PASSWORD_CHECKS: usize = 2;
+const PASSWORD_CHECK_BYTES: usize = 19 << 20;
 /// The number of logins that wait for the check of a password, or are in it. Further ones are
 /// rejected.
 const MAX_QUEUED_PASSWORDS: usize = 32;
@@ -117,10 +119,9 @@ pub struct AccessControl {
     pub(super) wall_clock: WallClock,
     password_queue: Semaphore,
     password_checks: Arc<Semaphore>,
+    password_memory: Arc<Pool>,
     /// By address.
     logins: RateLimits<Option<IpAddr>>,
-    /// By the name of the user.
-    operations: RateLimits<String>,
     refusals: Mutex<Refusals>,
     /// The passwords that were correct or are being checked, by a hash of the password and the stored
     /// hash. So a client that connects again or authenticates each request does not wait.
@@ -135,6 +136,11 @@ pub struct AccessControl {
 impl AccessControl {
     /// Creates the access control of a node that knows no users yet.
     pub fn new(mode: SecurityMode) -> Arc<Self> {
+        Self::with_pool(mode, Pool::new(MAX_PASSWORD_CHECKS * PASSWORD_CHECK_BYTES))
+    }
+
+    /// The same, with the pool from which the checks of passwords get their memory.
+    pub fn with_pool(mode: SecurityMode, password_memory: Arc<Pool>) -> Arc<Self> {
         Arc::new(Self {
             policy: watch::Sender::new(Arc::new(AccessPolicy { mode, ..AccessPolicy::default() })),
             identities: RwLock::default(),
@@ -142,8 +148,8 @@ impl AccessControl {
             wall_clock: WallClock::default(),
             password_queue: Semaphore::new(MAX_QUEUED_PASSWORDS),
             password_checks: Arc::new(Semaphore::new(MAX_PASSWORD_CHECKS)),
+            password_memory,
             logins: RateLimits::default(),
-            operations: RateLimits::default(),
             refusals: Mutex::default(),
             passwords: Mutex::default(),
             salt: runtime::random_uuid().into_bytes(),
@@ -305,18 +311,6 @@ impl AccessControl {
         checked.inspect_err(|failure| self.record_refusal(protocol, None, caller, failure))
     }
 
-    /// Counts operations of a user. Rejects them if the user has reached its limit on this node.
-    pub fn limit_rate(&self, caller: &Caller, operations: usize) -> Result<(), Failure> {
-        let Caller::User(login) = caller else { return Ok(()) };
-        let max_rate = self.policy().users.get(&login.name).map_or(0, |user| user.max_rate);
-        if max_rate == 0 {
-            return Ok(());
-        }
-        let operations = u32::try_from(operations).unwrap_or(u32::MAX);
-        let taken = self.operations.take(login.name.clone(), max_rate, operations, clock::now());
-        taken.map_err(|wait| failure::rate_limit_exceeded(max_rate, wait))
-    }
-
     /// Records a refused request in the audit log. `client` is the address of its connection, if it is
     /// known.
     pub fn record_refusal(
@@ -467,10 +461,13 @@ impl AccessControl {
             |_| Failure::new(Reason::TooManyLogins, "too many passwords are being checked: try again later");
         let _place = self.password_queue.try_acquire().map_err(busy)?;
         let Ok(permit) = Arc::clone(&self.password_checks).acquire_owned().await else { return Ok(false) };
+        let holder = UserId::ANONYMOUS.holder(Purpose::Logins);
+        let memory = self.password_memory.reserve(holder, PASSWORD_CHECK_BYTES).await;
         let (password, hash) = (password.to_owned(), hash.to_owned());
         let is_correct = threads::blocking(move || {
             // The check continues if the client disconnects, so it must keep its permit.
             let _permit = permit;
+            let _memory = memory;
             PasswordHash::new(&hash)
                 .is_ok_and(|hash| Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
         });
@@ -557,12 +554,12 @@ mod tests {
     }
 
     /// Access control with a user that has a token, and a password that no test checks.
-    fn access_with_ann(max_rate: u32) -> Arc<AccessControl> {
+    fn access_with_ann() -> Arc<AccessControl> {
         let password = format!("{PASSWORD_HASH_PREFIX}MDEyMzQ1Njc4OWFiY2RlZg$aGFzaA");
         let kinds =
             [Kind::TokenSha256(Sha256::digest("token").to_vec().into()), Kind::PasswordArgon2id(password)];
         let credentials = kinds.map(|kind| Credential { kind: Some(kind) }).to_vec();
-        let user = User { name: "ann".to_owned(), credentials, max_rate, ..User::default() };
+        let user = User { name: "ann".to_owned(), credentials, ..User::default() };
         let users = Arc::new(BTreeMap::from([("ann".to_owned(), user)]));
         let access = AccessControl::new(SecurityMode::Open);
         access.update(AccessPolicy { users, ..AccessPolicy::default() });
@@ -571,7 +568,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn many_wrong_logins_do_not_lock_out_others() {
-        let access = access_with_ann(0);
+        let access = access_with_ann();
         let [attacker, other] = [1, 2].map(|host| Transport::new(Some([10, 0, 0, host].into())));
         let log_in = async |client: &Transport, name: &str, secret: &str| {
             let result = access.authenticate(Protocol::Redis, client, name, secret).await;
@@ -591,20 +588,5 @@ mod tests {
         let _queue = access.password_queue.acquire_many(MAX_QUEUED_PASSWORDS as u32).await.unwrap();
         assert_eq!(log_in(&other, "ann", "wrong").await, Err(Code::Unavailable), "the queue is full");
         assert_eq!(log_in(&other, "ann", "token").await, Ok(()));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_user_has_its_own_rate_limit() {
-        let limited = async |max_rate| {
-            let access = access_with_ann(max_rate);
-            let ann =
-                access.authenticate(Protocol::Grpc, &Transport::new(None), "ann", "token").await.unwrap();
-            access.limit_rate(&ann, 2).unwrap();
-            assert_eq!(access.limit_rate(&Caller::Anonymous, 1), Ok(()));
-            access.limit_rate(&ann, 1).map_err(|failure| failure.status_code())
-        };
-        assert_eq!(limited(2).await, Err(Code::ResourceExhausted));
-        assert_eq!(limited(3).await, Ok(()));
-        assert_eq!(limited(0).await, Ok(()), "there is no limit");
     }
 }

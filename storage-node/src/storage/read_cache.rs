@@ -27,6 +27,8 @@ use state_machine::engine::{
 };
 use state_machine::keys::{self, KeyRange};
 
+use super::large_values::LargeValues;
+
 /// So that concurrent reads and writes rarely wait for the same lock.
 const SHARDS: usize = 64;
 /// The memory for an item besides its bytes: the handles of its key and value, and the free part of
@@ -45,6 +47,7 @@ pub struct ReadCache {
     shards: [Mutex<Shard>; SHARDS],
     hasher: RandomState,
     order: Arc<OrderCache>,
+    large_values: LargeValues,
 }
 
 /// A snapshot with its view of the order cache.
@@ -151,7 +154,13 @@ impl ReadCache {
         let half = bytes / SHARDS / 2;
         let shards =
             std::array::from_fn(|_| Mutex::new(Shard { max_generation_bytes: half, ..Shard::default() }));
-        Arc::new(Self { engine, shards, hasher: RandomState::new(), order: OrderCache::new(bytes) })
+        Arc::new(Self {
+            engine,
+            shards,
+            hasher: RandomState::new(),
+            order: OrderCache::new(bytes),
+            large_values: LargeValues::default(),
+        })
     }
 
     /// The memory in use.
@@ -198,6 +207,7 @@ impl StateView for ReadCache {
             shard.admits().then_some(shard.writes_begun)
         };
         let found = self.engine.get(key)?;
+        self.large_values.record(key, found.as_ref().map_or(0, Bytes::len));
         if let (Some(value), Some(begun)) = (&found, begun) {
             let mut shard = shard.lock();
             if shard.writes_begun == begun {
@@ -225,6 +235,9 @@ impl StateEngine for ReadCache {
                     let shard = self.shard(key);
                     shard.lock().begin(Some(key));
                     begun.push(shard);
+                    if let Change::Put(_, value) = change {
+                        self.large_values.record(key, value.len());
+                    }
                 }
                 Change::DeleteRange(range) if keys::may_have_items(range) => begun.extend(self.begin_any()),
                 _ => {}
@@ -242,6 +255,14 @@ impl StateEngine for ReadCache {
 
     fn has_slow_reads(&self) -> bool {
         self.engine.has_slow_reads()
+    }
+
+    fn has_large_values(&self) -> bool {
+        !self.large_values.is_empty()
+    }
+
+    fn large_value_bytes(&self, key: &[u8]) -> Option<usize> {
+        self.large_values.bytes(key)
     }
 
     fn is_cached(&self, key: &[u8]) -> bool {

@@ -35,8 +35,8 @@ mod pinned;
 mod read_latency;
 
 const FORMAT: u8 = 1;
-/// An attempt to write without waiting needs a copy of the changes. Larger ones get no such attempt.
-const MAX_COPIED_BYTES: usize = 12 << 20;
+/// A larger write leaves its worker thread. So do the writes that would wait for it.
+const MAX_INLINE_WRITE_BYTES: usize = 2 << 20;
 /// Limit on the files of the last level that one compaction of deleted keys takes. A node that
 /// stops waits for that compaction.
 const MAX_COMPACTED_FILES: usize = 4;
@@ -255,7 +255,7 @@ impl StateEngine for RocksState {
     fn write(&self, changes: Changes) -> StateResult<()> {
         let failed = self.write_failed("cannot be written");
         let bytes = changes.bytes();
-        if bytes <= MAX_COPIED_BYTES && !self.has_write_stall() {
+        if bytes <= MAX_INLINE_WRITE_BYTES && !self.is_stalled() && !self.has_write_stall() {
             match self.db.write_opt(batch_of(changes.changes.iter(), bytes), &self.no_wait) {
                 Err(why) if why.kind() == ErrorKind::Incomplete => {
                     self.stalled.store(true, Ordering::Relaxed);
@@ -266,8 +266,8 @@ impl StateEngine for RocksState {
         // If compactions are behind, this write waits for them: for seconds, or minutes.
         self.delayed_writes.fetch_add(self.stalled.load(Ordering::Relaxed).into(), Ordering::Relaxed);
         self.blocking_writes.fetch_add(1, Ordering::Relaxed);
-        let batch = batch_of(changes.changes.into_iter(), bytes);
-        let written = threads::block_in_place(|| self.db.write_opt(batch, &self.no_wal));
+        let batch = || batch_of(changes.changes.into_iter(), bytes);
+        let written = threads::block_in_place(|| self.db.write_opt(batch(), &self.no_wal));
         self.blocking_writes.fetch_sub(1, Ordering::Relaxed);
         written.map_err(failed)
     }

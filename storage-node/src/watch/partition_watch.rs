@@ -23,6 +23,7 @@ use state_machine::watch::reader::{self, HistoryError, Page};
 use state_machine::watch::resume_token::RangePosition;
 
 use super::remote::decode_position;
+use crate::memory::{Holder, Purpose, UserId};
 use crate::raft::Group;
 use crate::raft::feed::Subscription;
 use crate::raft::signal::Signal;
@@ -68,6 +69,13 @@ pub struct WatchedPartition {
     /// The number of buckets of the table.
     pub bucket_count: BucketCount,
     pub buckets: BucketRange,
+}
+
+impl WatchedPartition {
+    /// The watches of all users share their queues, so their memory counts for the table.
+    pub fn holder(&self) -> Holder {
+        UserId::WATCHES.holder(Purpose::Waits(self.table))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -203,6 +211,10 @@ impl PartitionWatch {
         self
     }
 
+    pub fn holder(&self) -> Holder {
+        self.partition.holder()
+    }
+
     /// The group of the local replica.
     pub fn group(&self) -> &Arc<Group> {
         &self.group
@@ -211,7 +223,9 @@ impl PartitionWatch {
     /// Adds an interest. It applies from the current position.
     pub fn add(&mut self, id: u64, wanted: WatchedInterest) {
         let feed = self.group.applied().feed();
-        self.subscriptions.insert(id, feed.subscribe(&wanted.interest, self.partition.id, &self.signal));
+        let memory = self.group.pools.watch_queues.empty_reservation(self.partition.holder());
+        self.subscriptions
+            .insert(id, feed.subscribe(&wanted.interest, self.partition.id, &self.signal, memory));
         self.interests.insert(id, wanted);
         self.signal.raise(self.partition.id);
     }

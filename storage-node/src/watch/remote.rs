@@ -15,6 +15,8 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use super::partition_watch::{EventBatch, NextRead, PartitionWatch, WatchEnd, WatchedPartition};
+use crate::memory::PartialResults;
+use crate::raft::network::rpc::MAX_MESSAGE_BYTES;
 use crate::raft::signal::Signal;
 use crate::router::Router;
 use crate::seams::clock;
@@ -59,7 +61,7 @@ impl RemoteWatch {
             items_from: items_from.unwrap_or(0),
         };
         let (peers, partition, signal) = (Arc::clone(router.peers()), watched.id, Arc::clone(signal));
-        let mut memory = router.read_memory.remote_events();
+        let mut memory = PartialResults::new(&router.admission().pools.requests, watched.holder());
         let receive = async move {
             // The signal is raised however the stream ends, so that the watch notices it.
             let _raise_on_end = RaiseOnDrop { signal: Arc::clone(&signal), partition };
@@ -69,7 +71,7 @@ impl RemoteWatch {
             let (started, mut awaits_items, mut delay) = (clock::now(), items_from.is_some(), Duration::ZERO);
             while let Ok(place) = send.reserve().await {
                 let response = match responses.message().await {
-                    Ok(Some(response)) if memory.grow_to(response.encoded_len()).is_ok() => response,
+                    Ok(Some(response)) if memory.grow_to(buffered_bytes(&response)).is_ok() => response,
                     Ok(Some(_)) => {
                         delay = MEMORY_RETRY_DELAY;
                         break;
@@ -138,6 +140,7 @@ pub fn serve(
     watch: PartitionWatch,
     signal: Arc<Signal>,
 ) -> impl Stream<Item = WatchPartitionResponse> + use<> {
+    let memory = PartialResults::new(&router.admission().pools.requests, watch.holder());
     let response = |watch: &PartitionWatch, batch: EventBatch| WatchPartitionResponse {
         events: batch.events,
         positions: watch.positions().iter().map(encode_position).collect(),
@@ -168,8 +171,8 @@ pub fn serve(
             }
         }
     })
-    .scan(router.read_memory.remote_events(), |memory, response| {
-        let response = memory.grow_to(response.encoded_len()).is_ok().then_some(response);
+    .scan(memory, |memory, response| {
+        let response = memory.grow_to(buffered_bytes(&response)).is_ok().then_some(response);
         async move {
             if response.is_none() {
                 tokio::time::sleep(MEMORY_RETRY_DELAY).await;
@@ -178,6 +181,12 @@ pub fn serve(
         }
     })
     .boxed()
+}
+
+/// A stream holds three responses: in its codec, in the HTTP/2 library and in a channel. Larger ones count as
+/// less, so that they fit into the smallest pool.
+fn buffered_bytes(response: &WatchPartitionResponse) -> usize {
+    (3 * response.encoded_len()).min(MAX_MESSAGE_BYTES)
 }
 
 fn encode_position(position: &RangePosition) -> WatchPosition {

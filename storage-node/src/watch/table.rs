@@ -23,6 +23,7 @@ use super::partition_watch::{
     EventBatch, NextRead, PartitionWatch, WatchEnd, WatchedInterest, WatchedPartition,
 };
 use super::remote::RemoteWatch;
+use crate::admission::Permit;
 use crate::observability::Protocol;
 use crate::observability::metrics::Metrics;
 use crate::raft::signal::Signal;
@@ -127,7 +128,8 @@ impl Watch {
     pub async fn begin(router: &Arc<Router>, context: &Context, begin: BeginWatch) -> Result<Self, Failure> {
         router.access().wait_for_rights_of(&context.caller, context.deadline).await?;
         let policy = router.access().changes();
-        router.access().check(context.protocol, &context.caller, Action::Inspect)?;
+        // Each interest needs its own right.
+        let permit = router.admit_without_quota(context, Action::Inspect)?;
         let table = router.find_table_or_refresh(context, &begin.table).await?;
         let map = router.watch_map();
         let settings = map.borrow().settings(table.id);
@@ -174,7 +176,7 @@ impl Watch {
         for interest in begin.interests {
             watch.register_interest(interest)?;
         }
-        watch.set_start_positions(context, &begin.token, begin.with_items).await?;
+        watch.set_start_positions(context, &permit, &begin.token, begin.with_items).await?;
         Ok(watch)
     }
 
@@ -182,6 +184,7 @@ impl Watch {
     async fn set_start_positions(
         &mut self,
         context: &Context,
+        permit: &Permit,
         token: &[u8],
         with_items: bool,
     ) -> Result<(), Failure> {
@@ -193,7 +196,7 @@ impl Watch {
                 partitions.iter().map(|partition| (partition.id, partition.buckets)).collect();
             let pending = stream::iter(buckets.into_iter().map(|(id, buckets)| {
                 let (router, context) = (Arc::clone(&self.router), context.clone());
-                async move { router.revision_of(&context, id, buckets).await }
+                async move { router.revision_of(&context, permit, id, buckets).await }
             }));
             let revisions: Vec<Option<u64>> =
                 pending.buffered(MAX_CONCURRENT_PARTITIONS).try_collect().await?;

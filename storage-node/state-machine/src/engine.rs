@@ -230,6 +230,16 @@ pub trait StateEngine: StateView + fmt::Debug + 'static {
         false
     }
 
+    /// Whether [`Self::large_value_bytes`] can know any key.
+    fn has_large_values(&self) -> bool {
+        false
+    }
+
+    /// The size of a value, if it is known that its read would delay the other work of a thread.
+    fn large_value_bytes(&self, _key: &[u8]) -> Option<usize> {
+        None
+    }
+
     /// Whether a key can be read without a file.
     fn is_cached(&self, _key: &[u8]) -> bool {
         true

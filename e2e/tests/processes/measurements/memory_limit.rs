@@ -2,7 +2,8 @@
 //! client meanwhile.
 //!
 //! The attacks run one after another against the same two nodes, whose caches are full. The first node
-//! receives all requests, and forwards those for half of the partitions.
+//! receives all requests, and forwards those for half of the partitions. In [`concurrent`], they all run
+//! at once.
 
 use std::fs;
 use std::time::Duration;
@@ -26,6 +27,7 @@ use self::attacks::{Attack, LARGE_KEYS};
 use crate::redis_bad_input::crowds;
 
 mod attacks;
+mod concurrent;
 mod wire;
 
 const LIMIT_MIB: u64 = 512;
@@ -42,11 +44,7 @@ async fn the_worst_requests_stay_within_the_memory_limit() -> anyhow::Result<()>
     let scenario = Scenario::start("memory limit")?;
     crowds::raise_limit(&scenario)?;
     let (mut target, mut failed) = (Target::start().await?, Vec::new());
-    // ATTACKS selects those whose names contain one of its words, separated by commas.
-    let selected = std::env::var("ATTACKS").unwrap_or_default();
-    for attack in
-        attacks::all().iter().filter(|attack| selected.split(',').any(|word| attack.name.contains(word)))
-    {
+    for attack in attacks::all().iter().filter(|attack| attack.is_selected()) {
         let served = target.endure(attack).await;
         let peak = target.peak_mib()?;
         scenario.log(format_args!("{peak:5} MiB  {}", attack.name));
@@ -64,12 +62,14 @@ async fn the_worst_requests_stay_within_the_memory_limit() -> anyhow::Result<()>
     target.cluster.finish()
 }
 
-/// Writes and reads more than the memtables and caches of both nodes hold.
+/// Writes and reads more than the memtables and caches of each node hold.
 async fn fill_caches(cluster: &Cluster) -> anyhow::Result<()> {
-    cluster.create_table("filler", 2).await?;
+    // With fewer than three nodes, a partition has only one replica.
+    let count = if cluster.node_count() < 3 { 16_000 } else { 3_000 };
+    cluster.create_table("filler", cluster.node_count() as u32).await?;
     let (table, value) =
         (cluster.client()?.table("filler").with_deadline(TIMEOUT), Bytes::from(vec![b'v'; 32 << 10]));
-    let keys = || stream::iter(0..16_000).map(|key| Ok(format!("{key:05}")));
+    let keys = || stream::iter(0..count).map(|key| Ok(format!("{key:05}")));
     keys()
         .try_for_each_concurrent(32, |key| table.put(key, value.clone(), PutOptions::default()).map_ok(drop))
         .await?;
@@ -97,7 +97,9 @@ async fn create_amplifying_tables(cluster: &Cluster) -> anyhow::Result<()> {
         client.admin().with_deadline(TIMEOUT).create_table(request).await?;
     }
     let table = client.table("large").with_deadline(TIMEOUT);
-    for key in 0..100 {
+    // Replication makes these writes slow, and concurrent attacks need not exceed the limit one by one.
+    let count = if cluster.node_count() < 3 { 100 } else { LARGE_KEYS };
+    for key in 0..count {
         table.put(attacks::large_key(key), vec![1; attacks::VALUE_BYTES], PutOptions::default()).await?;
     }
     Ok(())
@@ -112,15 +114,24 @@ struct Target {
 
 impl Target {
     async fn start() -> anyhow::Result<Self> {
+        Self::start_with(ClusterOptions { nodes: 2, ..ClusterOptions::default() }, async |_| Ok(())).await
+    }
+
+    /// `prepare` runs before the caches are filled and security is required.
+    async fn start_with(
+        options: ClusterOptions,
+        prepare: impl AsyncFnOnce(&Cluster) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Self> {
         let certificates = Certificates::create().await?;
         // Each thread needs memory for the request that it works on.
         let arguments = [
             certificates.arguments(),
+            options.arguments,
             vec![format!("--memory={LIMIT_MIB}MiB"), "--worker-threads=2".to_owned()],
         ]
         .concat();
-        let mut cluster =
-            Cluster::form(ClusterOptions { nodes: 2, arguments, ..ClusterOptions::default() }).await?;
+        let mut cluster = Cluster::form(ClusterOptions { arguments, ..options }).await?;
+        prepare(&cluster).await?;
         let client = cluster.client()?;
         let values = Some(ValueSettings {
             constraint: Constraint::JsonOnly.into(),
@@ -202,12 +213,14 @@ impl Target {
 
     /// The highest resident size of a node, as the kernel has recorded it.
     fn peak_mib(&self) -> anyhow::Result<u64> {
-        let peak = |node| {
-            let status = fs::read_to_string(self.process_file(node, "status")?)?;
-            let size = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-            anyhow::Ok(size.context("the node has ended")?.trim().parse::<u64>()? >> 10)
-        };
-        Ok(peak(0)?.max(peak(1)?))
+        Ok(self.status_mib(0, "VmHWM:")?.max(self.status_mib(1, "VmHWM:")?))
+    }
+
+    /// A size in the status of a node's process.
+    fn status_mib(&self, node: usize, field: &str) -> anyhow::Result<u64> {
+        let status = fs::read_to_string(self.process_file(node, "status")?)?;
+        let size = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB"));
+        Ok(size.context("the node has ended")?.trim().parse::<u64>()? >> 10)
     }
 
     fn process_file(&self, node: usize, name: &str) -> anyhow::Result<String> {

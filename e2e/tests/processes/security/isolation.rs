@@ -61,11 +61,15 @@ async fn loading_a_script_needs_the_right_and_the_rate_of_eval() -> anyhow::Resu
     let (cluster, _certificates) = super::single_node_with_tls().await?;
     let monitor = cluster.create_user("monitor", &["--role", "metrics"]).await?;
     let mut connection = open(cluster.redis_address(0)?, Some(&monitor)).await?;
-    for command in [["SCRIPT", "LOAD", SCRIPT], ["EVAL", SCRIPT, "0"]] {
+    for command in [["SCRIPT", "LOAD", SCRIPT], ["EVAL", SCRIPT, "0"], ["SCRIPT", "EXISTS", DIGEST]] {
         let reply = connection.command(&command).await?;
         ensure!(matches!(&reply, Reply::Error(error) if error.starts_with("NOPERM")), "{command:?}: {reply}");
     }
-    let exists = connection.command(&["SCRIPT", "EXISTS", DIGEST]).await?.array_items()?;
+    cluster.trilith_as_owner(&["user", "grant", "monitor", "--role=reader"]).await?.success()?;
+    let exists = e2e::until("the user has the right", async || {
+        connection.command(&["SCRIPT", "EXISTS", DIGEST]).await?.array_items()
+    })
+    .await?;
     ensure!(exists == [Reply::Integer(0)], "the script was compiled");
 
     let shop = cluster.create_user("shop", &["--grant", "default:shop=read", "--max-rate", "2"]).await?;

@@ -185,7 +185,6 @@ impl Input {
     fn open(context: &mut Context<'_>, key: &Bytes) -> Result<Self> {
         let collection = match context.store.get(key)? {
             Some(item) if matches!(item.kind, Kind::Set | Kind::SortedSet) => {
-                // The roots stay in memory, and a command may name one key many times.
                 Collection::of_item(context, key, item)?
             }
             Some(_) => return Err(Error::wrong_type()),

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt as _};
 use parking_lot::Mutex;
+use storage_node::memory::Pool;
 use storage_node::observability::Protocol;
 use storage_node::seams::network::{Acceptor, incoming};
 use storage_node::security::tls::{ServerStream, Tls};
@@ -50,6 +51,8 @@ pub struct GrpcConnection {
     pub(super) has_waiting_request: Arc<Notify>,
     /// Whether a call was rejected because of an overload, since the last pause.
     has_rejected: Arc<AtomicBool>,
+    /// Whether the HTTP/2 library may have opened calls that it has not passed on yet.
+    has_unaccepted_calls: Arc<AtomicBool>,
     inboxes: Arc<Mutex<Vec<Weak<Mutex<Inbox>>>>>,
 }
 
@@ -104,9 +107,8 @@ impl Frames {
 
 impl GrpcConnection {
     /// Stands for all connections of a listener without a connection limit.
-    pub fn shared(max_bytes: usize) -> Self {
-        let permit = Connections::single(ClientConnection::local(Protocol::Grpc), max_bytes);
-        Self::new(ConnectionMemory::new(permit))
+    pub fn shared(pool: Arc<Pool>) -> Self {
+        Self::new(ConnectionMemory::new(Connections::for_system(Protocol::Grpc, pool)))
     }
 
     fn new(memory: ConnectionMemory) -> Self {
@@ -114,6 +116,7 @@ impl GrpcConnection {
             memory,
             has_waiting_request: Arc::default(),
             has_rejected: Arc::default(),
+            has_unaccepted_calls: Arc::default(),
             inboxes: Arc::default(),
         }
     }
@@ -121,6 +124,10 @@ impl GrpcConnection {
     /// Makes the connection pause once it has read all that has arrived.
     pub(super) fn record_rejection(&self) {
         self.has_rejected.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn record_all_calls_accepted(&self) {
+        self.has_unaccepted_calls.store(false, Ordering::Relaxed);
     }
 
     /// A smaller window may leave a stream without room for data. h2 checks that only when data is acknowledged.
@@ -184,8 +191,13 @@ impl AdmittedStream {
         if self.turn.is_blocked {
             return Poll::Pending;
         }
-        let ended =
-            ready!(Pin::new(self.turn.end.get_or_insert_with(|| tokio::spawn(async {}))).poll(context));
+        // The library reads before it passes on each call. It would open calls faster than they are counted.
+        if self.connection.has_unaccepted_calls.load(Ordering::Relaxed) {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let end = || tokio::spawn(self.all.run(self.connection.memory.client(), async {}));
+        let ended = ready!(Pin::new(self.turn.end.get_or_insert_with(end)).poll(context));
         if self.turn.bytes >= TURN_BYTES {
             self.connection.count_unread();
         }
@@ -241,7 +253,10 @@ impl AsyncRead for AdmittedStream {
         ready!(polled)?;
         let read = into.filled().get(before..).unwrap_or_default();
         this.turn.bytes += read.len();
-        this.turn.calls += this.frames.count_calls(read);
+        if let calls @ 1.. = this.frames.count_calls(read) {
+            this.turn.calls += calls;
+            this.connection.has_unaccepted_calls.store(true, Ordering::Relaxed);
+        }
         Poll::Ready(Ok(()))
     }
 }

@@ -72,7 +72,7 @@ pub struct GatedRoutes(Arc<(Gate, Routes)>);
 impl Gate {
     /// Creates the gate of a listener.
     pub fn new(node: &Arc<Node>, audience: Audience) -> Self {
-        let shared = GrpcConnection::shared(node.config.max_connection_bytes);
+        let shared = GrpcConnection::shared(Arc::clone(&node.admission.pools.requests));
         Self { operations: Operations::new(Arc::clone(node), Protocol::Grpc), audience, shared }
     }
 
@@ -161,7 +161,7 @@ pub fn is_short_call(path: &str) -> bool {
 impl GatedRoutes {
     /// Fails while the node is overloaded.
     pub fn check_overload(&self) -> Result<(), Failure> {
-        self.0.0.operations.member().map_or(Ok(()), |member| member.router.check_overload())
+        self.0.0.operations.node().admission.check_overload()
     }
 
     async fn serve(
@@ -179,7 +179,7 @@ impl GatedRoutes {
         if let Some(method) = parts.uri.path().strip_prefix(KV).filter(|_| gate.audience != Audience::Peers) {
             let (operations, metadata) =
                 (gate.operations.with_caller(caller), MetadataMap::from_headers(parts.headers));
-            let requests = requests.with_shares(operations.node(), if method == "Stream" { 2 } else { 0 });
+            let requests = requests.with_turns(operations.clone(), if method == "Stream" { 2 } else { 0 });
             return KvCall { operations, metadata, memory }.serve(method, requests).await;
         }
         parts.extensions.insert(caller);

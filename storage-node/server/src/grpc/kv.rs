@@ -144,15 +144,18 @@ impl KvCall {
         let connection = memory.connection().clone();
         let start = move |kind: OperationKind| {
             let context = operations.context(super::STREAM_OPERATION_TIMEOUT).in_trace(trace.clone());
-            let (has_values, writes) = (value_count(&kind) > 0, kind.is_write());
+            let writes = kind.is_write();
+            let is_small_write =
+                writes && value_count(&kind) == 0 && kind.encoded_len() <= 2 * OPERATION_BYTES;
             let mut running = operations.begin(&context, kind);
-            if !has_values {
+            if is_small_write {
                 return running.map(Counted::from).left_future();
             }
             if let Some(result) = (&mut running).now_or_never() {
                 return ready(count_result(result, writes, &connection)).left_future().right_future();
             }
-            // A task counts the values when they arrive. The stream does not run while its client reads nothing.
+            // The stream does not run while its client reads nothing. So a task counts the values when they
+            // arrive, and releases what the operation holds of the pools.
             let connection = connection.clone();
             // The set aborts it with the stream, so that no attempt begins for a client that has left.
             let mut task = JoinSet::new();

@@ -22,8 +22,8 @@ use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use proto::failure;
 use proto::v1::{Failure, Limit, Reason};
-use storage_node::fair_share::MIN_SHARED_BYTES;
-use storage_node::node::Node;
+use storage_node::admission::RequestTurn;
+use storage_node::admission::fair_share::MIN_SHARED_BYTES;
 use storage_node::seams::clock;
 use tokio::sync::Notify;
 use tokio::time::Sleep;
@@ -33,8 +33,8 @@ use tonic::body::Body;
 use super::connection::GrpcConnection;
 use super::decoded_size::MessageType;
 use super::{PREFIX_BYTES, STREAM_WINDOW_BYTES, no_memory, status};
+use crate::Operations;
 use crate::connection_memory::MemoryReservation;
-use crate::large_requests::{self, TableLease};
 
 /// Timeout for a message to be complete after its first bytes. 16 MiB take that long at 2 Mbit/s.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,7 +52,7 @@ pub struct CallFlow(pub h2::FlowControl);
 enum Turn {
     Unknown,
     /// A task waits, because a stream is not polled while its client reads no responses.
-    Waiting(RemoteHandle<Option<TableLease>>),
+    Waiting(RemoteHandle<Option<RequestTurn>>),
     Granted,
 }
 
@@ -79,8 +79,8 @@ pub struct Requests {
     memory: MemoryReservation,
     /// Set while the rest of a message is awaited.
     timeout: Option<Pin<Box<Sleep>>>,
-    /// The node, and the number of messages around the one whose first field is the table.
-    shares: Option<(Arc<Node>, usize)>,
+    /// The operations of the caller, and the number of messages around the one whose first field is the table.
+    turns: Option<(Operations, usize)>,
     turn: Turn,
     has_waiting_request: Arc<Notify>,
 }
@@ -171,7 +171,7 @@ impl Requests {
             message: Vec::new(),
             memory: memory(),
             timeout: None,
-            shares: None,
+            turns: None,
             turn: Turn::Unknown,
             has_waiting_request: Arc::clone(&connection.has_waiting_request),
         }
@@ -179,8 +179,8 @@ impl Requests {
 
     /// Lets large messages wait for the share of their table. It is their first field, or that of a message at
     /// this depth.
-    pub fn with_shares(self, node: &Arc<Node>, depth: usize) -> Self {
-        Self { shares: Some((Arc::clone(node), depth)), ..self }
+    pub fn with_turns(self, operations: Operations, depth: usize) -> Self {
+        Self { turns: Some((operations, depth)), ..self }
     }
 
     /// The message of a call that has only one.
@@ -210,7 +210,7 @@ impl Requests {
             return Poll::Ready(Err(status(failure)));
         }
         let total = PREFIX_BYTES + length;
-        if length >= MIN_SHARED_BYTES && self.shares.is_some() {
+        if length >= MIN_SHARED_BYTES && self.turns.is_some() {
             self.fill_to(HEAD_BYTES);
             if self.message.len() < HEAD_BYTES {
                 return Poll::Ready(Ok(false));
@@ -225,22 +225,24 @@ impl Requests {
 
     /// Waits until the table of the current message may have this many more bytes.
     fn poll_turn(&mut self, context: &mut Context<'_>, bytes: usize) -> Poll<()> {
-        if let (Turn::Unknown, Some((node, depth))) = (&self.turn, &self.shares) {
+        if let (Turn::Unknown, Some((operations, depth))) = (&self.turn, &self.turns) {
             let table =
                 first_text(self.message.get(PREFIX_BYTES..).unwrap_or_default(), *depth).unwrap_or_default();
-            let mut share = Box::pin(large_requests::await_share(node, table, bytes));
-            self.turn = if let Some(lease) = (&mut share).now_or_never() {
-                self.memory.lease = lease;
+            // Without the right, the message takes no turn. Only the router knows all its tables, and rejects it.
+            let waiting = operations.await_turn(&String::from_utf8_lossy(table), bytes);
+            let mut waiting = waiting.unwrap_or_else(|_| std::future::ready(None).boxed());
+            self.turn = if let Some(turn) = (&mut waiting).now_or_never() {
+                self.memory.turn = turn;
                 Turn::Granted
             } else {
                 self.has_waiting_request.notify_one();
-                let (task, lease) = share.remote_handle();
+                let (task, turn) = waiting.remote_handle();
                 tokio::spawn(task);
-                Turn::Waiting(lease)
+                Turn::Waiting(turn)
             };
         }
         if let Turn::Waiting(task) = &mut self.turn {
-            self.memory.lease = ready!(task.poll_unpin(context));
+            self.memory.turn = ready!(task.poll_unpin(context));
             self.turn = Turn::Granted;
         }
         Poll::Ready(())
@@ -338,7 +340,7 @@ mod tests {
     }
 
     fn connection() -> GrpcConnection {
-        GrpcConnection::shared(1 << 20)
+        GrpcConnection::shared(storage_node::memory::Pool::new(1_400_000))
     }
 
     fn call(connection: &GrpcConnection, first: Bytes) -> (mpsc::Sender<Bytes>, Requests) {

@@ -57,7 +57,11 @@ pub async fn serve(
         loop {
             tokio::select! {
                 accepted = incoming.next() => match accepted {
-                    Some(Ok(stream)) => drop(connections.spawn(serve_connection(routes.clone(), stream, stop.clone()))),
+                    Some(Ok(stream)) => {
+                        let memory = stream.connection.memory.clone();
+                        let serving = serve_connection(routes.clone(), stream, stop.clone());
+                        connections.spawn(memory.connections().run(memory.client(), serving));
+                    }
                     Some(Err(_)) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
                     None => break,
                 },
@@ -85,12 +89,15 @@ async fn serve_connection(
         .handshake(stream);
     let mut connection = stop.run_until_cancelled(handshake).await?.ok()?;
     let (pings, connection) = (connection.ping_pong()?, Mutex::new(connection));
-    let disconnection = shared.memory.connections().disconnection();
+    let all = shared.memory.connections();
+    let disconnection = all.disconnection();
     let mut stopped = pin!(stop.run_until_cancelled(disconnection));
     let mut is_stopping = false;
     let mut short_calls = ShortCalls::default();
     let calls = poll_fn(|context| {
         let mut connection = connection.lock();
+        // The previous poll has ended because there was no further call.
+        shared.record_all_calls_accepted();
         if !is_stopping && stopped.as_mut().poll(context).is_ready() {
             is_stopping = true;
             connection.graceful_shutdown();
@@ -98,7 +105,8 @@ async fn serve_connection(
         while let Some(Ok((request, mut respond))) = ready!(connection.poll_accept(context)) {
             match short_calls.admit(request.uri().path(), || routes.check_overload()) {
                 Ok(counted) => {
-                    tokio::spawn(serve_call(routes.clone(), with_body(request, &shared), respond, counted));
+                    let call = serve_call(routes.clone(), with_body(request, &shared), respond, counted);
+                    tokio::spawn(all.run(shared.memory.client(), call));
                 }
                 Err(rejection) => {
                     shared.record_rejection();

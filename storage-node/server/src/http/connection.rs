@@ -22,6 +22,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use storage_node::admission::RequestTurn;
 use storage_node::seams::clock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
@@ -31,7 +32,6 @@ use tower::ServiceExt as _;
 use super::Shutdown;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation};
 use crate::connections::{ClientConnection, ConnectionPermit, Duplex, MemoryLimitReached};
-use crate::large_requests::TableLease;
 
 /// The timeout for the headers of a request, and for the next request on an idle connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -62,8 +62,8 @@ impl MemoryAccount {
     }
 
     /// Keeps the turn of a large request until it has a response.
-    pub fn hold(&self, lease: Option<TableLease>) {
-        self.reservation.lock().lease = lease;
+    pub fn hold(&self, turn: Option<RequestTurn>) {
+        self.reservation.lock().turn = turn;
     }
 
     /// Takes all memory out of the account.

@@ -166,9 +166,12 @@ impl Api {
         Ok(self.shared.operations.admin(&self.context(), call).await?)
     }
 
+    fn operations(&self) -> Operations {
+        self.shared.operations.with_caller(self.caller.clone())
+    }
+
     fn context(&self) -> Context {
-        let operations = self.shared.operations.with_caller(self.caller.clone());
-        operations.context(REQUEST_TIMEOUT).in_trace(self.trace.clone())
+        self.operations().context(REQUEST_TIMEOUT).in_trace(self.trace.clone())
     }
 }
 

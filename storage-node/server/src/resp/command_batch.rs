@@ -102,7 +102,8 @@ impl Target<'_> {
         let attempt = |deadline| {
             let resp3 = self.version == Version::Resp3;
             let request = ExecuteRequest { table: self.table.to_owned(), resp3, ..request() };
-            let context = Context { deadline, resent_commands, ..self.operations.context(timeout) };
+            let context =
+                Context { deadline, counted_operations: resent_commands, ..self.operations.context(timeout) };
             async move { self.operations.member()?.router.execute(&context, request).await }
         };
         retry(self.operations, timeout, attempt).await

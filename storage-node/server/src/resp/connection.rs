@@ -7,10 +7,11 @@
 
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use proto::failure;
 use proto::v1::Failure;
-use storage_node::fair_share::MIN_SHARED_BYTES;
+use storage_node::admission::UNANNOUNCED_REQUEST_BYTES;
+use storage_node::admission::fair_share::MIN_SHARED_BYTES;
 use storage_node::router::ClientPresence;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::yield_now;
@@ -21,8 +22,8 @@ use super::parse::{Parser, Request};
 use super::reply_writer::{ConnectionError, READ_BUFFER_BYTES, ReplyTarget, ReplyWriter};
 use super::session::Session;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
-use crate::connections::{ConnectionPermit, Duplex, MemoryLimitReached};
-use crate::large_requests::await_share;
+use crate::connections::{ALLOWANCE_BYTES, ConnectionPermit, Duplex, MemoryLimitReached};
+use crate::operations::PendingTurn;
 use commands::reply::{Reply, Version};
 
 /// The most requests that are parsed before they are executed.
@@ -31,6 +32,12 @@ const MAX_PARSED_REQUESTS: usize = 1000;
 const MAX_IDLE_BUFFER_BYTES: usize = 64 << 10;
 /// The most bytes of a request, in addition to one value of the maximum size.
 const REQUEST_OVERHEAD_BYTES: usize = 24 << 20;
+/// The memory of a word without its text: its handle in each copy of the request.
+const WORD_BYTES: usize = 4 * size_of::<Bytes>();
+/// The same if it becomes a command of its own.
+const SPLIT_WORD_BYTES: usize = 3 * WORD_BYTES;
+/// With this many words, the difference is not worth a lookup of the command.
+const FEW_WORDS: usize = 8;
 /// How long a client may take to read its last replies when the node shuts down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -91,6 +98,15 @@ struct Connection {
     idle_timeout: Option<Duration>,
 }
 
+/// The memory of a request while it runs. A command such as MGET may become one for each key.
+fn memory_of(request: &Request) -> usize {
+    let may_be_split = || {
+        request.first().and_then(|name| commands::find(name)).is_some_and(|command| command.merge.is_some())
+    };
+    let word_bytes = if request.len() > FEW_WORDS && may_be_split() { SPLIT_WORD_BYTES } else { WORD_BYTES };
+    OPERATION_BYTES + request.iter().map(|word| word.len() + word_bytes).sum::<usize>()
+}
+
 /// Executes requests until the session ends, and sends all replies.
 async fn execute_requests(
     session: &mut Session,
@@ -130,10 +146,10 @@ impl Connection {
         loop {
             let requests = self.parse_requests().await?;
             if requests.is_empty() {
-                let bytes = self.parser.awaited_bytes();
-                if bytes >= MIN_SHARED_BYTES && turn.is_none() && self.session.has_access() {
-                    let (node, table) = (self.session.server.operations.node(), self.session.table());
-                    turn = stop.run_until_cancelled(await_share(node, table.as_bytes(), bytes)).await;
+                if turn.is_none()
+                    && let Some(waiting) = self.await_turn()
+                {
+                    turn = stop.run_until_cancelled(waiting).await;
                 }
                 self.wait_for_input(stop).await?;
                 yield_now().await;
@@ -144,6 +160,17 @@ impl Connection {
             self.execute(requests).await?;
             turn = None;
         }
+    }
+
+    /// The wait of a large request that has arrived in part. Without a right on the table, it takes no turn.
+    fn await_turn(&self) -> Option<PendingTurn> {
+        let bytes = match self.parser.awaited_bytes() {
+            announced if announced >= MIN_SHARED_BYTES => announced,
+            _ if self.parser.held_bytes() > ALLOWANCE_BYTES => UNANNOUNCED_REQUEST_BYTES,
+            _ => return None,
+        };
+        let waiting = self.session.server.operations.await_turn(self.session.table(), bytes);
+        Some(waiting.unwrap_or_else(|_| Box::pin(std::future::ready(None))))
     }
 
     /// Waits for input. Also returns after messages of the client's subscriptions were sent. Closes
@@ -190,7 +217,7 @@ impl Connection {
                 self.deferred.take().map_or_else(|| self.parser.next(&mut self.input), |next| Ok(Some(next)));
             match next {
                 Ok(Some(request)) => {
-                    let bytes = request.iter().map(|part| part.len() + OPERATION_BYTES / 2).sum();
+                    let bytes = memory_of(&request);
                     let is_large = bytes > MAX_IDLE_BUFFER_BYTES;
                     if is_large {
                         // The rest of the input must not keep the buffer of this request.

@@ -114,7 +114,7 @@ impl<'a> ReplyWriter<'a> {
         tokio::task::unconstrained(self.client.end_of_input(self.bytes.len())).now_or_never().is_some()
     }
 
-    /// The running attempt is awaited in any case: a client that has closed only its side gets the reply.
+    /// The running attempt is still awaited: a client that has closed only its side gets the reply.
     async fn watch_client<F: Future + Unpin>(
         &mut self,
         mut command: F,
@@ -168,11 +168,10 @@ impl ReplyTarget<'_> {
         self.slot.resize(self.held_bytes + self.input.capacity() + replies)
     }
 
-    /// Input is read ahead only while half of the memory for connections is free.
+    /// Input is read ahead only while the user has less than half of its share of the memory.
     fn may_read_ahead(&mut self, replies: usize) -> bool {
-        let all = self.slot.connection().connections();
         self.input.len() < MAX_READ_AHEAD_BYTES
-            && all.reserved_bytes() < all.max_bytes() / 2
+            && self.slot.connection().has_spare_share()
             && self.hold(replies).is_ok()
     }
 

@@ -5,9 +5,9 @@ use commands::Reply;
 use commands::arguments::{is, rest, word};
 use commands::spec::unknown_subcommand;
 use futures::future::join_all;
+use storage_node::security::access::Action;
 
 use super::RespServer;
-use super::command_batch::OPERATION_TIMEOUT;
 use super::errors::CommandError;
 
 /// The number of digests in SCRIPT EXISTS. Each unknown one is a request to all nodes.
@@ -20,9 +20,9 @@ pub async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result
     let operations = &server.operations;
     let member = operations.member()?;
     let (scripts, subcommand, arguments) = (member.router.scripts(), word(words, 1), rest(words, 2));
+    operations.admit(Action::UseTable(table))?;
     let user = operations.caller().user_name();
     if is(subcommand, "LOAD") {
-        member.router.admit_script(&operations.context(OPERATION_TIMEOUT), table)?;
         scripts.load(user, word(words, 2).clone()).await.map(Reply::Bulk).map_err(CommandError::from)
     } else if is(subcommand, "EXISTS") {
         if arguments.len() > MAX_DIGESTS {
@@ -38,7 +38,6 @@ pub async fn script(server: &RespServer, table: &str, words: &[Bytes]) -> Result
         if arguments.len() > 1 || !arguments.iter().all(|mode| is(mode, "SYNC") || is(mode, "ASYNC")) {
             return Err(CommandError::new("SCRIPT FLUSH only support SYNC|ASYNC option"));
         }
-        member.router.admit_script(&operations.context(OPERATION_TIMEOUT), table)?;
         scripts.flush(user).await;
         Ok(Reply::OK)
     } else if is(subcommand, "KILL") {

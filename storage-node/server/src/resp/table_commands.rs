@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use placement::{Bucket, Slot};
+use proto::failure;
 use proto::v1::{Failure, Item, ScanRequest};
-use proto::{Right, failure};
 use state_machine::partition::execution::kind_of;
-use storage_node::router::Context;
 use storage_node::router::key_scan::KeyScan;
 use storage_node::router::whole_table::FromKey;
 use storage_node::seams::runtime;
@@ -92,7 +91,8 @@ async fn scan_page(
 ) -> Result<(u64, Vec<Item>), CommandError> {
     let member = server.operations.member()?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
-    let buckets = member.router.table_or_refresh(&context, table, prefix, Right::Read).await?.buckets.get();
+    let read = member.router.admit_read(&context, table, prefix).await?;
+    let buckets = read.table.buckets.get();
     // As in Redis, the first call returns all keys of a small table. Some applications rely on that.
     if first == 0 && from == FromKey::First && !server.redirects() {
         let request = ScanRequest {
@@ -117,12 +117,11 @@ async fn scan_page(
             return Ok((at_bucket(bucket), keys));
         }
         let start = std::mem::replace(&mut from, FromKey::First);
-        if server.redirects() && !is_served_here(server, &context, table, prefix, Bucket(bucket))? {
+        if server.redirects() && !is_served_here(server, table, Bucket(bucket))? {
             continue;
         }
         scanned += 1;
-        let page =
-            member.router.keys_of_bucket(&context, table, prefix, Bucket(bucket), start, missing).await?;
+        let page = member.router.keys_of_bucket(&context, &read, Bucket(bucket), start, missing).await?;
         keys.extend(page.items);
         if let Some(last) = keys.last().filter(|_| page.more) {
             let cursor = server.shared.cursors.after(table, Bucket(bucket), &last.key);
@@ -132,15 +131,9 @@ async fn scan_page(
     Ok((0, keys))
 }
 
-fn is_served_here(
-    server: &RespServer,
-    context: &Context,
-    table: &str,
-    prefix: &[u8],
-    bucket: Bucket,
-) -> Result<bool, Failure> {
+fn is_served_here(server: &RespServer, table: &str, bucket: Bucket) -> Result<bool, Failure> {
     let member = server.operations.member()?;
-    let table = member.router.table(context, table, prefix, Right::Read)?.id;
+    let table = member.router.find_table(table)?.id;
     Ok(cluster::node_of(&member, table, bucket) == member.node)
 }
 
@@ -174,7 +167,7 @@ pub async fn keys(
         }
         let mut keys = matching_keys(server, &pattern, page.keys).await;
         if server.redirects() {
-            retain_served_here(server, &context, table, &prefix, &mut keys)?;
+            retain_served_here(server, table, &mut keys)?;
         }
         for key in keys {
             bytes += key.len() + std::mem::size_of::<Reply>();
@@ -191,15 +184,9 @@ pub async fn keys(
     }
 }
 
-fn retain_served_here(
-    server: &RespServer,
-    context: &Context,
-    table: &str,
-    prefix: &[u8],
-    keys: &mut Vec<Bytes>,
-) -> Result<(), Failure> {
+fn retain_served_here(server: &RespServer, table: &str, keys: &mut Vec<Bytes>) -> Result<(), Failure> {
     let member = server.operations.member()?;
-    let table = member.router.table(context, table, prefix, Right::Read)?;
+    let table = member.router.find_table(table)?;
     let mut known = BTreeMap::new();
     keys.retain(|key| {
         let bucket = table.buckets.bucket_of(Slot::of_key(key));
@@ -216,13 +203,13 @@ pub async fn random_key(server: &RespServer, table: &str) -> Result<Reply, Comma
 async fn choose_random_key(server: &RespServer, table: &str) -> Result<Reply, Failure> {
     let member = server.operations.member()?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
-    let buckets = member.router.table_or_refresh(&context, table, &[], Right::Read).await?.buckets.get();
+    let read = member.router.admit_read(&context, table, &[]).await?;
+    let buckets = read.table.buckets.get();
     let buckets = u64::from(buckets);
     let first = runtime::random_between(0, buckets.saturating_sub(1));
     for step in 0..buckets {
         let bucket = Bucket(u16::try_from((first + step) % buckets).unwrap_or(0));
-        let read_keys =
-            |from| member.router.keys_of_bucket(&context, table, &[], bucket, from, RANDOM_KEY_SAMPLE);
+        let read_keys = |from| member.router.keys_of_bucket(&context, &read, bucket, from, RANDOM_KEY_SAMPLE);
         let mut keys = read_keys(FromKey::First).await?.items;
         // If the bucket may have more keys, choose from the first ones or from those that follow
         // them.
@@ -268,11 +255,11 @@ pub async fn clear(server: &RespServer, table: &str, words: &[Bytes]) -> Result<
 pub async fn count_of_slot(server: &RespServer, table: &str, slot: Slot) -> Result<u64, Failure> {
     let member = server.operations.member()?;
     let context = server.operations.context(TABLE_COMMAND_TIMEOUT);
-    let bucket =
-        member.router.table_or_refresh(&context, table, &[], Right::Read).await?.buckets.bucket_of(slot);
+    let read = member.router.admit_read(&context, table, &[]).await?;
+    let bucket = read.table.buckets.bucket_of(slot);
     let (mut count, mut from) = (0, FromKey::First);
     loop {
-        let page = member.router.keys_of_bucket(&context, table, &[], bucket, from, MAX_SCAN_KEYS).await?;
+        let page = member.router.keys_of_bucket(&context, &read, bucket, from, MAX_SCAN_KEYS).await?;
         count += page.items.iter().filter(|item| Slot::of_key(&item.key) == slot).count() as u64;
         match page.items.last().filter(|_| page.more) {
             Some(last) => from = FromKey::after(&last.key),

@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use bytes::BufMut;
+use futures::future::OptionFuture;
 use storage_node::seams::clock;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::time::Instant;
@@ -20,7 +21,8 @@ use super::pipeline::{PendingCommand, Pipeline, Response, SHORT_RESPONSE_BYTES};
 use super::response::{self, Code};
 use super::store::Store;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation};
-use crate::connections::{ConnectionPermit, MemoryLimitReached, write_or_flush};
+use crate::connections::{ALLOWANCE_BYTES, ConnectionPermit, MemoryLimitReached, write_or_flush};
+use crate::operations::PendingTurn;
 
 /// The read size for a connection with little input. It is small, so that ten thousand idle
 /// connections take little memory.
@@ -64,6 +66,8 @@ pub struct Connection<S, T> {
     input_buffer: Vec<u8>,
     parsed: usize,
     read_size: usize,
+    /// Present while a long line waits for its turn. `input_memory` then holds the turn.
+    pending_turn: Option<PendingTurn>,
     /// A command that cannot start yet.
     blocked: Option<PendingCommand>,
     /// Response bytes, sent up to `sent`.
@@ -96,6 +100,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
             input_buffer: Vec::new(),
             parsed: 0,
             read_size: SMALL_READ_BYTES,
+            pending_turn: None,
             blocked: None,
             output_buffer: Vec::new(),
             sent: 0,
@@ -119,7 +124,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
             if self.is_finished() {
                 break;
             }
-            let can_read = !self.closing && self.parsed == self.input_buffer.len() && self.blocked.is_none();
+            let can_read = !self.closing
+                && self.parsed == self.input_buffer.len()
+                && self.blocked.is_none()
+                && self.pending_turn.is_none();
             let closes_at = self.closes_at();
             tokio::select! {
                 biased;
@@ -132,6 +140,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
                     if self.handle_response(answer).is_err() {
                         return;
                     }
+                }
+                Some(turn) = OptionFuture::from(self.pending_turn.as_mut()) => {
+                    self.pending_turn = None;
+                    self.input_memory.turn = turn;
+                    self.record_activity();
                 }
                 written = write_or_flush(
                     &mut self.output,
@@ -162,7 +175,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
 
     /// When the connection must be closed. A client that waits for a response is not idle.
     fn closes_at(&self) -> Option<Instant> {
-        let is_waiting = !self.pipeline.is_empty() && self.unsent_bytes() == 0;
+        let is_waiting =
+            (!self.pipeline.is_empty() || self.pending_turn.is_some()) && self.unsent_bytes() == 0;
         let idle_at =
             self.limits.idle_timeout.filter(|_| !is_waiting).map(|timeout| self.last_activity + timeout);
         [idle_at, self.close_deadline].into_iter().flatten().min()
@@ -186,9 +200,13 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
                 self.parsed = 0;
                 return;
             }
+            let was_short = self.reader.held_bytes() <= ALLOWANCE_BYTES;
             let (taken, event) = self.reader.feed(rest);
             self.parsed += taken;
             match event {
+                None if was_short && self.reader.held_bytes() > ALLOWANCE_BYTES => {
+                    self.pending_turn = self.pipeline.await_turn();
+                }
                 None => {}
                 Some(Event::Line(line)) => {
                     self.record_activity();
@@ -214,6 +232,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
     }
 
     fn handle_line(&mut self, line: Result<Line, LineError>) {
+        let turn = self.input_memory.turn.take();
         let line = match line {
             Ok(line) => line,
             Err(fault) => {
@@ -226,7 +245,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
         };
         let bytes = line.bytes.capacity();
         match Command::parse(line) {
-            Ok(command) => self.blocked = Some(self.pipeline.pending(command, bytes)),
+            Ok(command) => self.blocked = Some(self.pipeline.pending(command, bytes, turn)),
             // Close the connection on an HTTP request. A malicious web page can make a browser send
             // one, and its body would be executed as commands.
             Err(http @ CommandError::Http) => {

@@ -20,6 +20,7 @@ use proto::v1::{
     BatchRequest, DeleteRequest, DeleteResponse, Failure, GetRequest, PutRequest, Result as OperationResult,
 };
 use proto::{ResultKind, TypedOperation, failure};
+use storage_node::admission::RequestTurn;
 
 use super::cluster;
 use super::command::Command;
@@ -28,6 +29,7 @@ use super::range;
 use super::response::{self, Code, NOT_FOUND, OK, PONG};
 use super::store::Store;
 use crate::connection_memory::{ConnectionMemory, MemoryReservation, OPERATION_BYTES};
+use crate::operations::PendingTurn;
 
 /// The most commands that run concurrently.
 const MAX_RUNNING: usize = 64;
@@ -124,11 +126,17 @@ impl<S: Store> Pipeline<S> {
         self.store.check_access()
     }
 
+    pub fn await_turn(&self) -> Option<PendingTurn> {
+        self.store.await_turn()
+    }
+
     /// Creates a pending command. `bytes` is the memory that its line takes.
-    pub fn pending(&self, command: Command, bytes: usize) -> PendingCommand {
+    pub fn pending(&self, command: Command, bytes: usize, turn: Option<RequestTurn>) -> PendingCommand {
         let operations = if let Command::Batch(pairs) = &command { pairs.len() } else { 0 };
         let bytes = bytes + operations * OPERATION_BYTES;
-        PendingCommand { command, bytes, portion: self.held.empty_reservation() }
+        let mut portion = self.held.empty_reservation();
+        portion.turn = turn;
+        PendingCommand { command, bytes, portion }
     }
 
     /// Starts a command, or returns it if it must wait for earlier commands.

@@ -7,15 +7,18 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use placement::TableName;
 use proto::v1::{
     Failure, Result as OperationResult, ScanRequest, ScanResponse, StatusRequest, StatusResponse,
 };
 use proto::{OperationKind, failure};
+use storage_node::admission::UNANNOUNCED_REQUEST_BYTES;
 use storage_node::security::access::Caller;
 
 use super::command::Secret;
 use crate::Operations;
 use crate::connections::ClientConnection;
+use crate::operations::PendingTurn;
 
 /// Timeout of a command, and of each page of a range.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,6 +31,8 @@ pub trait Store: Clone + Send + Sync + 'static {
     fn scan(&self, request: ScanRequest) -> BoxFuture<'static, Result<ScanResponse, Failure>>;
     /// The status of the cluster.
     fn status(&self) -> BoxFuture<'static, Result<StatusResponse, Failure>>;
+    /// The wait until a long line may be read. None: the client has no right on the table.
+    fn await_turn(&self) -> Option<PendingTurn>;
     /// Checks whether the client may use this node.
     fn check_access(&self) -> Result<(), Failure>;
     /// Authenticates the client, for all commands that start later.
@@ -67,6 +72,10 @@ impl Store for ClientStore {
         let operations = self.operations();
         async move { operations.admin(&operations.context(REQUEST_TIMEOUT), StatusRequest::default()).await }
             .boxed()
+    }
+
+    fn await_turn(&self) -> Option<PendingTurn> {
+        self.operations().await_turn(TableName::DEFAULT, UNANNOUNCED_REQUEST_BYTES).ok()
     }
 
     fn check_access(&self) -> Result<(), Failure> {

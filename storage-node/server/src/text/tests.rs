@@ -28,6 +28,7 @@ use super::store::{ClientStore, Store};
 use crate::Operations;
 use crate::connections::{ClientConnection, Connections};
 use crate::node_for_tests::{self, SECRET, USER};
+use crate::operations::PendingTurn;
 
 /// Items per scan page.
 const PAGE: usize = 1000;
@@ -76,6 +77,10 @@ impl MemoryStore {
 }
 
 impl Store for MemoryStore {
+    fn await_turn(&self) -> Option<PendingTurn> {
+        None
+    }
+
     fn begin(&self, kind: OperationKind) -> BoxFuture<'static, OperationResult> {
         *self.started.lock() += 1;
         let store = self.clone();

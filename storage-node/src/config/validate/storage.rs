@@ -28,7 +28,7 @@ pub fn divide_memory(given: Settings, machine: &dyn Machine) -> Result<Settings,
         log_buffer: given.raft_log_buffer_bytes.map(size),
         raft_entry_cache: given.raft_entry_cache_bytes.map(size),
         pending_writes: given.max_pending_write_bytes.map(size),
-        connections: given.max_connection_bytes.map(size),
+        requests: given.max_connection_bytes.map(size),
     };
     let batch = size(given.max_batch_bytes.unwrap_or(0));
     let memory = match given.memory {
@@ -53,7 +53,7 @@ pub fn divide_memory(given: Settings, machine: &dyn Machine) -> Result<Settings,
         raft_log_buffer_bytes: Some(parts.log_buffer.as_usize()),
         raft_entry_cache_bytes: Some(parts.raft_entry_cache.as_usize()),
         max_pending_write_bytes: Some(parts.pending_writes.as_usize()),
-        max_connection_bytes: Some(parts.connections.as_usize()),
+        max_connection_bytes: Some(parts.requests.as_usize()),
         ..given
     })
 }

@@ -50,10 +50,12 @@ impl Group {
         self.expiring_from_ms.store(self.applied.next_due_ms(), Ordering::Release);
         let from_ms = self.applied.reset_next_due();
         let now_ms = self.leader_clock_ms();
+        let revision = self.applied.progress().counter;
         let next_ms = self.expire_between(from_ms, now_ms).await;
         self.applied.note_due(*next_ms.as_ref().unwrap_or(&from_ms));
         self.expiring_from_ms.store(u64::MAX, Ordering::Release);
-        Ok(next_ms? <= now_ms)
+        // A damaged record of the expiry index must not cause entries without a pause.
+        Ok(next_ms? <= now_ms && self.applied.progress().counter > revision)
     }
 
     /// Proposes one entry, if any items are due. Returns when to search again.

@@ -97,7 +97,13 @@ impl<E: Endpoint> Endpoint for HibernationEndpoint<E> {
     async fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Result<VoteResponse<TypeConfig>, String> {
         match self.rejection(&request).await {
             Some(rejection) => rejection,
-            None => self.inner.pre_vote(request).await,
+            None => {
+                let response = self.inner.pre_vote(request).await;
+                if response.as_ref().is_ok_and(|response| response.vote_granted) {
+                    self.hibernation.log_pre_vote();
+                }
+                response
+            }
         }
     }
 

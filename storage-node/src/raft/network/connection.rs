@@ -22,6 +22,7 @@ use super::peer_stream::{CallError, PeerStream};
 use super::peers::{AddressBook, Identity};
 use super::send_queue::{Frames, QueueLimits, SendQueue};
 use super::transport::{FramedTransport, TransportError};
+use crate::memory::Pool;
 use crate::seams::{clock, runtime};
 
 /// The kind of messages that a connection carries.
@@ -96,6 +97,7 @@ pub struct Dialer {
     pub timeout: Duration,
     /// The metrics of the peer network.
     pub counters: Arc<Counters>,
+    pub frame_memory: Arc<Pool>,
 }
 
 /// A connection to a peer.
@@ -266,6 +268,7 @@ async fn exchange(dialer: &Dialer, stream: &PeerStream, frames: Frames) -> Strea
         Ok(Err(why)) => return rejected(format!("{address}: {why}")),
         Err(_) => return rejected(format!("{address}: no response within {:?}", dialer.timeout * 2)),
     };
+    transport.accept_large_frames(&dialer.frame_memory, dialer.to);
     dialer.counters.stream_opened();
     stream.send_queue().open();
     loop {

@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::StreamExt;
 use openraft::raft::AppendEntriesRequest;
 use placement::{ClusterId, NodeId};
@@ -16,8 +17,8 @@ use prost::Message as _;
 use proto::v1::error_detail::Detail;
 use proto::v1::message::Body;
 use proto::v1::{
-    AppendRequest, AppendResponse, Failure, ForwardResponse, Hello, HibernateResponse, Message, Reason,
-    Rejected, SnapshotChunk, SnapshotOffer, SnapshotOfferResponse, SnapshotResponse, WrongCluster,
+    AppendRequest, AppendResponse, Failure, ForwardResponse, Hello, HibernateResponse, Message, Operation,
+    Reason, Rejected, SnapshotChunk, SnapshotOffer, SnapshotOfferResponse, SnapshotResponse, WrongCluster,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -41,6 +42,7 @@ use super::snapshot_admission::SnapshotAdmission;
 use super::snapshot_receiver::{FileReceiver, SnapshotReceiver};
 use super::transport::FramedTransport;
 use super::wire;
+use crate::memory::{Pools, Purpose, Reservation, UserId};
 use crate::raft::type_config::{TypeConfig, Vote};
 use crate::seams::network::ByteStream;
 use crate::storage::disk::DiskMonitor;
@@ -51,8 +53,6 @@ const MAX_CONCURRENT_REQUESTS: usize = 4096;
 /// The maximum size of the responses that wait for a slow peer. Over it, operations fail with a
 /// retry delay.
 const RESPONSE_QUEUE_LIMITS: QueueLimits = QueueLimits { bytes: 64 << 20, messages: 65_536 };
-/// Large responses to reads are dropped while the queue has this size. The peer repeats these reads.
-const MAX_QUEUED_READ_BYTES: usize = 16 << 20;
 /// Responses up to this size are never dropped.
 const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 /// The maximum time until a peer has identified itself.
@@ -76,6 +76,7 @@ struct Shared {
     counters: Arc<Counters>,
     snapshot_admission: Arc<SnapshotAdmission>,
     disk: Arc<DiskMonitor>,
+    pools: Pools,
     lease_ms: u32,
     closing: CancellationToken,
 }
@@ -117,6 +118,7 @@ impl Inbound {
             counters,
             snapshot_admission: admission,
             disk,
+            pools: peers.shared.pools.clone(),
             lease_ms: u32::try_from(settings.lease_duration.as_millis()).unwrap_or(u32::MAX),
             closing: CancellationToken::new(),
         };
@@ -151,6 +153,7 @@ impl Inbound {
             Ok((peer, hello)) => {
                 let answer = Hello { from_node: hello.to_node, to_node: hello.from_node, ..hello };
                 let (exchange, answers) = Exchange::begin(&self.shared, peer, answer);
+                transport.accept_large_frames(&self.shared.pools.peer_frames, peer);
                 transport.send_all(answers);
                 exchange.run(transport).await;
             }
@@ -207,18 +210,23 @@ impl Shared {
     }
 }
 
-/// Replaces a large response if the queue has no room for it. Its size was unknown when the operation was
-/// accepted.
-fn within_limit(response: ForwardResponse, operation: bytes::Bytes, queue: &SendQueue) -> ForwardResponse {
-    if response.encoded_len() <= SMALL_RESPONSE_BYTES || queue.bytes() < MAX_QUEUED_READ_BYTES {
-        return response;
+/// Replaces a large response if there is no memory for it. Its size was unknown when the operation was accepted.
+fn within_limit(
+    response: ForwardResponse,
+    operation: Bytes,
+    queue: &SendQueue,
+    mut memory: Reservation,
+) -> (Body, Option<Reservation>) {
+    let bytes = response.encoded_len().saturating_sub(SMALL_RESPONSE_BYTES);
+    let is_write =
+        || Operation::decode(operation).unwrap_or_default().operation.is_some_and(|kind| kind.is_write());
+    // The peer repeats a read. The outcome of a write would be unknown, so that is dropped only for a slow peer.
+    if memory.resize(bytes).is_ok() || !queue.is_full() && is_write() {
+        memory.force_resize(bytes);
+        return (Body::ForwardResponse(response), Some(memory));
     }
-    let kind = proto::v1::Operation::decode(operation).unwrap_or_default().operation;
-    if kind.is_some_and(|kind| kind.is_write()) && !queue.is_full() {
-        return response;
-    }
-    let result = proto::v1::Result::from(proto::failure::response_dropped());
-    ForwardResponse { result: result.encode_to_vec().into(), ..ForwardResponse::default() }
+    let result = proto::v1::Result::from(proto::failure::response_dropped()).encode_to_vec().into();
+    (Body::ForwardResponse(ForwardResponse { result, ..ForwardResponse::default() }), None)
 }
 
 /// The error for a node of another cluster.
@@ -301,9 +309,12 @@ impl Exchange {
                     return self.respond(route.response(id, Body::ForwardResponse(too_busy())));
                 };
                 let forwarded = Arc::clone(&self.shared.forwarded);
-                let (queue, operation) = (self.send_queue.clone(), request.operation.clone());
+                let queue = self.send_queue.clone();
+                let operation = request.operation.clone();
+                let holder = UserId(request.user).holder(Purpose::Peers);
+                let memory = self.shared.pools.requests.empty_reservation(holder);
                 self.respond_later(permit, route, id, async move {
-                    Body::ForwardResponse(within_limit(forwarded.operate(request).await, operation, &queue))
+                    within_limit(forwarded.operate(request).await, operation, &queue, memory)
                 });
             }
             Some(Body::Ping(_)) => {
@@ -329,12 +340,13 @@ impl Exchange {
                 };
                 let lease_ms = self.shared.lease_ms;
                 self.respond_later(permit, route, id, async move {
-                    match process_request(&*endpoint, route, body).await {
+                    let body = match process_request(&*endpoint, route, body).await {
                         Ok(Body::AppendResponse(answer)) => {
                             Body::AppendResponse(AppendResponse { lease_ms, ..answer })
                         }
                         answer => answer.unwrap_or_else(rejected),
-                    }
+                    };
+                    (body, None)
                 });
             }
             None => {
@@ -345,7 +357,7 @@ impl Exchange {
 
     fn respond(&self, answer: Message) {
         // This fails only if the stream has ended.
-        let _ = self.send_queue.push_response(answer);
+        let _ = self.send_queue.push_response(answer, None);
     }
 
     fn respond_later(
@@ -353,13 +365,13 @@ impl Exchange {
         permit: OwnedSemaphorePermit,
         route: Route,
         id: u64,
-        answer: impl Future<Output = Body> + Send + 'static,
+        answer: impl Future<Output = (Body, Option<Reservation>)> + Send + 'static,
     ) {
         let send_queue = self.send_queue.clone();
         let ended = self.ended.clone();
         tokio::spawn(async move {
-            if let Some(body) = ended.run_until_cancelled(answer).await {
-                let _ = send_queue.push_response(route.response(id, body));
+            if let Some((body, memory)) = ended.run_until_cancelled(answer).await {
+                let _ = send_queue.push_response(route.response(id, body), memory);
             }
             drop(permit);
         });
@@ -415,7 +427,7 @@ impl Exchange {
                     let answer = wire::encode_append_result(pipeline, result);
                     let answer = Body::AppendResponse(AppendResponse { lease_ms, ..answer });
                     // This fails only if the stream has ended, which also stops this task.
-                    let _ = send_queue.push_response(route.response(place as u64, answer));
+                    let _ = send_queue.push_response(route.response(place as u64, answer), None);
                     std::future::ready(())
                 }))
                 .await;

@@ -5,6 +5,9 @@
 //! A hibernating group sends no heartbeats, so its followers rely on these pings. The leader keeps
 //! its role as long as its node responds, with the same process as when the group started to
 //! hibernate. Followers also rely on them while a node coalesces its heartbeats.
+//!
+//! A node that lacks processor time responds late, and sees responses late. Another leader would not help, so
+//! pings to and from such a node have a longer timeout. A process that has ended still fails them at once.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,6 +27,10 @@ use crate::seams::{clock, runtime};
 
 /// The round trip to a node is the shortest among this number of pings. Longer ones have waited for a processor.
 const ROUND_TRIP_SAMPLES: usize = 16;
+/// How long a node may be silent while it or its observer is starved.
+pub const STARVED_TIMEOUT: Duration = Duration::from_secs(3);
+/// A node counts as starved for this long after a timer has run late.
+const STARVED_TIME: Duration = Duration::from_secs(20);
 
 /// Identifies a process of another node. It changes with each restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +41,7 @@ pub struct Process(u64);
 pub struct Liveness {
     process: u64,
     coalesces_heartbeats: AtomicBool,
+    starved_until: Mutex<Option<Instant>>,
     nodes: Mutex<HashMap<NodeId, NodeLiveness>>,
     /// The number of nodes whose disk is nearly full. It is read before each write and is usually
     /// 0.
@@ -54,6 +62,8 @@ struct NodeLiveness {
     disk_nearly_full: bool,
     /// Whether it cannot reach this node, by the same response.
     cannot_reach_this_node: bool,
+    /// Whether it lacks processor time, by the same response.
+    is_starved: bool,
     /// Since when its process is known to coalesce heartbeats.
     coalescing_since: Option<Instant>,
     /// The durations of the last pings, the newest first.
@@ -65,6 +75,7 @@ impl Default for Liveness {
         Self {
             process: runtime::random_u64(),
             coalesces_heartbeats: AtomicBool::new(false),
+            starved_until: Mutex::default(),
             nodes: Mutex::default(),
             nearly_full: AtomicUsize::new(0),
             recoveries: watch::Sender::default(),
@@ -76,7 +87,28 @@ impl Liveness {
     /// The response of this process to a ping.
     pub fn pong(&self, disk_nearly_full: bool, cannot_reach_caller: bool) -> Pong {
         let coalesces_heartbeats = self.coalesces_heartbeats.load(Ordering::Relaxed);
-        Pong { process: self.process, disk_nearly_full, coalesces_heartbeats, cannot_reach_caller }
+        Pong {
+            process: self.process,
+            disk_nearly_full,
+            coalesces_heartbeats,
+            cannot_reach_caller,
+            is_starved: self.is_starved(),
+        }
+    }
+
+    /// Records that a timer of this node has run late.
+    pub fn record_starvation(&self) {
+        *self.starved_until.lock() = Some(clock::now() + STARVED_TIME);
+    }
+
+    fn is_starved(&self) -> bool {
+        self.starved_until.lock().is_some_and(|until| clock::now() < until)
+    }
+
+    /// Whether a node responds, but its messages may be late because it or this node is starved.
+    pub fn is_slow(&self, node: NodeId) -> bool {
+        let seen = self.nodes.lock().get(&node).copied().unwrap_or_default();
+        seen.last_response.is_some() && !seen.ping_failed && (seen.is_starved || self.is_starved())
     }
 
     /// Tells the other nodes whether this one coalesces its heartbeats.
@@ -162,6 +194,30 @@ impl Liveness {
         }
     }
 
+    /// Waits for the response to a ping. The starvation of this node may begin meanwhile, so the longer timeout is
+    /// chosen only after the normal one.
+    async fn await_ping<T>(
+        &self,
+        node: NodeId,
+        timeout: Duration,
+        period: Duration,
+        ping: impl Future<Output = T>,
+    ) -> Option<T> {
+        let sent = clock::now();
+        let mut ping = std::pin::pin!(ping);
+        if let Ok(response) = tokio::time::timeout(timeout, &mut ping).await {
+            return Some(response);
+        }
+        if sent.elapsed() > timeout + period {
+            self.record_starvation();
+        }
+        if self.is_slow(node) {
+            tokio::time::timeout_at(sent + STARVED_TIMEOUT, ping).await.ok()
+        } else {
+            None
+        }
+    }
+
     fn begin_ping(&self, node: NodeId) -> bool {
         let mut seen = self.nodes.lock();
         let seen = seen.entry(node).or_default();
@@ -175,6 +231,7 @@ impl Liveness {
         let had_failed = std::mem::replace(&mut seen.ping_failed, answer.is_none());
         seen.disk_nearly_full = answer.is_some_and(|pong| pong.disk_nearly_full);
         seen.cannot_reach_this_node = answer.is_some_and(|pong| pong.cannot_reach_caller);
+        seen.is_starved = answer.is_some_and(|pong| pong.is_starved);
         if let Some(pong) = answer {
             let is_same = seen.last_response.is_some_and(|(_, process)| process == pong.process);
             let since = seen.coalescing_since.filter(|_| is_same).unwrap_or_else(clock::now);
@@ -216,8 +273,8 @@ pub async fn ping_peers(peers: Arc<Peers>, period: Duration, timeout: Duration) 
                 tokio::spawn(async move {
                     let sent = clock::now();
                     let ping = peer.connection(ConnectionKind::Control).call(NO_ROUTE, Body::Ping(Ping {}));
-                    let pong = match tokio::time::timeout(timeout, ping).await {
-                        Ok(Ok(Body::Pong(pong))) => Some(pong),
+                    let pong = match liveness.await_ping(peer.node(), timeout, period, ping).await {
+                        Some(Ok(Body::Pong(pong))) => Some(pong),
                         _ => None,
                     };
                     if pong.is_some() && peer.is_unresponsive(Duration::ZERO) {
@@ -335,5 +392,23 @@ mod tests {
         respond(full, true);
         respond(full, false);
         assert_eq!(find_full(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_is_slow_while_either_side_is_starved_and_its_pings_succeed() {
+        let node = NodeId::default();
+        for starved in 0..2 {
+            let sides = [Liveness::default(), Liveness::default()];
+            let is_slow = |responds: bool| {
+                sides[0].record_pong(node, clock::now(), responds.then(|| sides[1].pong(false, false)));
+                sides[0].is_slow(node)
+            };
+            assert!(!is_slow(true));
+            sides[starved].record_starvation();
+            assert!(is_slow(true));
+            assert!(!is_slow(false));
+            tokio::time::advance(STARVED_TIME).await;
+            assert!(!is_slow(true));
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use placement::{ClusterId, NodeId, PartitionId, ReplicaId, TableId};
+use placement::{ClusterId, NodeId, PartitionId, ReplicaId};
 use proto::v1::peer_client::PeerClient;
 use tokio::sync::Semaphore;
 use tonic::transport::Channel;
@@ -23,8 +23,7 @@ use super::rpc;
 use super::scratch::Scratch;
 use super::snapshot_transfers::SnapshotTransfers;
 use super::throttle::SnapshotThrottle;
-use crate::fair_share::FairShare;
-use crate::raft::proposals::{EntrySlots, LargeWork, RecentWrites};
+use crate::memory::Pools;
 use crate::storage::disk::DiskMonitor;
 
 /// The addresses of nodes. They are looked up for each new connection, because they can change.
@@ -76,14 +75,6 @@ impl Default for PeerSettings {
 pub struct Peers {
     pub(super) shared: Arc<Shared>,
     by_node: Mutex<HashMap<NodeId, Arc<Peer>>>,
-    /// The large entries that the leaders on this node have in flight.
-    pub entries_in_flight: Arc<FairShare<TableId>>,
-    /// The turns of evaluations that need much memory.
-    pub large_turns: Arc<FairShare<LargeWork>>,
-    /// The tables that compete with these entries.
-    pub recent_writes: Arc<RecentWrites>,
-    /// The number of all entries that the leaders on this node have in flight.
-    pub entry_slots: EntrySlots,
 }
 
 /// The state that all peers share.
@@ -100,6 +91,7 @@ pub(super) struct Shared {
     pub removed_nodes: Arc<RemovedNodes>,
     pub outgoing_snapshots: Semaphore,
     pub snapshot_transfers: SnapshotTransfers,
+    pub pools: Pools,
 }
 
 impl Shared {
@@ -112,6 +104,7 @@ impl Shared {
             has_responded: Arc::default(),
             timeout: self.settings.connect_timeout,
             counters: Arc::clone(&self.counters),
+            frame_memory: Arc::clone(&self.pools.peer_frames),
         }
     }
 }
@@ -126,6 +119,7 @@ impl Peers {
         scratch: Arc<Scratch>,
         throttle: Arc<SnapshotThrottle>,
         counters: Arc<Counters>,
+        pools: Pools,
     ) -> Arc<Self> {
         let outgoing_snapshots = Semaphore::new(settings.max_concurrent_snapshots);
         let liveness = Arc::default();
@@ -142,15 +136,9 @@ impl Peers {
             removed_nodes: Arc::default(),
             outgoing_snapshots,
             snapshot_transfers: SnapshotTransfers::default(),
+            pools,
         };
-        Arc::new(Self {
-            shared: Arc::new(shared),
-            by_node: Mutex::default(),
-            entries_in_flight: Arc::default(),
-            large_turns: Arc::default(),
-            recent_writes: Arc::default(),
-            entry_slots: EntrySlots::default(),
-        })
+        Arc::new(Self { shared: Arc::new(shared), by_node: Mutex::default() })
     }
 
     /// The disk on which snapshots are written before they are sent.

@@ -15,6 +15,7 @@ use prost::Message as _;
 use proto::v1::{Frame, Hello, Message};
 
 use super::counters::Counters;
+use crate::memory::Reservation;
 
 /// The maximum size of a frame with more than one message.
 const MAX_FRAME_BYTES: usize = 4 << 20;
@@ -63,9 +64,15 @@ struct State {
     /// Messages are sent only once this is set. The hello is sent before that, in its own frame.
     open: bool,
     closed: bool,
-    queue: VecDeque<(usize, Message)>,
+    queue: VecDeque<QueuedMessage>,
     bytes: usize,
     waker: Option<Waker>,
+}
+
+struct QueuedMessage {
+    message: Message,
+    bytes: usize,
+    _memory: Option<Reservation>,
 }
 
 impl SendQueue {
@@ -95,19 +102,13 @@ impl SendQueue {
         if full && !state.queue.is_empty() {
             return Err(PushError::Full);
         }
-        state.push(bytes, message)
+        state.push(QueuedMessage { message, bytes, _memory: None })
     }
 
-    /// Queues a response. Responses have no limit of their own, because the number of accepted
-    /// requests is limited.
-    pub fn push_response(&self, message: Message) -> Result<(), PushError> {
+    /// Queues a response. The number of accepted requests limits the small ones, and a large one has its `memory`.
+    pub fn push_response(&self, message: Message, memory: Option<Reservation>) -> Result<(), PushError> {
         let bytes = message.encoded_len();
-        self.shared.state.lock().push(bytes, message)
-    }
-
-    /// The size of the queued messages.
-    pub fn bytes(&self) -> usize {
-        self.shared.state.lock().bytes
+        self.shared.state.lock().push(QueuedMessage { message, bytes, _memory: memory })
     }
 
     /// Whether the queue exceeds its limits.
@@ -123,12 +124,12 @@ impl SendQueue {
 }
 
 impl State {
-    fn push(&mut self, bytes: usize, message: Message) -> Result<(), PushError> {
+    fn push(&mut self, queued: QueuedMessage) -> Result<(), PushError> {
         if self.closed {
             return Err(PushError::Closed);
         }
-        self.queue.push_back((bytes, message));
-        self.bytes += bytes;
+        self.bytes += queued.bytes;
+        self.queue.push_back(queued);
         if self.open {
             self.wake();
         }
@@ -145,7 +146,7 @@ impl State {
         self.closed = true;
         self.bytes = 0;
         self.wake();
-        self.queue.drain(..).map(|(_, message)| message).collect()
+        self.queue.drain(..).map(|queued| queued.message).collect()
     }
 
     /// The next frame and its size, if there is something to send.
@@ -158,12 +159,12 @@ impl State {
         }
         let mut messages = Vec::with_capacity(self.queue.len().min(MAX_FRAME_MESSAGES));
         let mut taken = 0;
-        while let Some((bytes, _)) = self.queue.front() {
+        while let Some(QueuedMessage { bytes, .. }) = self.queue.front() {
             let fits = messages.len() < MAX_FRAME_MESSAGES && taken + bytes <= MAX_FRAME_BYTES;
             if !fits && !messages.is_empty() {
                 break;
             }
-            if let Some((bytes, message)) = self.queue.pop_front() {
+            if let Some(QueuedMessage { bytes, message, .. }) = self.queue.pop_front() {
                 taken += bytes;
                 messages.push(message);
             }

@@ -10,11 +10,14 @@
 //! An empty frame is a keepalive.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use futures::{Stream, StreamExt};
+use futures::future::{BoxFuture, MaybeDone};
+use futures::{FutureExt as _, Stream, StreamExt};
+use placement::NodeId;
 use prost::Message as _;
 use proto::v1::message::Body;
 use proto::v1::{Frame, Message, Rejected};
@@ -23,6 +26,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 use super::rpc::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MAX_MESSAGE_BYTES};
 use super::send_queue::Frames;
+use crate::memory::{Holder, Pool, Purpose, Reservation, UserId};
 use crate::seams::clock;
 use crate::seams::network::ByteStream;
 
@@ -33,8 +37,7 @@ pub const PROTOCOL_VERSION: u8 = 1;
 /// bytes.
 pub const GREETING: [u8; 8] = [b't', b'r', b'i', b'l', b'i', b't', b'h', PROTOCOL_VERSION];
 const LENGTH_BYTES: usize = 4;
-/// The maximum length of the first frame, which is a hello or a rejection. The sender is not
-/// identified before it.
+/// The maximum length of a frame until the sender is identified. The first one is a hello or a rejection.
 const MAX_FIRST_FRAME_BYTES: usize = 4 << 10;
 /// The initial size of the read buffer. Entries of a group with few writes keep this much in
 /// memory.
@@ -73,8 +76,10 @@ pub struct FramedTransport {
     outgoing: Option<Frames>,
     unsent: BytesMut,
     received: BytesMut,
-    /// The maximum length of the next frame.
-    frame_limit: usize,
+    /// Absent until the sender is identified.
+    pool: Option<(Arc<Pool>, Holder)>,
+    /// The memory of a large frame, until it is complete.
+    frame_memory: Option<MaybeDone<BoxFuture<'static, Reservation>>>,
     /// The keepalive interval. Each tick checks whether data was sent and received since the last
     /// one.
     keepalive: Interval,
@@ -102,7 +107,8 @@ impl FramedTransport {
             outgoing: None,
             unsent: BytesMut::new(),
             received: BytesMut::new(),
-            frame_limit: MAX_FIRST_FRAME_BYTES,
+            pool: None,
+            frame_memory: None,
             keepalive,
             has_sent: false,
             has_received: true,
@@ -113,6 +119,11 @@ impl FramedTransport {
     /// Sends the frames of this stream from now on.
     pub fn send_all(&mut self, frames: Frames) {
         self.outgoing = Some(frames);
+    }
+
+    /// Accepts frames of any size from an identified node. A large one is read once the pool has room for it.
+    pub fn accept_large_frames(&mut self, pool: &Arc<Pool>, from: NodeId) {
+        self.pool = Some((Arc::clone(pool), UserId::named(&from.to_bytes()).holder(Purpose::Peers)));
     }
 
     /// Rejects the stream and closes the connection.
@@ -156,7 +167,7 @@ impl FramedTransport {
     /// The next received frame.
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Result<Frame, TransportError>> {
         loop {
-            if let Some(frame) = self.take_received()? {
+            if let Some(frame) = ready!(self.poll_buffered(context))? {
                 return Poll::Ready(Ok(frame));
             }
             let reading = std::pin::pin!(self.wire.read_buf(&mut self.received));
@@ -168,30 +179,55 @@ impl FramedTransport {
     }
 
     /// Takes a complete frame from the buffer. Otherwise reserves space for the rest of it.
-    fn take_received(&mut self) -> Result<Option<Frame>, TransportError> {
+    fn poll_buffered(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Frame>, TransportError>> {
         while let Some(length) = self.received.first_chunk::<LENGTH_BYTES>() {
             let length = u32::from_be_bytes(*length) as usize;
-            if length > self.frame_limit {
-                let limit = self.frame_limit;
-                return Err(TransportError::InvalidFrame(format!(
+            let limit = if self.pool.is_some() { MAX_MESSAGE_BYTES } else { MAX_FIRST_FRAME_BYTES };
+            if length > limit {
+                return Poll::Ready(Err(TransportError::InvalidFrame(format!(
                     "its length is {length} bytes, the maximum is {limit}"
-                )));
+                ))));
             }
             if self.received.len() < LENGTH_BYTES + length {
+                ready!(self.poll_memory(context, length));
                 self.received.reserve(LENGTH_BYTES + length - self.received.len());
-                return Ok(None);
+                return Poll::Ready(Ok(None));
             }
             self.received.advance(LENGTH_BYTES);
             if length > 0 {
-                self.frame_limit = MAX_MESSAGE_BYTES;
                 let frame = Frame::decode(self.received.split_to(length).freeze());
-                return frame.map(Some).map_err(|error| TransportError::InvalidFrame(error.to_string()));
+                if self.frame_memory.take().is_some() {
+                    // Later frames must not keep the buffer of this one.
+                    self.received = BytesMut::from(&self.received[..]);
+                }
+                return Poll::Ready(
+                    frame.map(Some).map_err(|error| TransportError::InvalidFrame(error.to_string())),
+                );
             }
         }
         if self.received.spare_capacity_mut().len() < MIN_READ_BYTES {
             self.received.reserve(READ_BYTES);
         }
-        Ok(None)
+        Poll::Ready(Ok(None))
+    }
+
+    fn poll_memory(&mut self, context: &mut Context<'_>, length: usize) -> Poll<()> {
+        let Some((pool, holder)) = self.pool.as_ref().filter(|_| length > MAX_IDLE_BUFFER_BYTES) else {
+            return Poll::Ready(());
+        };
+        let memory = self.frame_memory.get_or_insert_with(|| {
+            let pool = Arc::clone(pool);
+            let holder = *holder;
+            // A frame that fits must not wait behind a larger one, whose turn may depend on a failed node.
+            match pool.try_reserve(holder, length) {
+                Ok(memory) => MaybeDone::Done(memory),
+                Err(_) => MaybeDone::Future(async move { pool.reserve(holder, length).await }.boxed()),
+            }
+        });
+        let polled = memory.poll_unpin(context);
+        // The peer is not silent while this node does not read.
+        self.has_received |= polled.is_pending();
+        polled
     }
 
     /// Sends a keepalive if nothing else was sent, and checks that the peer does the same.
@@ -243,10 +279,7 @@ fn encode_frame(frame: &Frame, into: &mut BytesMut) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::Bytes;
-    use futures::FutureExt as _;
     use proto::v1::{AppendRequest, Hello};
     use tokio::io::{DuplexStream, duplex};
 
@@ -285,6 +318,7 @@ mod tests {
         one.send_all(frames);
         assert!(next(&mut other, &mut one).await.hello.is_some());
         send_queue.open();
+        other.accept_large_frames(&Pool::new(1 << 20), NodeId::default());
         for (id, bytes) in [(1, 10), (2, 3 << 20), (3, 0)] {
             send_queue.push(message(id, bytes)).unwrap();
             assert_eq!(next(&mut other, &mut one).await.messages, [message(id, bytes)]);
@@ -307,6 +341,22 @@ mod tests {
         assert!(began.elapsed() <= KEEPALIVE_TIMEOUT + 2 * KEEPALIVE_INTERVAL);
         drop(other);
         assert!(matches!(one.next().await, Some(Err(_))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_frame_waits_for_memory_without_a_timeout() {
+        let (mut one, mut other) = links(1000);
+        let (send_queue, frames) = SendQueue::new(ROOMY, None, Arc::default());
+        one.send_all(frames);
+        send_queue.open();
+        let pool = Pool::new(1 << 20);
+        other.accept_large_frames(&pool, NodeId::default());
+        let all = pool.try_reserve(UserId::SYSTEM.holder(Purpose::Peers), usize::MAX).unwrap();
+        send_queue.push(message(1, 1 << 19)).unwrap();
+        assert!(tokio::time::timeout(10 * KEEPALIVE_TIMEOUT, next(&mut other, &mut one)).await.is_err());
+        drop(all);
+        assert_eq!(next(&mut other, &mut one).await.messages, [message(1, 1 << 19)]);
+        assert_eq!(pool.used(), 0);
     }
 
     #[tokio::test]

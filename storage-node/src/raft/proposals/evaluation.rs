@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::OptionFuture;
 use placement::PartitionId;
 use proto::v1::{Command, CommandBatch, Failure, Reason, Result as OperationResult, command};
 use state_machine::engine::{StateEngine, StateError};
 use state_machine::partition::execution::{
-    Bounds, EvaluatedEntry, Evaluator, Host, Interruption, MAX_SMALL_MEMORY_BYTES, PinnedPartition, Tier,
-    WriteRequest,
+    Bounds, EvaluatedEntry, Evaluator, Host, Interruption, PinnedPartition, Tier, WriteRequest,
 };
 use state_machine::partition::operations::wrong_epoch;
 use state_machine::partition::{CommandResult, Descriptor};
 
 use super::{EntryResult, ProposeError, QueuedProposal};
-use crate::fair_share::{FairShare, Lease};
+use crate::memory::{Holder, Pools, Purpose, Reservation, UserId};
 use crate::raft::raft_state_machine::AppliedState;
 use crate::seams::{clock, runtime, threads};
 
@@ -24,25 +24,17 @@ use crate::seams::{clock, runtime, threads};
 const MAX_EVALUATION_TIME: Duration = Duration::from_millis(20);
 /// The same on a thread that serves other requests.
 const MAX_INLINE_TIME: Duration = Duration::from_millis(4);
-/// A turn in [`Tier::Large`] counts for at most this long. Its partition may have no majority.
-const LARGE_TURN_LIFETIME: Duration = Duration::from_secs(5);
-/// The number of such turns on a node.
-const LARGE_TURNS: usize = 2;
-
-/// Each kind has its own queue for large turns, because a script can keep one for a second.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LargeWork {
-    Scripts,
-    Values,
-}
+/// Effects are in the entry, in the log, and in a message and a frame for each of two followers.
+const COPIES_OF_EFFECTS: usize = 6;
 
 /// Creates the entries of a group.
 pub struct Evaluation {
     group: PartitionId,
     engine: Arc<dyn StateEngine>,
     applied: Arc<AppliedState>,
-    large_turns: Arc<FairShare<LargeWork>>,
-    awaited_turn: Option<LargeWork>,
+    pools: Pools,
+    /// The memory that the next evaluation must wait for.
+    awaited: Option<(Tier, Holder)>,
     /// Absent until there are writes.
     evaluator: Option<Box<Evaluator>>,
 }
@@ -55,6 +47,14 @@ pub(super) struct NewEntry {
     pub rest: Vec<QueuedProposal>,
     /// The size of its effects. Small writes can have large ones.
     pub effect_bytes: usize,
+    /// The memory of large effects and responses.
+    pub memory: Option<Reservation>,
+}
+
+/// Lets an evaluation run in a tier.
+pub(super) struct TierMemory {
+    tier: Tier,
+    reservation: Reservation,
 }
 
 /// Those who wait for an entry.
@@ -62,8 +62,6 @@ pub(super) struct Receivers {
     proposals: Vec<QueuedProposal>,
     /// Their responses if they are writes, and if their effects are applied.
     responses: Vec<OperationResult>,
-    /// Large effects and responses stay in memory until then.
-    _large_turn: Option<Lease<LargeWork>>,
 }
 
 /// All that an evaluation takes to another thread.
@@ -81,9 +79,9 @@ impl Evaluation {
         group: PartitionId,
         engine: Arc<dyn StateEngine>,
         applied: Arc<AppliedState>,
-        large_turns: Arc<FairShare<LargeWork>>,
+        pools: Pools,
     ) -> Self {
-        Self { group, engine, applied, large_turns, awaited_turn: None, evaluator: None }
+        Self { group, engine, applied, pools, awaited: None, evaluator: None }
     }
 
     /// Whether it knows the effects of all entries in flight.
@@ -96,13 +94,16 @@ impl Evaluation {
         self.evaluator.iter_mut().for_each(|evaluator| evaluator.reset());
     }
 
-    /// Waits for a turn in [`Tier::Large`], if the next entry is known to need one.
-    pub(super) fn large_turn(&self) -> impl Future<Output = Option<Lease<LargeWork>>> + use<> {
-        let awaited = self.awaited_turn.map(|work| (Arc::clone(&self.large_turns), work));
-        async move {
-            let (turns, work) = awaited?;
-            Some(turns.acquire(work, LARGE_TURNS, LARGE_TURN_LIFETIME, || 1).await)
-        }
+    /// Waits for the memory of the next evaluation, if that has found none before.
+    pub(super) fn awaited_memory(&self) -> impl Future<Output = Option<TierMemory>> + use<> {
+        OptionFuture::from(self.awaited.map(|(tier, holder)| self.reserve(tier, holder)))
+    }
+
+    fn reserve(&self, tier: Tier, holder: Holder) -> impl Future<Output = TierMemory> + use<> {
+        let pool = Arc::clone(self.pools.for_evaluation(tier.memory_bytes()));
+        // In this tier, up to half of the memory usually is a value that becomes an effect.
+        let bytes = tier.memory_bytes() * if tier == Tier::Medium { COPIES_OF_EFFECTS / 2 } else { 1 };
+        async move { TierMemory { tier, reservation: pool.reserve(holder, bytes).await } }
     }
 
     /// Creates an entry from writes, or from commands. Without an entry, it returns those that still wait for one.
@@ -111,18 +112,19 @@ impl Evaluation {
         mut proposals: Vec<QueuedProposal>,
         clock_ms: u64,
         max_bytes: usize,
-        large_turn: Option<Lease<LargeWork>>,
+        memory: Option<TierMemory>,
     ) -> Result<NewEntry, Vec<QueuedProposal>> {
-        self.awaited_turn = None;
+        self.awaited = None;
         proposals.retain(|queued| !queued.is_abandoned());
         if proposals.first().ok_or_else(Vec::new)?.is_write() {
-            return self.evaluate(proposals, clock_ms, max_bytes, large_turn).await;
+            return self.evaluate(proposals, clock_ms, max_bytes, memory).await;
         }
         self.reset();
         let commands = proposals.iter().map(|queued| Command { command: queued.proposal.command().cloned() });
         Ok(NewEntry {
             batch: CommandBatch { clock_ms, commands: commands.collect() },
-            receivers: Receivers { proposals, responses: Vec::new(), _large_turn: None },
+            receivers: Receivers { proposals, responses: Vec::new() },
+            memory: None,
             rest: Vec::new(),
             effect_bytes: 0,
         })
@@ -130,7 +132,7 @@ impl Evaluation {
 
     /// Responds to the proposals of an entry. Returns the writes that must be evaluated again.
     pub(super) fn complete(&mut self, written: EntryResult, receivers: Receivers) -> Vec<QueuedProposal> {
-        let Receivers { proposals, responses, .. } = receivers;
+        let Receivers { proposals, responses } = receivers;
         let results = match written {
             Ok(results) => results,
             Err(error) => {
@@ -160,14 +162,14 @@ impl Evaluation {
         writes: Vec<QueuedProposal>,
         now_ms: u64,
         max_bytes: usize,
-        mut large_turn: Option<Lease<LargeWork>>,
+        mut memory: Option<TierMemory>,
     ) -> Result<NewEntry, Vec<QueuedProposal>> {
         let Some(descriptor) = self.applied.descriptor() else {
             writes.into_iter().for_each(|write| write.respond(not_done(&Interruption::NotOwned)));
             return Err(Vec::new());
         };
-        let tier = match large_turn {
-            Some(_) => Tier::Large,
+        let tier = match &memory {
+            Some(memory) => memory.tier,
             None if self.engine.has_slow_reads() => Tier::Thread,
             None => Tier::Inline,
         };
@@ -180,37 +182,40 @@ impl Evaluation {
             bounds: Bounds { now_ms, max_bytes, tier },
         };
         let failure = loop {
-            if job.bounds.tier == Tier::Large && large_turn.is_none() {
-                let has_script = job
-                    .writes
-                    .iter()
-                    .filter_map(|queued| queued.proposal.write())
-                    .any(WriteRequest::has_script);
-                let work = if has_script { LargeWork::Scripts } else { LargeWork::Values };
-                large_turn =
-                    self.large_turns.acquire(work, LARGE_TURNS, LARGE_TURN_LIFETIME, || 1).now_or_never();
-                if large_turn.is_none() {
-                    // The proposer waits for the turn, so that it still completes the entries in flight.
-                    self.awaited_turn = Some(work);
+            let tier = job.bounds.tier;
+            if tier > Tier::Inline && memory.is_none() {
+                let holder = job.holder();
+                memory = self.reserve(tier, holder).now_or_never();
+                if memory.is_none() {
+                    // The proposer waits for the memory, so that it still completes the entries in flight.
+                    self.awaited = Some((tier, holder));
                     job.evaluator.reset();
                     self.evaluator = Some(job.evaluator);
                     return Err(job.writes);
                 }
             }
             let outcome;
-            (outcome, job) = match job.bounds.tier {
+            (outcome, job) = match tier {
                 Tier::Inline => (job.run(), job),
-                Tier::Thread | Tier::Large => threads::blocking(move || (job.run(), job)).await,
+                _ => threads::blocking(move || (job.run(), job)).await,
             };
             match outcome {
                 Ok(Ok(entry)) => {
                     self.evaluator = Some(job.evaluator);
-                    return Ok(NewEntry::of_writes(entry, job.writes, large_turn));
+                    return Ok(NewEntry::of_writes(entry, job.writes, memory));
                 }
-                Ok(Err(Interruption::NeedsTier(tier))) => job.bounds.tier = tier,
+                Ok(Err(Interruption::NeedsTier(tier))) => {
+                    job.bounds.tier = tier;
+                    memory = None;
+                }
                 Ok(Err(interruption)) => break not_done(&interruption),
                 Err(_) => {
-                    break Ok(failed(Reason::ExecutionFailed, "a command has panicked; nothing was done"));
+                    let failure = failed(Reason::ExecutionFailed, "a command has panicked; nothing was done");
+                    let Some(culprit) = job.evaluator.evaluated().filter(|at| *at < job.writes.len()) else {
+                        break Ok(failure);
+                    };
+                    job.writes.remove(culprit).respond(Ok(failure));
+                    return Err(job.writes);
                 }
             }
         };
@@ -220,13 +225,14 @@ impl Evaluation {
 }
 
 impl NewEntry {
-    fn of_writes(
-        entry: EvaluatedEntry,
-        mut writes: Vec<QueuedProposal>,
-        large_turn: Option<Lease<LargeWork>>,
-    ) -> Self {
-        let large_turn =
-            large_turn.filter(|_| entry.size.total() + entry.response_bytes > MAX_SMALL_MEMORY_BYTES);
+    fn of_writes(entry: EvaluatedEntry, mut writes: Vec<QueuedProposal>, memory: Option<TierMemory>) -> Self {
+        let kept_bytes = entry.size.logged * COPIES_OF_EFFECTS + entry.size.derived + entry.response_bytes;
+        let mut memory = memory
+            .filter(|memory| memory.tier > Tier::Thread && kept_bytes > Tier::Thread.memory_bytes())
+            .map(|memory| memory.reservation);
+        if let Some(memory) = &mut memory {
+            memory.force_resize(kept_bytes.min(memory.bytes()));
+        }
         let rest = writes.split_off(entry.responses.len());
         let mut responses = Vec::with_capacity(writes.len());
         for response in entry.responses {
@@ -238,7 +244,8 @@ impl NewEntry {
         let effects = Command { command: Some(command::Command::Effects(entry.effects)) };
         Self {
             batch: CommandBatch { clock_ms: entry.clock_ms, commands: vec![effects] },
-            receivers: Receivers { proposals: writes, responses, _large_turn: large_turn },
+            receivers: Receivers { proposals: writes, responses },
+            memory,
             rest,
             effect_bytes: entry.size.logged,
         }
@@ -246,6 +253,16 @@ impl NewEntry {
 }
 
 impl Job {
+    /// The memory counts for the user of the first script, or else of the first write.
+    fn holder(&self) -> Holder {
+        let table = self.descriptor.table;
+        let script =
+            self.writes.iter().find(|queued| queued.proposal.write().is_some_and(WriteRequest::has_script));
+        let admitted = script.or(self.writes.first()).and_then(|queued| queued.reservation.as_ref());
+        let user = admitted.map_or(UserId::SYSTEM, |reservation| reservation.holder().user);
+        user.holder(if script.is_some() { Purpose::Scripts(table) } else { Purpose::Writes(table) })
+    }
+
     /// The effects are still private, so a bug in a command need not stop the partition.
     fn run(&mut self) -> std::thread::Result<Result<EvaluatedEntry, Interruption>> {
         let began = clock::now();

@@ -1,6 +1,7 @@
 //! The task that turns the queued commands of a group into entries, in their order.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,12 +11,14 @@ use openraft::async_runtime::watch::WatchReceiver;
 use placement::TableId;
 use proto::v1::effects::Base;
 use proto::v1::{CommandBatch, command};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::decision::{Decision, Inputs, OVERDUE_AFTER, decide};
 use super::pacer::Pacer;
 use super::{Evaluation, MAX_ENTRY_BYTES, Proposals, STALL_TIMEOUT, submit};
-use crate::fair_share::{Lease, MIN_SHARED_BYTES};
+use crate::admission::EntryLimits;
+use crate::admission::fair_share::{Lease, MIN_SHARED_BYTES};
+use crate::memory::Reservation;
 use crate::observability::metrics::Metrics;
 use crate::raft::group::RaftHandle;
 use crate::raft::network::peers::Peers;
@@ -49,6 +52,7 @@ pub struct Proposer {
     /// None for the meta group, which never waits for its turn.
     pub table: Option<TableId>,
     pub peers: Arc<Peers>,
+    pub entries: Arc<EntryLimits>,
     /// The clock for the timestamps of entries.
     pub stamp: Arc<dyn Fn() -> u64 + Send + Sync>,
     pub metrics: Arc<Metrics>,
@@ -86,9 +90,9 @@ impl Proposer {
                 max_entry_bytes: limits.entry_bytes,
                 pacer: &pacer,
             });
-            let large_turn = evaluation.large_turn();
+            let memory = evaluation.awaited_memory();
             let turn = self.turn(limits, pacer.round_trip, effect_bytes);
-            let turns = async { (large_turn.await, turn.await) };
+            let turns = async { (memory.await, turn.await) };
             tokio::select! {
                 biased;
                 Some((written, receivers)) = results.next() => {
@@ -100,11 +104,11 @@ impl Proposer {
                     }
                     stall.as_mut().reset(clock::now() + STALL_TIMEOUT);
                 }
-                (large_turn, turn) = turns, if decision == Decision::Propose => {
+                (memory, turn) = turns, if decision == Decision::Propose => {
                     let Some(taken) = proposals.take(limits.entry_bytes) else { continue };
                     ready().await;
                     let count = taken.len();
-                    let entry = evaluation.entry(taken, (self.stamp)(), limits.entry_bytes, large_turn).await;
+                    let entry = evaluation.entry(taken, (self.stamp)(), limits.entry_bytes, memory).await;
                     let Ok(mut entry) = entry.map_err(|waiting| proposals.put_back(waiting)) else {
                         proposals.complete_entry();
                         continue;
@@ -123,7 +127,7 @@ impl Proposer {
                     pacer.record_proposal(now);
                     in_flight.push_back((now, turn));
                     let result = submit(&self.raft, entry.batch).await;
-                    results.push_back(result.map(|written| (written, entry.receivers)));
+                    results.push_back(hold(entry.memory, result).map(|written| (written, entry.receivers)));
                 }
                 () = self.wait(decision) => {}
                 () = &mut stall, if !in_flight.is_empty() => {
@@ -148,7 +152,7 @@ impl Proposer {
 
     fn limits(&self, queued: Option<usize>, now: Instant) -> Limits {
         let table = self.table.filter(|_| queued >= Some(MIN_SHARED_BYTES));
-        match table.is_some_and(|table| self.peers.recent_writes.has_neighbour(table, now)) {
+        match table.is_some_and(|table| self.entries.recent_writes.has_neighbour(table, now)) {
             true => LIMITS_WITH_NEIGHBOUR,
             false => LIMITS_ALONE,
         }
@@ -168,10 +172,10 @@ impl Proposer {
         let capacity = threads * limits.in_flight_bytes
             + round_trip.as_micros() as usize * NETWORK_BYTES_PER_MICROSECOND;
         let share = match bytes() >= MIN_SHARED_BYTES {
-            true => Some(self.peers.entries_in_flight.acquire(table, capacity, lifetime, bytes).await),
+            true => Some(self.entries.bytes.acquire(table, capacity, lifetime, bytes).await),
             false => None,
         };
-        Some((share, self.peers.entry_slots.acquire(threads, round_trip, lifetime).await))
+        Some((share, self.entries.slots.acquire(threads, round_trip, lifetime).await))
     }
 
     /// The round trip to the farthest voter that a commit needs.
@@ -183,6 +187,18 @@ impl Proposer {
         others.sort_unstable();
         others.into_iter().take(membership.voter_ids().count() / 2).next_back().unwrap_or_default()
     }
+}
+
+/// Keeps the memory of large effects until their entry has a result. A partition without a majority must not
+/// block the evaluations of all others, so the time is limited.
+async fn hold<T>(memory: Option<Reservation>, result: impl Future<Output = T>) -> T {
+    let mut result = pin!(result);
+    if let Some(_memory) = memory
+        && let Ok(result) = timeout(STALL_TIMEOUT, &mut result).await
+    {
+        return result;
+    }
+    result.await
 }
 
 /// Breaks the rule for effects that a simulation has disabled. It changes nothing on a real node.

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 
 use super::replica_node::{GROUP, ReplicaNode, TIMING, all_equal, leader_of, members, put, write};
 use super::{DEADLINE, eventually};
+use crate::memory::{Pool, Purpose, UserId};
 use crate::raft::GroupError;
 use crate::raft::network::endpoint::Endpoint;
 use crate::raft::network::snapshot_files::SnapshotFiles;
@@ -70,8 +71,8 @@ async fn commands_that_wait_without_a_majority_are_rejected_and_release_their_me
         sites[other].node.replicas.endpoints.lock().clear();
         sites[other].group.stop().await;
     }
-    let room = Arc::new(());
-    let propose = |key: &str| sites[leader].group.propose(put(key, "v"), Some(Box::new(Arc::clone(&room))));
+    let room = Arc::new(Pool::new(1).empty_reservation(UserId::SYSTEM.holder(Purpose::Peers)));
+    let propose = |key: &str| sites[leader].group.propose(put(key, "v"), Some(Arc::clone(&room)));
     let written = || sites[leader].group.report().last_index;
     let before = written();
     let in_flight = propose("a");

@@ -18,6 +18,7 @@ use state_machine::watch::interest::Interest;
 
 use super::eventually;
 use super::replica_node::{GROUP, descriptor, logged_put, members};
+use crate::memory::{Pool, Purpose, UserId};
 use crate::raft::raft_state_machine::{StateMachine, meta_of};
 use crate::raft::type_config::{Entry, EntryData, LogId, Membership, SnapshotMeta};
 use crate::storage::observed::{Access, ObservedState};
@@ -83,7 +84,8 @@ async fn a_watch_notices_changes_that_were_not_recorded() {
     ];
     machine.apply(stream::iter(kept.map(|entry| Ok((entry, None))))).await.unwrap();
     let (feed, signal) = (Arc::clone(machine.applied().feed()), Arc::default());
-    let followed = feed.subscribe(&Interest::Prefix(Bytes::new()), GROUP, &signal);
+    let memory = Pool::new(1 << 20).empty_reservation(UserId::SYSTEM.holder(Purpose::Peers));
+    let followed = feed.subscribe(&Interest::Prefix(Bytes::new()), GROUP, &signal, memory);
     let for_a_while = [
         commands(3, vec![configure(2, Keep::Off)]),
         commands(4, vec![logged_put(4, 2, "a", "2")]),

@@ -19,6 +19,7 @@ use state_machine::partition::{CommandResult, Descriptor};
 
 use super::eventually;
 use super::host::open_log;
+use crate::memory::Pools;
 use crate::raft::group::StartOptions;
 use crate::raft::hibernation::monitor;
 use crate::raft::log::Log;
@@ -203,6 +204,8 @@ async fn start(
         log: log.store(GROUP, ReplicaId(number)).unwrap(),
         engine: Arc::clone(engine),
         peers: Arc::clone(&node.peers),
+        pools: Pools::default(),
+        entries: Arc::default(),
         timing: TIMING,
         stamp: Arc::new(|| CLOCK_MS.get()),
         guard,

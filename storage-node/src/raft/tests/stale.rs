@@ -13,7 +13,9 @@ use tokio::sync::watch;
 use super::host::{Host, open_groups};
 use super::splitting::{PARENT, TestCluster};
 use super::{DEADLINE, eventually};
+use crate::admission::Admission;
 use crate::config::LiveConfig;
+use crate::memory::Pools;
 use crate::observability::Protocol;
 use crate::observability::metrics::Metrics;
 use crate::observability::slow::SlowOperations;
@@ -49,15 +51,14 @@ pub(super) fn router_of(
             page_items: 10,
             page_bytes: 1_000,
         },
+        admission: Admission::new(Arc::clone(&access), Pools::default(), &metrics),
         access,
         map_refresh: Arc::default(),
-        max_pending_write_bytes: 1_000,
-        max_read_bytes: 32 << 20,
         disk: Arc::new(DiskMonitor::new(folder.path(), 0).unwrap()),
         slow: Arc::new(SlowOperations::new(None, metrics.registry(), WallClock::default())),
         traces: Arc::new(Traces::start(None, "node", metrics.registry()).unwrap()),
         metrics,
-        scripts: Scripts::new(LiveConfig::with_defaults(), None, 32 << 20),
+        scripts: Scripts::new(LiveConfig::with_defaults(), None, Pools::default(), 32 << 20),
     })
 }
 

@@ -1,4 +1,4 @@
-//! The turns of large writes, and the sessions of an idle partition.
+//! The memory of large writes, and the sessions of an idle partition.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use state_machine::partition::sessions::SESSION_TTL_MS;
 
 use super::replica_node::{CLOCK_MS, ReplicaNode, TIMING, members, put, write};
 use super::{DEADLINE, eventually};
-use crate::raft::proposals::LargeWork;
+use crate::memory::{Purpose, UserId};
 
 async fn leader() -> ReplicaNode {
     let site = ReplicaNode::start(1, &Arc::default(), MemoryState::new()).await;
@@ -20,17 +20,16 @@ async fn leader() -> ReplicaNode {
 }
 
 #[tokio::test]
-async fn a_large_write_waits_for_its_turn_and_keeps_its_place() {
+async fn a_large_write_waits_for_memory_and_keeps_its_place() {
     let site = leader().await;
-    let take_all = |work| site.node.peers.large_turns.acquire(work, 2, 2 * DEADLINE, || 100);
-    let _of_scripts = take_all(LargeWork::Scripts).await;
-    let all_turns = take_all(LargeWork::Values).await;
+    let pool = &site.group.pools.large_evaluations;
+    let all_memory = pool.reserve(UserId::ANONYMOUS.holder(Purpose::Logins), usize::MAX).await;
     write(&site, "key", "small").await;
     let mut large = pin!(site.group.propose(put("key", &"x".repeat(MAX_SMALL_MEMORY_BYTES)), None));
     let later = site.group.propose(put("key", "later"), None);
     assert!(tokio::time::timeout(2 * TIMING.heartbeat_interval, large.as_mut()).await.is_err());
     assert_eq!(site.value("key").unwrap(), "small");
-    drop(all_turns);
+    drop(all_memory);
     tokio::time::timeout(DEADLINE, async { tokio::try_join!(large, later) }).await.unwrap().unwrap();
     assert_eq!(site.value("key").unwrap(), "later");
 }

@@ -13,19 +13,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use prost::Message;
-use proto::v1::{ExecuteRequest, Failure, Reason};
-use proto::{OperationKind, ResultKind, failure};
+use proto::v1::{ExecuteRequest, ExecuteResponse, Failure, Reason};
+use proto::{OperationKind, ResultKind};
 use state_machine::engine::{PinnedState, StateEngine, StateResult, StateView};
 use state_machine::keys;
 use state_machine::partition::descriptor::Descriptor;
 use state_machine::partition::execution::{self, Host, Interruption, ReadView, Tier, WriteRequest};
 use state_machine::partition::read::Clocks;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 
+use super::cancellable::Cancellable;
 use super::reads::while_owned;
 use super::single_key::SingleKey;
 use super::{LocalError, PendingResult, write_result};
+use crate::admission::Permit;
+use crate::memory::{Purpose, UserId};
 use crate::raft::{Group, ReadOutcome};
 use crate::router::Router;
 use crate::router::operations::deadline_exceeded;
@@ -46,17 +49,21 @@ enum Read {
     WouldBlock(Snapshot),
 }
 
+#[derive(Clone)]
 struct Snapshot {
     state: Arc<dyn PinnedState>,
     descriptor: Descriptor,
     clocks: Clocks,
     revision: u64,
+    /// The lowest one that may be enough.
+    tier: Tier,
 }
 
 /// Begins a request. The connection of its client sends no further one until it has the response.
 pub(super) fn begin(
     router: &Router,
     group: &Arc<Group>,
+    permit: &Permit,
     request: Box<ExecuteRequest>,
     no_space: Option<Box<Failure>>,
     deadline: Instant,
@@ -64,12 +71,9 @@ pub(super) fn begin(
     let fail = |error| std::future::ready(Err(error)).boxed();
     let Some(owned) = group.applied().descriptor() else { return fail(LocalError::WrongEpoch) };
     let writes = request.environment.as_ref().is_some_and(|environment| environment.writes);
-    let reserved = writes.then(|| router.admission.admit(owned.table, request.encoded_len()));
-    if let Some(None) = reserved {
-        return fail(LocalError::Failed(failure::write_queue_full()));
-    }
-    let (group, scripts, turn) =
-        (Arc::clone(group), Arc::clone(router.scripts()), router.read_memory.item_reader());
+    let group = Arc::clone(group);
+    let scripts = Arc::clone(router.scripts());
+    let permit = permit.clone();
     async move {
         let awaited_keys = awaited_keys(&request);
         let waiters = group.applied().waiters();
@@ -82,7 +86,7 @@ pub(super) fn begin(
         let is_first_attempt = request.retry.as_ref().is_none_or(|retry| retry.attempt == 0);
         let mut outcome = None;
         if !writes || waiter.is_some() && is_first_attempt {
-            let read = timeout_at(deadline, read(&group, &request, turn)).await;
+            let read = timeout_at(deadline, read(&group, &request, permit.user())).await;
             outcome = read
                 .map_err(|_| LocalError::Failed(deadline_exceeded()))?
                 .map_err(|error| error.or_other_replica(&group))?;
@@ -104,7 +108,7 @@ pub(super) fn begin(
                 group.operations.count_commands(&owned, &request.commands, request.encoded_len());
                 let write = WriteRequest::Operation { operation: OperationKind::Execute(request), no_space };
                 let response =
-                    group.propose_with_scripts(write.into(), Some(Box::new(reserved)), scripts.engine());
+                    group.propose_with_scripts(write.into(), permit.pending_write(), scripts.engine());
                 match write_result(response, deadline).await {
                     // It has only extended a TTL.
                     Err(LocalError::Failed(failure))
@@ -168,33 +172,24 @@ fn wake_next(group: &Group, owned: &Descriptor, keys: &[Bytes]) {
 async fn read(
     group: &Arc<Group>,
     request: &ExecuteRequest,
-    turn: impl Future<Output = Option<OwnedSemaphorePermit>>,
+    user: UserId,
 ) -> Result<Option<ResultKind>, LocalError> {
     let read =
         |engine: &dyn StateEngine, clock_ms, now_ms| try_read(group, request, engine, clock_ms, now_ms);
-    let snapshot = match group.read(read).await.map_err(LocalError::of_read)?.ok_or(LocalError::WrongEpoch)? {
-        Read::Done(outcome) => return Ok(Some(counted(group, request, outcome))),
-        Read::NeedsWrite => return Ok(None),
-        Read::WouldBlock(snapshot) => snapshot,
-    };
-    let (turn, copy, removals) = (turn.await, request.clone(), group.applied().removals());
-    let response = threads::blocking(move || {
-        // The turn lasts until the thread is done, also if the request is cancelled.
-        let (_turn, began) = (turn, clock::now());
-        let elapsed = &|| began.elapsed();
-        let host = Host {
-            scripts: None,
-            removals: &removals,
-            random: &runtime::random_u64,
-            elapsed,
-            max_time: MAX_READ_TIME,
+    let mut snapshot =
+        match group.read(read).await.map_err(LocalError::of_read)?.ok_or(LocalError::WrongEpoch)? {
+            Read::Done(outcome) => return Ok(Some(counted(group, request, outcome))),
+            Read::NeedsWrite => return Ok(None),
+            Read::WouldBlock(snapshot) => snapshot,
         };
-        let Snapshot { state, descriptor, clocks, revision } = &snapshot;
-        let view =
-            ReadView { state: &**state, descriptor, clocks: *clocks, revision: *revision, tier: Tier::Large };
-        execution::read(&copy, host, |run| run(view))
-    });
-    match response.await {
+    let mut response = read_on_thread(group, request, user, snapshot.clone()).await;
+    while let Err(Interruption::NeedsTier(tier)) = response
+        && tier > snapshot.tier
+    {
+        snapshot.tier = tier;
+        response = read_on_thread(group, request, user, snapshot.clone()).await;
+    }
+    match response {
         Ok(response) => Ok(Some(counted(group, request, response.into()))),
         Err(Interruption::NeedsWrite) => Ok(None),
         Err(Interruption::NotOwned | Interruption::NoRoom) => Err(LocalError::WrongEpoch),
@@ -206,6 +201,40 @@ async fn read(
             Err(LocalError::NoLeader)
         }
     }
+}
+
+/// Waits for the memory of the snapshot's tier. The thread stops at its next record if this future is dropped.
+async fn read_on_thread(
+    group: &Group,
+    request: &ExecuteRequest,
+    user: UserId,
+    Snapshot { state, descriptor, clocks, revision, tier }: Snapshot,
+) -> Result<ExecuteResponse, Interruption> {
+    let (pool, purpose) = match tier {
+        Tier::Inline | Tier::Thread => (&group.pools.evaluations, Purpose::Reads(descriptor.table)),
+        Tier::Medium => (&group.pools.reads, Purpose::Scans(descriptor.table)),
+        Tier::Large => (&group.pools.large_evaluations, Purpose::Scans(descriptor.table)),
+    };
+    let memory = pool.reserve(user.holder(purpose), tier.memory_bytes()).await;
+    let request = request.clone();
+    let removals = group.applied().removals();
+    let cancellation = CancellationToken::new();
+    let _cancel_on_drop = cancellation.clone().drop_guard();
+    let read = move || {
+        let began = clock::now();
+        let host = Host {
+            scripts: None,
+            removals: &removals,
+            random: &runtime::random_u64,
+            elapsed: &|| began.elapsed(),
+            max_time: MAX_READ_TIME,
+        };
+        let state = &Cancellable { state: &*state, cancellation: &cancellation };
+        let view = ReadView { state, descriptor: &descriptor, clocks, revision, tier };
+        // The reservation lasts until the response has left the thread.
+        (execution::read(&request, host, |run| run(view)), memory)
+    };
+    threads::blocking(read).await.0
 }
 
 /// Each command reads one key of the latest state, or else a snapshot without the disk.
@@ -232,9 +261,14 @@ fn try_read(
                 };
                 // Later commands must not see an earlier state than this one.
                 if pinned.is_none() {
-                    match run_on(&SingleKey::new(engine)) {
-                        Err(Interruption::NeedsTier(_)) => {}
-                        result => return result,
+                    let single = SingleKey::new(engine);
+                    match (run_on(&single), single.large_value_bytes()) {
+                        // The reply has a copy of the value.
+                        (Err(_), Some(bytes)) => {
+                            return Err(Interruption::NeedsTier(Tier::with_memory(2 * bytes)));
+                        }
+                        (Err(Interruption::NeedsTier(_)), None) => {}
+                        (result, _) => return result,
                     }
                 }
                 run_on(&**pinned.get_or_insert_with(|| engine.pin_cached()))
@@ -244,11 +278,12 @@ fn try_read(
                 Err(Interruption::NeedsWrite) => Some(Read::NeedsWrite),
                 Err(Interruption::NotOwned | Interruption::NoRoom) => None,
                 Err(Interruption::Expiring) => return Ok(ReadOutcome::Due),
-                Err(Interruption::NeedsTier(_)) => Some(Read::WouldBlock(Snapshot {
+                Err(Interruption::NeedsTier(tier)) => Some(Read::WouldBlock(Snapshot {
                     state: engine.pin(),
                     descriptor: *descriptor,
                     clocks,
                     revision,
+                    tier,
                 })),
                 Err(Interruption::State(error)) => return Err(error),
             }))

@@ -8,6 +8,8 @@ use state_machine::partition::read::Clocks;
 use tokio::time::Instant;
 
 use super::LocalError;
+use crate::admission::Permit;
+use crate::memory::Purpose;
 use crate::raft::Group;
 use crate::router::Router;
 use crate::router::operations::deadline_exceeded;
@@ -22,11 +24,17 @@ const READS_PER_PAGE: usize = 20;
 /// A page with up to this number of items is first tried without another thread, whose wake-up costs as much.
 const MAX_INLINE_ITEMS: u64 = 128;
 
+/// The memory of a page that ends with a value of the largest default size.
+const LARGE_PAGE_BYTES: usize = 10 << 20;
+/// The same on a node that has met no large value.
+const SMALL_PAGE_BYTES: usize = 4 << 20;
+
 /// Reads a page. A page of the current state waits for the read barrier. The partition must own the
 /// requested buckets from before the read until after it.
 pub(in crate::router) async fn read_page<P: Send + 'static>(
     router: &Router,
     group: &Arc<Group>,
+    permit: &Permit,
     scope: PageScope,
     deadline: Instant,
     read: impl Fn(&SnapshotSource<'_>) -> Result<P, LocalError> + Send + 'static,
@@ -39,18 +47,32 @@ pub(in crate::router) async fn read_page<P: Send + 'static>(
     let (reader, snapshots) = (Arc::clone(group), Arc::clone(&router.read_snapshots));
     let is_small =
         !scope.count_only && scope.snapshot.is_none() && (1..=MAX_INLINE_ITEMS).contains(&scope.limit);
+    let user = permit.user();
     let read = move |may_block| {
         let (group, reference) = (&*reader, scope.snapshot.as_ref());
-        read(&SnapshotSource { group, snapshots: &snapshots, reference, owned, wanted, clocks, may_block })
+        read(&SnapshotSource {
+            group,
+            user,
+            snapshots: &snapshots,
+            reference,
+            owned,
+            wanted,
+            clocks,
+            may_block,
+        })
     };
     // After an error, the second attempt meets it again if it is not caused by the limits of the first.
     let page = if let Some(Ok(page)) = is_small.then(|| read(false)) {
         Ok(page)
     } else {
-        let turn = tokio::time::timeout_at(deadline, router.read_memory.page_reader(scope.count_only)).await;
-        let turn = turn.map_err(|_| LocalError::Failed(deadline_exceeded()))?;
-        // The turn lasts until the page has left the thread, also if the request is cancelled.
-        threads::blocking(move || (read(true), turn)).await.0
+        let purpose =
+            if scope.count_only { Purpose::Counts(owned.table) } else { Purpose::Scans(owned.table) };
+        let bytes = if group.engine().has_large_values() { LARGE_PAGE_BYTES } else { SMALL_PAGE_BYTES };
+        let memory = group.pools.reads.reserve(user.holder(purpose), bytes);
+        let memory = tokio::time::timeout_at(deadline, memory).await;
+        let memory = memory.map_err(|_| LocalError::Failed(deadline_exceeded()))?;
+        // The reservation lasts until the page has left the thread, also if the request is cancelled.
+        threads::blocking(move || (read(true), memory)).await.0
     };
     let page = page.map_err(|error| error.or_other_replica(group))?;
     group.count_reads(READS_PER_PAGE);

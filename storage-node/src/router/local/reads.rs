@@ -8,33 +8,55 @@ use futures::{FutureExt, TryFutureExt};
 use proto::failure;
 use proto::v1::{BatchRequest, BatchResponse, ExistsResponse, Failure, GetResponse};
 use proto::{OperationKind, ResultKind};
-use state_machine::engine::{StateEngine, StateResult};
+use state_machine::engine::{StateEngine, StateError, StateResult};
 use state_machine::item::StoredItem;
 use state_machine::keys;
 use state_machine::partition::descriptor::Descriptor;
+use state_machine::partition::execution::{MAX_WORK_BYTES, Tier};
 use state_machine::partition::operations::{MAX_OPERATION_READ_BYTES, read_limit_failure};
 use state_machine::partition::parts;
 use state_machine::partition::read::read_key;
 use tokio::time::Instant;
 
 use super::{LocalError, PendingResult};
-use crate::raft::{Group, ReadOutcome};
+use crate::memory::{Purpose, UserId};
+use crate::raft::{Group, GroupError, ReadOutcome};
 use crate::router::operations::deadline_exceeded;
-use crate::router::read_memory::ReadMemory;
 use crate::seams::{clock, threads};
 
 /// A request that waits longer would not follow its partition, and would delay a shutdown.
 const MAX_DELETION_WAIT: Duration = Duration::from_millis(500);
+/// The memory of a thread that reads, without values that are known to be large.
+const THREAD_BYTES: usize = 2 << 20;
+/// A batch that reads more leaves its worker thread.
+const MAX_INLINE_BYTES: usize = 2 << 20;
+
+/// The values of a batch.
+struct Budget {
+    /// Also those that are not returned.
+    read_bytes: usize,
+    /// The room in the response.
+    remaining_bytes: usize,
+}
+
+/// Whether a read would delay the other work of a worker thread.
+enum Cost {
+    Small,
+    /// It would wait for the disk for these database keys.
+    Cold(Vec<Bytes>),
+    /// It has a large value of this size.
+    Large(usize),
+}
 
 /// Begins a read. All reads of a batch share one read barrier.
 pub(super) fn begin(
     group: &Arc<Group>,
     kind: OperationKind,
-    memory: &ReadMemory,
+    user: UserId,
     deadline: Instant,
 ) -> PendingResult {
-    let Some(key) = awaited_key(&kind).cloned() else { return begin_read(group, kind, memory, deadline) };
-    let [before, after] = [kind.clone(), kind].map(|kind| begin_read(group, kind, memory, deadline));
+    let Some(key) = awaited_key(&kind).cloned() else { return begin_read(group, kind, user, deadline) };
+    let [before, after] = [kind.clone(), kind].map(|kind| begin_read(group, kind, user, deadline));
     let (group, keys) = (Arc::clone(group), [key]);
     async move {
         // It is registered before the read, so it misses no deletion.
@@ -58,49 +80,82 @@ pub(crate) fn awaited_key(kind: &OperationKind) -> Option<&Bytes> {
     }
 }
 
-fn begin_read(
-    group: &Arc<Group>,
-    kind: OperationKind,
-    memory: &ReadMemory,
-    deadline: Instant,
-) -> PendingResult {
+fn begin_read(group: &Arc<Group>, kind: OperationKind, user: UserId, deadline: Instant) -> PendingResult {
     let (group, replica) = (Arc::clone(group), Arc::clone(group));
-    let cold = cold_items(&group, &kind);
-    let turn = (!cold.is_empty()).then(|| memory.item_reader());
     async move {
-        if let Some(turn) = turn {
-            let turn = tokio::time::timeout_at(deadline, turn).await;
-            let turn = turn.map_err(|_| LocalError::Failed(deadline_exceeded()))?;
-            let reader = Arc::clone(&group);
-            // The turn lasts until the thread is done, also if the request is cancelled.
-            drop(threads::blocking(move || (prefetch(reader.engine(), &cold), turn)).await);
-        }
-        let read = |engine: &dyn StateEngine, clock_ms, now_ms| read(&group, &kind, engine, clock_ms, now_ms);
-        let outcome = if kind.is_stale() {
-            let clock_ms = group.applied().progress().clock_ms;
-            match read(group.engine(), clock_ms, clock_ms)? {
-                ReadOutcome::Read(outcome) => outcome,
-                ReadOutcome::Due => return Err(LocalError::NoLeader),
-            }
-        } else {
-            let outcome = tokio::time::timeout_at(deadline, group.read(read)).await;
-            outcome.map_err(|_| LocalError::Failed(deadline_exceeded()))?.map_err(LocalError::of_read)?
-        };
+        let outcome = tokio::time::timeout_at(deadline, read_in_lowest_tier(&group, &kind, user)).await;
+        let outcome =
+            outcome.map_err(|_| LocalError::Failed(deadline_exceeded()))?.map_err(LocalError::of_read)?;
         outcome.inspect(|result| count(&group, &kind, result)).ok_or(LocalError::WrongEpoch)
     }
     .map_err(move |error| error.or_other_replica(&replica))
     .boxed()
 }
 
-/// The database keys of the items for which an operation would wait for the disk.
-fn cold_items(group: &Group, kind: &OperationKind) -> Vec<Bytes> {
-    if !group.engine().has_slow_reads() {
-        return Vec::new();
+async fn read_in_lowest_tier(
+    group: &Arc<Group>,
+    kind: &OperationKind,
+    user: UserId,
+) -> Result<Option<ResultKind>, GroupError> {
+    // A replica that has no state yet is not the leader.
+    let table = group.applied().descriptor().ok_or_else(|| GroupError::NotLeader(group.leader()))?.table;
+    let cost = cost_of(group, kind);
+    let large_bytes = if let Cost::Large(bytes) = cost { Some(bytes) } else { None };
+    if let Cost::Cold(items) = cost {
+        let memory = group.pools.evaluations.reserve(user.holder(Purpose::Reads(table)), THREAD_BYTES).await;
+        let reader = Arc::clone(group);
+        // The reservation lasts until the thread is done, also if the request is cancelled.
+        drop(threads::blocking(move || (prefetch(reader.engine(), &items), memory)).await);
     }
-    let Some(owned) = group.applied().descriptor() else { return Vec::new() };
-    let items =
-        kind.keys().into_iter().filter_map(|key| Some(keys::item(owned.table, owned.bucket_of(key)?, key)));
-    items.filter(|item| !group.engine().is_cached(item)).collect()
+    if large_bytes.is_none() {
+        match read_in_tier(group, kind, Tier::Inline).await {
+            Err(GroupError::State(error)) if matches!(*error, StateError::WouldBlock) => {}
+            outcome => return outcome,
+        }
+    }
+    // A leader without a majority must not hold the memory while it waits.
+    if !kind.is_stale() {
+        group.read(|_, _, _| Ok(ReadOutcome::Read(()))).await?;
+    }
+    let bytes = large_bytes
+        .filter(|_| kind.key().is_some())
+        .map_or(MAX_OPERATION_READ_BYTES, |bytes| bytes + THREAD_BYTES);
+    let _memory = group.pools.reads.reserve(user.holder(Purpose::Scans(table)), bytes).await;
+    read_in_tier(group, kind, Tier::Medium).await
+}
+
+async fn read_in_tier(
+    group: &Group,
+    kind: &OperationKind,
+    tier: Tier,
+) -> Result<Option<ResultKind>, GroupError> {
+    let read = |engine: &dyn StateEngine, clock_ms, now_ms| {
+        let read = || read(group, kind, engine, clock_ms, now_ms, tier);
+        if tier == Tier::Inline { read() } else { threads::block_in_place(read) }
+    };
+    if !kind.is_stale() {
+        return group.read(read).await;
+    }
+    let clock_ms = group.applied().progress().clock_ms;
+    match read(group.engine(), clock_ms, clock_ms)? {
+        ReadOutcome::Read(outcome) => Ok(outcome),
+        ReadOutcome::Due => Err(GroupError::Unavailable),
+    }
+}
+
+fn cost_of(group: &Group, kind: &OperationKind) -> Cost {
+    let engine = group.engine();
+    if !engine.has_slow_reads() && !engine.has_large_values() {
+        return Cost::Small;
+    }
+    let Some(owned) = group.applied().descriptor() else { return Cost::Small };
+    let item_key = |key: &Bytes| Some(keys::item(owned.table, owned.bucket_of(key)?, key));
+    let mut items: Vec<Bytes> = kind.keys().into_iter().filter_map(item_key).collect();
+    if let Some(bytes) = items.iter().find_map(|item| engine.large_value_bytes(item)) {
+        return Cost::Large(bytes);
+    }
+    items.retain(|item| engine.has_slow_reads() && !engine.is_cached(item));
+    if items.is_empty() { Cost::Small } else { Cost::Cold(items) }
 }
 
 /// Loads items into the caches. On a worker thread, each wait for the disk would stop all other requests, and the
@@ -126,12 +181,14 @@ fn count(group: &Group, kind: &OperationKind, result: &ResultKind) {
 }
 
 /// Serves reads that need not wait: the leader lease is valid, the partition owns the keys, no
-/// item is on a slow disk, and none is about to expire.
+/// item is large or on a slow disk, and none is about to expire.
 pub(super) fn read_at_once(group: &Group, kind: &OperationKind) -> Option<ResultKind> {
-    if kind.is_stale() || awaited_key(kind).is_some() || !cold_items(group, kind).is_empty() {
+    if kind.is_stale() || awaited_key(kind).is_some() || !matches!(cost_of(group, kind), Cost::Small) {
         return None;
     }
-    let read = |engine: &dyn StateEngine, clock_ms, now_ms| read(group, kind, engine, clock_ms, now_ms);
+    let read = |engine: &dyn StateEngine, clock_ms, now_ms| {
+        read(group, kind, engine, clock_ms, now_ms, Tier::Inline)
+    };
     // An error is ignored here: the normal path runs into it again and handles it.
     group.read_at_once(read).ok().flatten().flatten().inspect(|result| count(group, kind, result))
 }
@@ -143,15 +200,16 @@ fn read(
     engine: &dyn StateEngine,
     clock_ms: u64,
     now_ms: u64,
+    tier: Tier,
 ) -> StateResult<ReadOutcome<Option<ResultKind>>> {
     let owns = |owned: &Descriptor| match kind.key() {
         Some(key) => owned.bucket_of(key).is_some(),
         None => kind.keys().into_iter().all(|key| owned.bucket_of(key).is_some()),
     };
     while_owned(group, owns, |owned| match kind {
-        OperationKind::Batch(batch) => read_batch(batch, engine, owned, clock_ms, now_ms),
+        OperationKind::Batch(batch) => read_batch(batch, engine, owned, clock_ms, now_ms, tier),
         kind => {
-            let mut unlimited = usize::MAX;
+            let mut unlimited = Budget { read_bytes: 0, remaining_bytes: usize::MAX };
             read_single(kind, engine, owned, clock_ms, now_ms, &mut unlimited)
         }
     })
@@ -183,11 +241,19 @@ fn read_batch(
     descriptor: &Descriptor,
     clock_ms: u64,
     now_ms: u64,
+    tier: Tier,
 ) -> StateResult<ReadOutcome<ResultKind>> {
     let mut results = Vec::with_capacity(batch.operations.len());
-    let mut remaining_bytes = MAX_OPERATION_READ_BYTES;
+    let mut budget = Budget { read_bytes: 0, remaining_bytes: MAX_OPERATION_READ_BYTES };
     for kind in batch.operations.iter().filter_map(|operation| operation.operation.as_ref()) {
-        match read_single(kind, engine, descriptor, clock_ms, now_ms, &mut remaining_bytes)? {
+        if tier == Tier::Inline && budget.read_bytes > MAX_INLINE_BYTES {
+            return Err(StateError::WouldBlock);
+        }
+        if budget.read_bytes > MAX_WORK_BYTES {
+            results.push(read_limit_failure(budget.read_bytes as u64).into());
+            continue;
+        }
+        match read_single(kind, engine, descriptor, clock_ms, now_ms, &mut budget)? {
             ReadOutcome::Read(outcome) => results.push(outcome.into()),
             ReadOutcome::Due => return Ok(ReadOutcome::Due),
         }
@@ -201,11 +267,14 @@ fn read_single(
     descriptor: &Descriptor,
     clock_ms: u64,
     now_ms: u64,
-    remaining_bytes: &mut usize,
+    budget: &mut Budget,
 ) -> StateResult<ReadOutcome<ResultKind>> {
     let key = kind.key().map_or(&[][..], |key| &key[..]);
     Ok(match ReadOutcome::of(read_key(engine, descriptor, key, clock_ms, now_ms)?) {
-        ReadOutcome::Read(item) => ReadOutcome::Read(read_result(kind, item, now_ms, remaining_bytes)),
+        ReadOutcome::Read(item) => {
+            budget.read_bytes += item.as_ref().map_or(0, |item| item.value.len());
+            ReadOutcome::Read(read_result(kind, item, now_ms, &mut budget.remaining_bytes))
+        }
         ReadOutcome::Due => ReadOutcome::Due,
     })
 }

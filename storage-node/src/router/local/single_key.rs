@@ -14,14 +14,24 @@ pub struct SingleKey<'a> {
     engine: &'a dyn StateEngine,
     /// The result of the first read.
     item: OnceLock<Option<Bytes>>,
+    large_value_bytes: OnceLock<usize>,
 }
 
 impl<'a> SingleKey<'a> {
     pub fn new(engine: &'a dyn StateEngine) -> Self {
-        Self { engine, item: OnceLock::new() }
+        Self { engine, item: OnceLock::new(), large_value_bytes: OnceLock::new() }
+    }
+
+    /// The size of a value that was too large to read.
+    pub fn large_value_bytes(&self) -> Option<usize> {
+        self.large_value_bytes.get().copied()
     }
 
     fn read(&self, key: &[u8]) -> StateResult<Option<Bytes>> {
+        if let Some(bytes) = self.engine.large_value_bytes(key) {
+            self.large_value_bytes.get_or_init(|| bytes);
+            return Err(StateError::WouldBlock);
+        }
         if self.engine.has_slow_reads() && !self.engine.is_cached(key) {
             return Err(StateError::WouldBlock);
         }

@@ -21,7 +21,7 @@ pub use self::meter::{
     Tier,
 };
 pub use self::proposal::{Proposal, WriteRequest};
-pub use self::redis::{WATCH, describe, find, keys_of, read};
+pub use self::redis::{WATCH, describe, find, has_script, keys_of, read};
 pub use self::redis_store::kind_of;
 pub use self::store::GROWTH_ALLOWANCE_BYTES;
 use super::descriptor::Descriptor;

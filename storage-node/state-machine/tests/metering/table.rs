@@ -45,7 +45,7 @@ pub struct Outcome {
 impl Table {
     pub fn new(shape: Shape) -> Self {
         let engine = MemoryState::new();
-        let scripts = lua::Engine::new(|| Duration::ZERO, 0, 32 << 20);
+        let scripts = new_scripts();
         let mut table = Self { partition: load(&engine), engine, evaluator: Evaluator::new(GROUP), scripts };
         if shape == Shape::Indexed {
             let index =
@@ -66,6 +66,11 @@ impl Table {
         self.engine.crash();
         self.partition = load(&self.engine);
         self.evaluator = Evaluator::new(GROUP);
+        // The memory of a script depends on the garbage of the user's earlier ones, and errors name its size.
+        self.scripts = new_scripts();
+        // The interpreter is kept for the next script.
+        let script = redis::expand("eval $script 0 ping", &mut Arguments::plain(Shape::Small));
+        self.run(redis::request(vec![script]), false);
     }
 
     /// They take no revisions, so that the versions of later writes stay the same.
@@ -130,8 +135,6 @@ impl Table {
             line("xadd $X 1-* f v"),
             line("xgroup create $X $g 0"),
             line(&format!("xreadgroup GROUP $g $g COUNT {} STREAMS $X >", shape.elements().div_ceil(2))),
-            // The interpreter is kept for later scripts.
-            line("eval $script 0 ping"),
         ]);
         for lines in transactions {
             let ResultKind::Execute(response) = self.run(redis::request(lines), false).response else {
@@ -144,8 +147,12 @@ impl Table {
 }
 
 pub fn script_digest() -> String {
-    let digest = lua::Engine::new(|| Duration::ZERO, 0, 32 << 20).load("", SCRIPT.as_bytes()).unwrap();
+    let digest = new_scripts().load("", SCRIPT.as_bytes()).unwrap();
     String::from_utf8(digest.to_vec()).unwrap()
+}
+
+fn new_scripts() -> lua::Engine {
+    lua::Engine::new(|| Duration::ZERO, 0, 32 << 20)
 }
 
 fn load(engine: &MemoryState) -> PartitionState {

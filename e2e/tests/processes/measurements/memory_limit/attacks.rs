@@ -21,10 +21,10 @@ const EMPTY_OPERATION: [u8; 2] = [0x12, 0];
 
 /// Connections that all send the same.
 pub struct Attack {
-    pub name: &'static str,
+    pub name: String,
     pub port: Port,
     pub connections: usize,
-    pub input: fn(&User) -> Input,
+    pub input: Box<dyn Fn(&User) -> Input>,
 }
 
 pub enum Port {
@@ -42,6 +42,13 @@ pub enum Port {
 pub enum Input {
     Raw(Bytes),
     Call { method: &'static str, authorization: String, data: Bytes },
+}
+
+impl Attack {
+    /// `ATTACKS` selects those whose names contain one of its words, separated by commas.
+    pub fn is_selected(&self) -> bool {
+        std::env::var("ATTACKS").unwrap_or_default().split(',').any(|word| self.name.contains(word))
+    }
 }
 
 pub fn all() -> Vec<Attack> {
@@ -241,25 +248,30 @@ pub fn user_with_password() -> PutUserRequest {
     }
 }
 
-fn attack(name: &'static str, port: Port, connections: usize, input: fn(&User) -> Input) -> Attack {
-    Attack { name, port, connections, input }
+pub fn attack(
+    name: &str,
+    port: Port,
+    connections: usize,
+    input: impl Fn(&User) -> Input + 'static,
+) -> Attack {
+    Attack { name: name.to_owned(), port, connections, input: Box::new(input) }
 }
 
-fn repeated(count: usize, part: impl Fn(usize) -> String) -> String {
+pub fn repeated(count: usize, part: impl Fn(usize) -> String) -> String {
     (0..count).map(part).collect()
 }
 
-fn raw(bytes: impl Into<Bytes>) -> Input {
+pub fn raw(bytes: impl Into<Bytes>) -> Input {
     Input::Raw(bytes.into())
 }
 
-fn http(user: &User, line: &str, headers: &str, body: &str) -> Input {
+pub fn http(user: &User, line: &str, headers: &str, body: &str) -> Input {
     let headers =
         format!("{headers}Authorization: {}\r\nContent-Length: {}", user.authorization(), body.len());
     raw(format!("{line} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n\r\n{body}"))
 }
 
-fn redis(user: &User, commands: &str) -> Input {
+pub fn redis(user: &User, commands: &str) -> Input {
     raw(format!("AUTH {} {}\r\n{commands}", user.name, user.secret))
 }
 
@@ -271,7 +283,7 @@ fn call(method: &'static str, user: Option<&User>, data: Vec<u8>) -> Input {
     }
 }
 
-fn unary(method: &'static str, user: &User, request: &impl Message) -> Input {
+pub fn unary(method: &'static str, user: &User, request: &impl Message) -> Input {
     call(method, Some(user), message(&request.encode_to_vec()))
 }
 

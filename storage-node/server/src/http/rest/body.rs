@@ -7,14 +7,19 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
+use proto::Right;
 use proto::v1::{Failure, Reason};
-use storage_node::fair_share::MIN_SHARED_BYTES;
+use storage_node::admission::UNANNOUNCED_REQUEST_BYTES;
+use storage_node::admission::fair_share::MIN_SHARED_BYTES;
+use storage_node::observability::Protocol;
 use storage_node::seams::clock;
+use storage_node::security::access::Action;
 
 use super::Api;
 use super::problem::{Kind, Problem};
+use crate::connections::ALLOWANCE_BYTES;
 use crate::http::connection::MemoryAccount;
-use crate::large_requests::await_share;
+use crate::operations::PendingTurn;
 
 /// The timeout for a client that stops sending.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,7 +68,7 @@ impl Media {
 
 /// Reads a body of at most `most` bytes, and reserves its memory in the connection's account.
 pub async fn read(parts: &Parts, body: Body, max_bytes: usize) -> Result<Bytes, Problem> {
-    read_with_timeout(parts, body, max_bytes, IDLE_TIMEOUT).await
+    read_with_timeout(parts, body, max_bytes, IDLE_TIMEOUT, None).await
 }
 
 /// As [`read`], for a write to a table. A large body first waits for the table's share.
@@ -75,12 +80,29 @@ pub async fn read_for(
     max_bytes: usize,
 ) -> Result<Bytes, Problem> {
     let announced = announced_bytes(parts);
-    if let Some(account) = parts.extensions.get::<MemoryAccount>()
-        && (MIN_SHARED_BYTES..=max_bytes).contains(&announced)
-    {
-        account.hold(await_share(api.shared.operations.node(), table.as_bytes(), announced).await);
+    // A body without a length waits once it has turned out to be large.
+    let is_chunked = !parts.headers.contains_key(header::CONTENT_LENGTH);
+    let mut turn = None;
+    if is_chunked || announced >= MIN_SHARED_BYTES {
+        let bytes = if is_chunked { UNANNOUNCED_REQUEST_BYTES } else { announced };
+        turn = Some(api.operations().await_turn(table, bytes)?);
     }
-    read(parts, body, max_bytes).await
+    read_with_timeout(parts, body, max_bytes, IDLE_TIMEOUT, turn).await
+}
+
+/// Rejects a large body for a key that the caller may not write, before it is read.
+pub fn check_write(api: &Api, table: &str, key: &[u8], parts: &Parts) -> Result<(), Problem> {
+    if announced_bytes(parts) < MIN_SHARED_BYTES {
+        return Ok(());
+    }
+    let action = Action::Keys { table, prefix: key, right: Right::Write };
+    Ok(api.shared.operations.node().access.check(Protocol::Http, &api.caller, action)?)
+}
+
+async fn await_turn(parts: &Parts, turn: Option<PendingTurn>) {
+    if let (Some(account), Some(turn)) = (parts.extensions.get::<MemoryAccount>(), turn) {
+        account.hold(turn.await);
+    }
 }
 
 fn announced_bytes(parts: &Parts) -> usize {
@@ -93,6 +115,7 @@ async fn read_with_timeout(
     mut body: Body,
     max_bytes: usize,
     idle_timeout: Duration,
+    mut turn: Option<PendingTurn>,
 ) -> Result<Bytes, Problem> {
     let too_large = || {
         let detail = format!("the length of the body in bytes exceeds the limit of {max_bytes}");
@@ -103,6 +126,7 @@ async fn read_with_timeout(
     if announced > max_bytes {
         return Err(too_large());
     }
+    await_turn(parts, turn.take_if(|_| announced > 0)).await;
     let deadline = clock::now() + BODY_TIMEOUT;
     reserve(parts, announced)?;
     let mut read = BytesMut::with_capacity(announced);
@@ -116,6 +140,7 @@ async fn read_with_timeout(
         if read.len() + data.len() > max_bytes {
             return Err(too_large());
         }
+        await_turn(parts, turn.take_if(|_| read.len() + data.len() > ALLOWANCE_BYTES)).await;
         reserve(parts, (read.len() + data.len()).saturating_sub(read.len().max(announced)))?;
         read.extend_from_slice(&data);
     }
@@ -142,7 +167,7 @@ mod tests {
     async fn read_within(body: Body, most: usize) -> Result<Bytes, Kind> {
         let (parts, body) = Request::put("/").body(body).unwrap().into_parts();
         let silence = Duration::from_millis(50);
-        read_with_timeout(&parts, body, most, silence).await.map_err(|problem| problem.kind)
+        read_with_timeout(&parts, body, most, silence, None).await.map_err(|problem| problem.kind)
     }
 
     #[tokio::test]

@@ -215,6 +215,7 @@ async fn put(api: &Api, parts: &Parts, body: Body, key: Bytes, query: &Query) ->
     let condition = Conditions::from_headers(&parts.headers)?.for_write()?;
     let media = Media::from_headers(&parts.headers)?;
     let table = url::table_in(url::full_path(parts))?;
+    body::check_write(api, &table, &key, parts)?;
     let most = api.config().max_value_bytes;
     let body = match media {
         // The body is the value, so a body over the limit is reported as a value over the limit.

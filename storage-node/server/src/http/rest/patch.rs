@@ -59,6 +59,7 @@ async fn patch(api: &Api, parts: &Parts, body: Body, key: Bytes) -> ApiResult {
     let condition = Conditions::from_headers(&parts.headers)?.for_write()?;
     let as_change = patch_type(&parts.headers)?;
     let table = url::table_in(url::full_path(parts))?;
+    body::check_write(api, &table, &key, parts)?;
     let body = body::read_for(api, &table, parts, body, api.config().max_value_bytes).await?;
     let retry = api.idempotency_keys().retry(parts, &body)?;
     let (shown_key, key64) = views::key_members(&key);

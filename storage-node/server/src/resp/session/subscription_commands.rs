@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt as _, StreamExt as _};
 use proto::v1::{ListSubscriptionsRequest, PubSubChannel};
 use proto::{Right, failure};
-use storage_node::pattern_pacer::{StepCount, TIME_SLICE_STEPS};
+use storage_node::admission::pattern_pacer::{StepCount, TIME_SLICE_STEPS};
 use storage_node::security::access::Action;
 
 use super::Session;

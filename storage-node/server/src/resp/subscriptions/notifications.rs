@@ -14,7 +14,7 @@ use commands::glob::{self, literal_prefix};
 use proto::v1::event::Kind;
 use proto::v1::interest::Which;
 use proto::v1::{Event, Interest, SubscriptionKind};
-use storage_node::pattern_pacer::StepCount;
+use storage_node::admission::pattern_pacer::StepCount;
 use storage_node::pub_sub::Message;
 
 use crate::resp::DEFAULT_TABLE;

@@ -130,7 +130,8 @@ mod tests {
     fn a_queue_ends_at_its_own_limit_or_at_that_of_all_connections() {
         let (subscription, channel, payload) = (Bytes::new(), Bytes::new(), Bytes::from(vec![0; 1 << 20]));
         let message = Message { kind: SubscriptionKind::Channel, subscription, channel, payload };
-        for (max_bytes, expected) in [(1 << 30, 32), (4 << 20, 4)] {
+        // One user gets three quarters of the pool.
+        for (max_bytes, expected) in [(1 << 30, 32), (4 << 20, 3)] {
             let (queue, connections) = queue(max_bytes);
             assert_eq!((0..100).filter(|_| queue.push(message.clone())).count(), expected);
             assert!(connections.reserved_bytes() > (expected - 1) << 20);

@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
 use super::simulated;
+use crate::memory::Pools;
 use crate::raft::network::acceptor::accept;
 use crate::raft::network::counters::Counters;
 use crate::raft::network::endpoint::{Endpoint, Replicas};
@@ -105,7 +106,8 @@ impl Node {
         let (sent, received) = (Arc::new(Counters::default()), Arc::new(Counters::default()));
         let settings = PeerSettings::default();
         let addresses = Arc::clone(book) as Arc<dyn AddressBook>;
-        let peers = Peers::new(identity, addresses, settings, scratch, Arc::clone(&throttle), sent);
+        let peers =
+            Peers::new(identity, addresses, settings, scratch, Arc::clone(&throttle), sent, Pools::default());
         let holds = Arc::new(TestReplicas::default());
         let inbound = Arc::new(Inbound::new(
             &peers,

@@ -35,11 +35,20 @@ const MIN_ENTRY_BYTES: usize = 4 << 10;
 #[derive(Debug)]
 pub struct Evaluator {
     group: PartitionId,
-    /// The constraint and the settings that it is from. Parsing a schema takes long.
-    constraint: (Option<Bytes>, Arc<ValueConstraint>),
+    settings: DecodedSettings,
     /// The growth of the partition since it has no space.
     growth_bytes: Cell<usize>,
+    /// The same, without the entry that is being evaluated.
+    proposed_growth_bytes: usize,
     chain: Option<Chain>,
+}
+
+/// The last settings of the table. Parsing a schema takes long.
+#[derive(Debug, Default)]
+struct DecodedSettings {
+    encoded: Option<Bytes>,
+    settings: Option<TableSettings>,
+    constraint: Arc<ValueConstraint>,
 }
 
 /// The state on which a chain begins.
@@ -101,7 +110,13 @@ struct OpenEntry {
 
 impl Evaluator {
     pub fn new(group: PartitionId) -> Self {
-        Self { group, constraint: (None, Arc::default()), growth_bytes: Cell::new(0), chain: None }
+        Self {
+            group,
+            settings: DecodedSettings::default(),
+            growth_bytes: Cell::new(0),
+            proposed_growth_bytes: 0,
+            chain: None,
+        }
     }
 
     /// Whether another entry can follow those in flight.
@@ -112,6 +127,12 @@ impl Evaluator {
     /// Ends the chain. Its entries are applied, or something else has come between them.
     pub fn reset(&mut self) {
         self.chain = None;
+        self.growth_bytes.set(self.proposed_growth_bytes);
+    }
+
+    /// After a panic, the number of requests before the one that has caused it.
+    pub fn evaluated(&self) -> Option<usize> {
+        self.chain.as_ref().map(|chain| chain.entry.responses.len())
     }
 
     /// Evaluates the first requests. Without a chain to continue, it calls `pin`.
@@ -140,6 +161,7 @@ impl Evaluator {
             }
         }
         let entry = chain.take_entry((host.random)().max(1));
+        self.proposed_growth_bytes = self.growth_bytes.get();
         // The draft does not know the effect of a clear.
         if chain.bytes >= MAX_CHAIN_BYTES || entry.effects.clear.is_some() {
             self.reset();
@@ -157,11 +179,13 @@ impl Evaluator {
         let descriptor = record(GroupRecord::Descriptor)?.map(|bytes| Descriptor::decode(&bytes));
         let descriptor = descriptor.transpose().map_err(damaged)?.unwrap_or(pinned.descriptor);
         let encoded = record(GroupRecord::Settings)?;
-        let settings =
-            encoded.clone().map(TableSettings::decode).transpose().map_err(|why| damaged(why.to_string()))?;
-        if self.constraint.0 != encoded {
-            self.constraint = (encoded, Arc::new(ValueConstraint::of(settings.as_ref())));
+        if self.settings.encoded != encoded {
+            let settings = encoded.clone().map(TableSettings::decode).transpose();
+            let settings = settings.map_err(|why| damaged(why.to_string()))?;
+            let constraint = Arc::new(ValueConstraint::of(settings.as_ref()));
+            self.settings = DecodedSettings { encoded, settings, constraint };
         }
+        let DecodedSettings { settings, constraint, .. } = &self.settings;
         let indexes = Indexes::load(group, settings.as_ref(), &*state)?;
         progress.counter = progress.counter.max(descriptor.version_floor);
         Ok(Chain {
@@ -169,7 +193,7 @@ impl Evaluator {
             descriptor,
             clock_ms: progress.clock_ms,
             base: Base::AfterIndex(progress.applied_index()),
-            draft: Draft::new(&progress, settings.as_ref(), Arc::clone(&self.constraint.1), indexes),
+            draft: Draft::new(&progress, settings.as_ref(), Arc::clone(constraint), indexes),
             sessions: PendingSessions::new(pinned.sessions),
             bytes: 0,
             entry: OpenEntry::default(),

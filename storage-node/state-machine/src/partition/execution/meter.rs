@@ -23,8 +23,10 @@ pub const MAX_WRITTEN_BYTES: usize = 17 << 20;
 /// No further write begins once replicas must derive this much: index entries, deletes of pages, and values that
 /// they copy. So a single item can always be deleted.
 pub const MAX_DERIVED_BYTES: usize = 16 << 20;
-/// More memory needs [`Tier::Large`].
+/// More memory needs [`Tier::Medium`].
 pub const MAX_SMALL_MEMORY_BYTES: usize = 4 << 20;
+/// A value of the largest default size fits, together with its copy.
+const MAX_MEDIUM_MEMORY_BYTES: usize = 17 << 20;
 const MAX_INLINE_WORK_BYTES: usize = 512 << 10;
 /// The first records count until the command ends. That saves an allocation for each.
 const MAX_UNTRACKED_BYTES: usize = 256 << 10;
@@ -36,8 +38,29 @@ pub enum Tier {
     Inline,
     /// On a thread of its own, with little memory.
     Thread,
-    /// On a thread of its own, as one of a few on the node.
+    /// The same, with memory for a large value.
+    Medium,
+    /// The same, up to the limits that reject it.
     Large,
+}
+
+impl Tier {
+    /// The lowest tier with a thread that has this much memory.
+    pub fn with_memory(bytes: usize) -> Self {
+        [Self::Thread, Self::Medium]
+            .into_iter()
+            .find(|tier| bytes <= tier.memory_bytes())
+            .unwrap_or(Self::Large)
+    }
+
+    /// The most memory of an evaluation. The node reserves it before the evaluation gets a thread.
+    pub fn memory_bytes(self) -> usize {
+        match self {
+            Self::Inline | Self::Thread => MAX_SMALL_MEMORY_BYTES,
+            Self::Medium => MAX_MEDIUM_MEMORY_BYTES,
+            Self::Large => MAX_MEMORY_BYTES + MAX_WRITTEN_BYTES,
+        }
+    }
 }
 
 /// What an evaluation was charged.
@@ -169,11 +192,11 @@ impl Meter {
     fn record_memory(&mut self, used_bytes: usize) -> Metered<()> {
         let total = used_bytes.saturating_add(self.output_bytes);
         self.cost.memory_bytes = self.cost.memory_bytes.max(total);
-        if total.saturating_add(self.script_bytes) > MAX_SMALL_MEMORY_BYTES {
-            self.require(Tier::Large)
-        } else {
-            Ok(())
+        let total = total.saturating_add(self.script_bytes);
+        if total <= MAX_SMALL_MEMORY_BYTES {
+            return Ok(());
         }
+        self.require(Tier::with_memory(total))
     }
 }
 

@@ -73,7 +73,7 @@ pub fn read(
     })
 }
 
-pub(super) fn has_script(request: &ExecuteRequest) -> bool {
+pub fn has_script(request: &ExecuteRequest) -> bool {
     request
         .commands
         .iter()

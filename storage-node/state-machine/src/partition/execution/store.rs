@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use placement::Slot;
+use placement::prefix::after_prefix;
 use proto::v1::{Failure, Limit, WatchedKey};
 
 use super::draft::{Draft, EffectSize, ItemChange, LOOKUP_BYTES};
@@ -188,9 +189,9 @@ impl<'a> PartitionStore<'a> {
         for bucket in descriptor.buckets.iter() {
             self.meter.charge(LOOKUP_BYTES + prefix.len())?;
             let start = keys::item(descriptor.table, bucket, prefix);
-            let range = KeyRange { start: start.clone(), end: keys::items_of(descriptor.table, bucket).end };
+            let range = KeyRange { end: after_prefix(&start), start };
             let mut items = state.iterate(&range, false)?;
-            while let Some((key, value)) = items.current().filter(|(key, _)| key.starts_with(&start)) {
+            while let Some((key, value)) = items.current() {
                 let key = Bytes::copy_from_slice(keys::user_key(key));
                 self.meter.charge(LOOKUP_BYTES + key.len() + value.len())?;
                 self.meter.hold(LISTED_KEY_BYTES + key.len())?;

@@ -80,17 +80,14 @@ impl Quotas {
         Self { state: Mutex::default(), has_usage: AtomicBool::default(), rejected }
     }
 
-    /// Counts operations, and rejects them above this node's share of `max_rate`. 0: there is no quota.
-    pub fn limit_rate(
+    /// Counts operations, and rejects them above this node's share of `max_rate`.
+    pub(super) fn limit_rate(
         &self,
         table: &Table,
         max_rate: u32,
         operations: usize,
         now: Instant,
     ) -> Result<(), Failure> {
-        if max_rate == 0 {
-            return Ok(());
-        }
         let State { tables, nodes, .. } = &mut *self.state.lock();
         tables.entry(table.id).or_default().take(max_rate, *nodes, operations, now).map_err(|wait| {
             self.rejected.inc();

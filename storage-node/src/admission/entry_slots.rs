@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::fair_share::{FairShare, Lease};
+use super::fair_share::{FairShare, Lease};
 use crate::seams::clock;
 
 /// This many entries keep a thread busy, although each waits for disks.

@@ -1,0 +1,173 @@
+//! The client of a connection.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+
+use futures::task::AtomicWaker;
+use parking_lot::Mutex;
+use proto::failure;
+use proto::v1::Failure;
+use state_machine::access::{AccessPolicy, SecurityMode};
+use storage_node::memory::{Holder, Purpose, UserId};
+use storage_node::observability::Protocol;
+use storage_node::seams::network::Socket;
+use storage_node::security::access::{AccessControl, Action, Caller, Transport};
+use storage_node::security::tls::{ServerStream, Tls};
+
+/// The number of connections of each user, under one connection limit.
+#[derive(Debug)]
+pub(super) struct UserConnections {
+    pub max: usize,
+    pub open: Mutex<BTreeMap<UserId, usize>>,
+    pub rejected: AtomicU64,
+}
+
+#[derive(Debug)]
+pub struct ClientConnection {
+    pub protocol: Protocol,
+    pub address: String,
+    /// Whether others can read the secrets that the client sends.
+    pub transport: Arc<Transport>,
+    /// Whether a new client may replace this one until it has authenticated.
+    pub(super) must_authenticate: bool,
+    /// The first user that has made a request. The connection and its memory count for it.
+    user: OnceLock<UserId>,
+    /// Set once the connection is admitted.
+    pub(super) user_connections: OnceLock<Arc<UserConnections>>,
+    /// Whether a request had access.
+    has_made_request: AtomicBool,
+    /// Whether it has released no memory since the last search for such clients.
+    pub(super) is_stalled: AtomicBool,
+    pub(super) is_replaced: AtomicBool,
+    /// The number of its requests and responses that take long to parse or to encode.
+    pub large_reservations: AtomicUsize,
+    pub(super) polls_before_login: AtomicUsize,
+    /// Wakes the task of the connection after it was replaced.
+    replaced: AtomicWaker,
+}
+
+impl ClientConnection {
+    /// Accepts a connection over TCP, with or without TLS.
+    pub fn accept(protocol: Protocol, stream: Box<dyn Socket>, tls: &Arc<Tls>) -> (ServerStream, Arc<Self>) {
+        let address = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
+        let must_authenticate = tls.access().policy().mode == SecurityMode::Required;
+        let stream = tls.accept(stream);
+        let client = Self::new(protocol, address, Arc::clone(stream.transport()), must_authenticate);
+        (stream, client)
+    }
+
+    /// The client of a new connection to a Unix socket.
+    pub fn local(protocol: Protocol) -> Arc<Self> {
+        Self::new(protocol, "unix:0".to_owned(), Transport::new(None), false)
+    }
+
+    pub(super) fn new(
+        protocol: Protocol,
+        address: String,
+        transport: Arc<Transport>,
+        must_authenticate: bool,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            protocol,
+            address,
+            transport,
+            must_authenticate,
+            user: OnceLock::new(),
+            user_connections: OnceLock::new(),
+            has_made_request: AtomicBool::new(false),
+            is_stalled: AtomicBool::new(false),
+            is_replaced: AtomicBool::new(false),
+            large_reservations: AtomicUsize::new(0),
+            polls_before_login: AtomicUsize::new(0),
+            replaced: AtomicWaker::new(),
+        })
+    }
+
+    /// Checks whether the caller may use this node over this connection. Security may have become
+    /// required after the client had authenticated without TLS.
+    pub fn check_access(
+        &self,
+        access: &AccessControl,
+        policy: &AccessPolicy,
+        caller: &Caller,
+    ) -> Result<(), Failure> {
+        let checked = self.check_policy(policy, caller);
+        let client = self.transport.client();
+        checked.inspect_err(|failure| access.record_refusal(self.protocol, client, caller, failure))
+    }
+
+    /// As [`Self::check_access`], without a line in the audit log.
+    pub fn check_policy(&self, policy: &AccessPolicy, caller: &Caller) -> Result<(), Failure> {
+        if policy.requires_client_tls() && !self.transport.is_secure() {
+            return Err(failure::tls_required());
+        }
+        if self.is_replaced.load(Ordering::Relaxed) {
+            return Err(failure::not_ready("other clients need the place of this connection"));
+        }
+        policy.check(caller, Action::Inspect)
+    }
+
+    /// Records a request, if its caller has access. From the first one on, no other client replaces
+    /// this one. If it is anonymous or not encrypted, and from another machine, the client is reported
+    /// as insecure.
+    pub fn record_request(&self, access: &AccessControl, caller: &Caller) {
+        if self.user.get().is_none() && *caller != Caller::Anonymous {
+            self.assign_to(UserId::of(caller));
+        }
+        if self.has_made_request.load(Ordering::Relaxed)
+            || access.policy().check(caller, Action::Inspect).is_err()
+            || self.has_made_request.swap(true, Ordering::Relaxed)
+        {
+            return;
+        }
+        let is_secure = self.transport.is_secure() && !matches!(caller, Caller::Anonymous);
+        if let Some(client) = self.transport.client()
+            && !is_secure
+            && !self.transport.is_local()
+        {
+            access.note_insecure(self.protocol, client);
+        }
+    }
+
+    /// Counts the connection for a user, and closes it if the user has too many.
+    pub fn assign_to(&self, user: UserId) {
+        let (Ok(()), Some(all)) = (self.user.set(user), self.user_connections.get()) else { return };
+        if *all.open.lock().entry(user).and_modify(|count| *count += 1).or_insert(1) > all.max {
+            all.rejected.fetch_add(1, Ordering::Relaxed);
+            self.replace();
+        }
+    }
+
+    pub(super) fn holder(&self) -> Holder {
+        self.user.get().unwrap_or(&UserId::ANONYMOUS).holder(Purpose::Connections(self.protocol))
+    }
+
+    /// Whether the client must authenticate, and has not.
+    pub fn is_unauthenticated(&self) -> bool {
+        self.must_authenticate && !self.has_made_request.load(Ordering::Relaxed)
+    }
+
+    /// Ready once other clients need the place or the memory of this one. Then the connection must be closed.
+    pub fn poll_replaced(&self, context: &Context<'_>) -> Poll<()> {
+        self.replaced.register(context.waker());
+        if self.is_replaced.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Closes the connection in favour of others.
+    pub fn replace(&self) {
+        self.is_replaced.store(true, Ordering::Release);
+        self.replaced.wake();
+    }
+}
+
+impl Drop for ClientConnection {
+    fn drop(&mut self) {
+        let (Some(user), Some(all)) = (self.user.get(), self.user_connections.get()) else { return };
+        let mut open = all.open.lock();
+        if let Some(count @ 2..) = open.remove(user) {
+            open.insert(*user, count - 1);
+        }
+    }
+}
