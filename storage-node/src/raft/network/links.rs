@@ -8,7 +8,8 @@
 //! ```
 //!
 //! Members open all their connections to each other here, so no kind of request knows about relays. A change
-//! of the path breaks the connections on the old one.
+//! of the path breaks the connections on the old one. Direct ones survive a few probes while pings succeed:
+//! the port may only be too busy for new connections.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,6 +36,8 @@ const RELAYS_PER_PROBE: usize = 2;
 /// A relay that works is left after this many direct connections in a row, so that a bad link does not break
 /// the connections each second.
 const PROBES_TO_RETURN: u32 = 3;
+/// Direct connections are broken after this many failed ones in a row. With a wrong MTU, pings still succeed.
+const PROBES_TO_LEAVE: u32 = 3;
 
 /// The links from this node to the others, by peer address.
 pub struct Links {
@@ -58,10 +61,16 @@ struct Link {
     state: LinkState,
     /// The address of the node through which new connections are opened.
     relay: Option<String>,
-    /// Cancelled when the path changes.
-    path_change: CancellationToken,
+    /// Cancelled to break the direct connections.
+    direct_end: CancellationToken,
+    /// Cancelled when the relay changes.
+    relay_end: CancellationToken,
+    /// Whether pings fail, in one of the directions.
+    is_suspect: bool,
     /// The number of probes in a row with a direct connection.
     direct_probes: u32,
+    /// The same without one.
+    failed_probes: u32,
     /// Whether a connection has ended or could not be opened since the last probe.
     has_lost_connection: bool,
     is_probing: bool,
@@ -156,10 +165,19 @@ impl Links {
 
 impl Link {
     fn path(&self) -> (Option<String>, CancellationToken) {
-        (self.relay.clone(), self.path_change.child_token())
+        let end = if self.relay.is_some() { &self.relay_end } else { &self.direct_end };
+        (self.relay.clone(), end.child_token())
+    }
+
+    fn end_failed_direct_connections(&mut self) {
+        if (self.is_suspect || self.failed_probes >= PROBES_TO_LEAVE) && self.relay.is_some() {
+            std::mem::take(&mut self.direct_end).cancel();
+        }
     }
 
     fn begin_probe(&mut self, is_suspect: bool) -> bool {
+        self.is_suspect = is_suspect;
+        self.end_failed_direct_connections();
         let is_due =
             !self.is_probing && (is_suspect || self.has_lost_connection || self.state != LinkState::Direct);
         if is_due {
@@ -172,6 +190,7 @@ impl Link {
     /// Chooses the path. `relay` is the first one that worked.
     fn record_probe(&mut self, address: &str, is_direct: bool, relay: Option<String>) {
         self.direct_probes = if is_direct { self.direct_probes.saturating_add(1) } else { 0 };
+        self.failed_probes = if is_direct { 0 } else { self.failed_probes.saturating_add(1) };
         if !is_direct && relay.is_none() {
             self.state = LinkState::Down;
             return;
@@ -190,7 +209,8 @@ impl Link {
                 tracing::info!(address, "the link to a node works again");
             }
             self.relay = relay;
-            std::mem::take(&mut self.path_change).cancel();
+            std::mem::take(&mut self.relay_end).cancel();
+            self.end_failed_direct_connections();
         }
     }
 }
@@ -278,8 +298,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_are_broken_only_for_a_path_that_works() {
+    fn direct_connections_stay_until_a_ping_fails() {
         let mut link = Link::default();
+        let (_, direct_end) = link.path();
+        for (is_direct, relay) in [(false, Some("b")), (true, None), (false, Some("b"))] {
+            link.record_probe("a", is_direct, relay.map(str::to_owned));
+            link.begin_probe(false);
+            assert_eq!(link.path().0.as_deref(), relay);
+            assert!(!direct_end.is_cancelled());
+        }
+        link.begin_probe(true);
+        assert!(direct_end.is_cancelled());
+    }
+
+    #[test]
+    fn direct_connections_end_if_only_pings_pass() {
+        let mut link = Link::default();
+        let (_, direct_end) = link.path();
+        (0..PROBES_TO_LEAVE).for_each(|_| link.record_probe("a", false, Some("b".to_owned())));
+        link.begin_probe(false);
+        assert!(direct_end.is_cancelled());
+    }
+
+    #[test]
+    fn connections_are_broken_only_for_a_path_that_works() {
+        let mut link = Link { is_suspect: true, ..Link::default() };
         for (case, is_direct, relay, state, breaks) in [
             ("a slow ping", true, Some("b"), Direct, false),
             ("the node is down", false, None, Down, false),
