@@ -432,7 +432,8 @@ impl Hibernation {
             let place = metrics.membership_config.get_node(&replica);
             place.is_some_and(|place| self.peers.liveness().is_slow(place.node))
         };
-        match metrics.vote.is_committed().then(|| metrics.vote.leader_id().voted_for) {
+        // The stored vote would still name this replica after its restart.
+        match metrics.current_leader {
             Some(leader) if leader == self.replica.0 => !self.lease.is_released(term) && is_slow(candidate),
             Some(leader) => is_slow(leader) && self.has_heard_within(MAX_SLOW_SILENCE, term),
             None => false,
