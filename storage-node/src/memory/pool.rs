@@ -50,6 +50,7 @@ struct State {
     users: BTreeMap<UserId, Usage>,
     /// The holders that wait, in the order of their turns.
     queues: Vec<(Holder, VecDeque<Waiter>)>,
+    is_paused: bool,
 }
 
 #[derive(Debug, Default)]
@@ -122,6 +123,13 @@ impl Pool {
         tokio::task::unconstrained(granted).await.expect("a pool drops only waiters that have left")
     }
 
+    /// A paused pool serves no waiter.
+    pub fn set_paused(self: &Arc<Self>, is_paused: bool) {
+        let mut state = self.state.lock();
+        state.is_paused = is_paused;
+        self.serve_waiters(state);
+    }
+
     fn enqueue(self: &Arc<Self>, holder: Holder, waiter: Waiter) {
         let mut state = self.state.lock();
         match state.queues.iter_mut().find(|(waiting, _)| *waiting == holder) {
@@ -149,7 +157,7 @@ impl Pool {
             while queue.pop_front_if(|waiter| waiter.grant.is_closed()).is_some() {}
             !queue.is_empty()
         });
-        let position = self.next_queue(state)?;
+        let position = self.next_queue(state).filter(|_| !state.is_paused)?;
         let (served, queue) = state.queues.get_mut(position)?;
         let served = *served;
         let waiter = queue.pop_front()?;

@@ -50,9 +50,9 @@ const MAX_INLINE_BYTES: usize = 2 << 20;
 /// After such an entry, this many others count as large.
 const SUSPECT_ENTRIES: u32 = 256;
 
-/// During a write stall, groups apply entries one after another. Otherwise each would wait on a thread of its
-/// own, with all its changes in memory.
-static STALLED_WRITER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+/// Groups apply large entries one after another, and all entries during a write stall. Otherwise each would have a
+/// thread of its own, with all its changes in memory.
+static BLOCKING_WRITER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// Large entries take turns while they are slowed down, so that their rate is that of the whole node.
 static PACED_WRITER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -414,14 +414,14 @@ impl StateMachine {
                 turn = None;
                 pace(&*self.engine, data.0.len()).await;
             }
-            if turn.is_none() && self.engine.is_stalled() {
-                turn = Some(STALLED_WRITER.lock().await);
-            }
             self.check_contiguous(entry.log_id)?;
             let commands = match &entry.payload {
                 EntryPayload::Normal(data) => Some(data.0.clone()),
                 EntryPayload::Blank | EntryPayload::Membership(_) => None,
             };
+            if turn.is_none() && (self.engine.is_stalled() || self.is_large(commands.as_ref())) {
+                turn = Some(BLOCKING_WRITER.lock().await);
+            }
             let results = self.apply_entry(entry.log_id, commands);
             let results = results.map_err(|error| match error {
                 ApplyError::State(error) => io::Error::from(error),
@@ -469,15 +469,18 @@ impl StateMachine {
         self.write(&mut pending)
     }
 
-    /// Leaves the worker thread for a large entry. What a small one derives is known only afterwards, so the
-    /// recent entries stand in for it.
+    /// What a small entry derives is known only afterwards, so the recent entries stand in for it.
+    fn is_large(&self, commands: Option<&Bytes>) -> bool {
+        self.suspect_entries > 0 || commands.is_some_and(|data| data.len() > MAX_INLINE_BYTES)
+    }
+
+    /// Leaves the worker thread for a large entry.
     fn apply_entry(
         &mut self,
         log_id: LogId,
         commands: Option<Bytes>,
     ) -> Result<Vec<CommandResult>, ApplyError> {
-        let is_large =
-            self.suspect_entries > 0 || commands.as_ref().is_some_and(|data| data.len() > MAX_INLINE_BYTES);
+        let is_large = self.is_large(commands.as_ref());
         let before = self.state.pending_bytes();
         let apply = || self.state.apply(position_of(&log_id), commands, &*self.engine);
         let results = if is_large { threads::block_in_place(apply) } else { apply() };
