@@ -268,6 +268,8 @@ mod tests {
         assert_eq!(over(put("123456789", "")), (8, 9));
         assert_eq!(over(put("k", "12345678901234567")), (16, 17));
         assert_eq!(over(batch(false, vec![put("a", ""), put("b", ""), put("c", ""), put("d", "")])), (3, 4));
+        let txn = OperationKind::Txn(TxnRequest { then: vec![put("a", "").into(); 4], ..Default::default() });
+        assert_eq!(limits().check_batched(&txn), Err(failure::over_limit(Limit::BatchOperations, 3, 4)));
         let empty = OperationKind::Get(GetRequest::default());
         assert!(limits().check(&empty).unwrap_err().message.contains("must not be empty"));
     }

@@ -40,11 +40,13 @@ impl Router {
         self.parts.access.wait_for_rights_of(&context.caller, context.deadline).await?;
         let action = Action::Keys { table: name, prefix, right: Right::Read };
         let authorized = self.parts.admission.authorize(context.protocol, &context.caller, action)?;
-        if self.find_table(name).is_err() {
+        let table = if let Ok(table) = self.find_table(name) {
+            table
+        } else {
             // The refresh has its cost too.
             self.admit_without_quota(context, action)?;
-        }
-        let table = self.find_table_or_refresh(context, name).await?;
+            self.find_table_or_refresh(context, name).await?
+        };
         let max_rate = self.map().stored_settings(table.id).map_or(0, |settings| settings.max_rate);
         let permit = authorized.admit(&table, max_rate, Demand::READ)?;
         Ok(AdmittedRead { table, prefix, permit })

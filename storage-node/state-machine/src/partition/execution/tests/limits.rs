@@ -7,9 +7,12 @@ use super::*;
 
 #[test]
 fn a_transaction_of_100_000_small_commands_passes() {
-    for (command, length) in [("ZADD k 1", "ZCARD k"), ("RPUSH k", "LLEN k")] {
+    for (command, length) in
+        [("ZADD k #", "ZCARD k"), ("RPUSH k", "LLEN k"), ("HSET k #", "HLEN k"), ("SADD k", "SCARD k")]
+    {
         let mut it = leader();
-        let lines: Vec<_> = (0..100_000).map(|number| format!("{command} {number:032}")).collect();
+        let unordered = (0..100_000_u64).map(|number| format!("{:032}", number * 61_803 % 100_003));
+        let lines: Vec<_> = unordered.map(|text| format!("{} {text}", command.replace('#', &text))).collect();
         let response = it.execute(ExecuteRequest { atomic: true, ..request(&lines.join("; ")) });
         assert_eq!(response.aborted, "");
         assert_eq!(it.run(length), ":100000");
