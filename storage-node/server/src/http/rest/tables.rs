@@ -85,7 +85,7 @@ pub struct TableInput {
     indexes: Vec<NamedIndexInput>,
 }
 
-/// Changes to a table. Members that are left out stay as they are.
+/// Changes to a table. Members that are left out or null stay as they are.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = TableChange)]
