@@ -114,9 +114,9 @@ macro_rules! settings {
                 Restart scan_page_items: usize = "10000";
                 /// A page of a scan ends with the first item that makes it exceed this size.
                 Restart scan_page_bytes: Size = "4MiB";
-                /// The maximum number of open connections. Redis and text clients share one limit; gRPC and
-                /// HTTP have one each, so that health probes are always served. Further connections are
-                /// closed with an error. The default is at most two for each MiB of `memory`.
+                /// The maximum number of open connections of all clients. One user gets three quarters of
+                /// them for one protocol. Further connections get an error. The default is at most four
+                /// for each 3 MiB of `memory`.
                 Restart max_connections: usize = "10000";
                 /// The maximum memory for the requests and unread responses of all ports. One user gets at
                 /// most three quarters of it on one port. Default: a part of `memory`, or 512MiB.

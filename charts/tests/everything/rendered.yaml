@@ -548,8 +548,8 @@ data:
         },
         {
          "refId": "B",
-         "expr": "max by (protocols) (trilith_connections_max{namespace=~\"$namespace\", instance=~\"$node\"})",
-         "legendFormat": "{{protocols}} limit",
+         "expr": "max(trilith_connections_max{namespace=~\"$namespace\", instance=~\"$node\"})",
+         "legendFormat": "limit of all protocols",
          "datasource": {
           "type": "prometheus",
           "uid": "${source}"

@@ -135,7 +135,7 @@ async fn a_flood_of_large_values_waits_and_is_not_rejected() -> anyhow::Result<(
     const CLIENTS: usize = 160;
     const BYTES: usize = 256 << 10;
     let _scenario = Scenario::start("flood")?;
-    let arguments = ["--memory", "256MiB"].map(str::to_owned).to_vec();
+    let arguments = ["--memory", "256MiB", "--max-connections", "1000"].map(str::to_owned).to_vec();
     let cluster =
         Cluster::form(ClusterOptions { arguments, partitions: 1, ..ClusterOptions::default() }).await?;
     let (table, value) = (cluster.client()?.table("default").with_deadline(TIMEOUT), random_value(BYTES));

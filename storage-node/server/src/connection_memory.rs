@@ -66,8 +66,7 @@ impl ConnectionMemory {
 
     /// Whether the user of the connection has less than half of its share.
     pub fn has_spare_share(&self) -> bool {
-        let all = self.connections();
-        all.reserved_by_user_of(&self.client) < all.max_bytes() / 2
+        self.connections().spare_bytes(&self.client) > 0
     }
 
     /// The limits that the connection belongs to.

@@ -9,7 +9,6 @@
 //! Once security is required, clients that do not authenticate cannot exhaust these limits. A new
 //! connection replaces the oldest of theirs, and their large requests leave half of the memory to others.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::path::Path;
@@ -31,21 +30,20 @@ use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 pub use self::client::ClientConnection;
-use self::client::UserConnections;
-use self::memory::Account;
-pub use self::memory::{ALLOWANCE_BYTES, MemoryLimitReached, RequestMemory};
-pub use self::offload::Offloading;
+pub use self::memory::{ALLOWANCE_BYTES, MemoryLimitReached};
+use self::memory::{Account, RequestMemory};
+use self::offload::Offloading;
+use self::slots::Slots;
 
 mod client;
 mod memory;
 mod offload;
+mod slots;
 
 /// The delay after a failed accept, for example when no file descriptors are left.
 pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The timeout for writing the rejection to a connection over the limit.
 const REJECTION_TIMEOUT: Duration = Duration::from_millis(100);
-/// A user leaves this part of the connections to others.
-const OTHER_USERS_DIVISOR: usize = 8;
 
 /// The byte stream of a connection.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -91,19 +89,30 @@ impl Listener {
     }
 }
 
-/// The open connections of these listeners, with their limits and counters.
+/// What all listeners of a node share.
 #[derive(Debug)]
-pub struct Connections {
-    max_open: usize,
+pub struct ConnectionLimits {
+    slots: Slots,
     memory: Arc<RequestMemory>,
     offloading: Arc<Offloading>,
-    open: AtomicUsize,
-    users: Arc<UserConnections>,
+}
+
+impl ConnectionLimits {
+    pub fn new(max_connections: usize, memory: Arc<Pool>) -> Arc<Self> {
+        Arc::new(Self {
+            slots: Slots::new(max_connections),
+            memory: RequestMemory::new(memory),
+            offloading: Offloading::new(),
+        })
+    }
+}
+
+/// The open connections of some listeners, with their counters.
+#[derive(Debug)]
+pub struct Connections {
+    limits: Arc<ConnectionLimits>,
     /// The number of open connections for each protocol.
     open_by_protocol: [AtomicUsize; Protocol::ALL.len()],
-    /// Clients that must authenticate, by connection ID. Those that have done so are removed when the
-    /// connection limit is reached.
-    unauthenticated: Mutex<BTreeMap<u64, Arc<ClientConnection>>>,
     /// Cancelled and replaced to disconnect all current clients.
     disconnection: Mutex<CancellationToken>,
     accepted: AtomicU64,
@@ -122,27 +131,16 @@ pub struct ConnectionPermit {
 }
 
 impl Connections {
-    /// Creates the limits of listeners that share their memory with no others.
+    /// For listeners that share their limits with no others.
     #[cfg(test)]
     pub fn new(max_connections: usize, max_bytes: usize) -> Arc<Self> {
-        Self::sharing(max_connections, RequestMemory::new(Pool::new(max_bytes)), Offloading::new())
+        Self::sharing(ConnectionLimits::new(max_connections, Pool::new(max_bytes)))
     }
 
-    /// Creates a connection limit. All listeners of a node share the other parts.
-    pub fn sharing(
-        max_connections: usize,
-        memory: Arc<RequestMemory>,
-        offloading: Arc<Offloading>,
-    ) -> Arc<Self> {
-        let max = max_connections - max_connections / OTHER_USERS_DIVISOR;
+    pub fn sharing(limits: Arc<ConnectionLimits>) -> Arc<Self> {
         Arc::new(Self {
-            max_open: max_connections,
-            memory,
-            offloading,
-            open: AtomicUsize::new(0),
-            users: Arc::new(UserConnections { max, open: Mutex::default(), rejected: AtomicU64::new(0) }),
+            limits,
             open_by_protocol: Default::default(),
-            unauthenticated: Mutex::default(),
             disconnection: Mutex::default(),
             accepted: AtomicU64::new(0),
             rejected: AtomicU64::new(0),
@@ -175,58 +173,49 @@ impl Connections {
         );
     }
 
-    /// Admits a connection. At the connection limit, it replaces the oldest one whose client must
-    /// authenticate and has not. Returns `None` if there is none.
+    /// Admits a connection, unless the connection limit is reached.
     pub fn admit(self: &Arc<Self>, client: Arc<ClientConnection>) -> Option<ConnectionPermit> {
-        if !add_within(&self.open, 1, self.max_open) {
-            if !self.replace_oldest() {
-                self.rejected.fetch_add(1, Ordering::Relaxed);
-                return None;
-            }
-            // Exceeds the limit until the task of the other connection has ended.
-            self.open.fetch_add(1, Ordering::AcqRel);
+        let memory = self.limits.memory.open_account(Arc::clone(&client));
+        let id = memory.id;
+        if !self.limits.slots.add(id, &client) {
+            self.rejected.fetch_add(1, Ordering::Relaxed);
+            return None;
         }
-        Some(self.permit(client))
+        self.open_by_protocol[client.protocol as usize].fetch_add(1, Ordering::Relaxed);
+        self.accepted.fetch_add(1, Ordering::Relaxed);
+        client.admitted.get_or_init(|| (Arc::downgrade(self), id));
+        Some(ConnectionPermit { connections: Arc::clone(self), memory, id, client })
     }
 
     /// A permit that stands for all connections of a listener for the system, which has no connection limit.
     pub fn for_system(protocol: Protocol, pool: Arc<Pool>) -> ConnectionPermit {
-        let client = ClientConnection::local(protocol);
-        client.assign_to(UserId::SYSTEM);
-        let own = Self::sharing(1, RequestMemory::new(pool), Offloading::new());
-        own.open.store(1, Ordering::Release);
-        own.permit(client)
+        let client = ClientConnection::of_user(protocol, UserId::SYSTEM);
+        Self::sharing(ConnectionLimits::new(1, pool)).admit(client).expect("it is the only connection")
     }
 
-    fn permit(self: &Arc<Self>, client: Arc<ClientConnection>) -> ConnectionPermit {
-        self.open_by_protocol[client.protocol as usize].fetch_add(1, Ordering::Relaxed);
-        self.accepted.fetch_add(1, Ordering::Relaxed);
-        client.user_connections.get_or_init(|| Arc::clone(&self.users));
-        let memory = self.memory.open_account(Arc::clone(&client));
-        let id = memory.id;
-        if client.must_authenticate {
-            self.unauthenticated.lock().insert(id, Arc::clone(&client));
-        }
-        ConnectionPermit { connections: Arc::clone(self), memory, id, client }
+    pub fn offloading(&self) -> &Arc<Offloading> {
+        &self.limits.offloading
     }
 
-    fn replace_oldest(&self) -> bool {
-        let mut clients = self.unauthenticated.lock();
-        while let Some((_, client)) = clients.pop_first() {
-            if client.is_unauthenticated() {
-                client.replace();
-                return true;
-            }
-        }
-        false
-    }
-
-    /// Runs a task of a client, on other threads while it would delay the workers.
-    pub fn run<F>(&self, client: &Arc<ClientConnection>, task: F) -> impl Future<Output = ()> + use<F>
+    /// Runs the task of a connection, on other threads while it would delay the workers. It is dropped once other
+    /// clients need its slot or its memory.
+    pub fn run_until_replaced<F>(
+        &self,
+        client: &Arc<ClientConnection>,
+        task: F,
+    ) -> impl Future<Output = ()> + use<F>
     where
         F: Future + Send + 'static,
     {
-        Arc::clone(&self.offloading).run(Arc::clone(client), Box::pin(task))
+        let running = Arc::clone(self.offloading()).run(Arc::clone(client), Box::pin(task));
+        let client = Arc::clone(client);
+        async move {
+            tokio::select! {
+                biased;
+                () = poll_fn(|context| client.poll_replaced(context)) => {}
+                () = running => {}
+            }
+        }
     }
 
     /// Closes all connections that are open now. Those of gRPC and HTTP first complete their requests, which
@@ -243,12 +232,12 @@ impl Connections {
 
     /// The maximum number of open connections.
     pub fn max_connections(&self) -> usize {
-        self.max_open
+        self.limits.slots.capacity()
     }
 
     /// The number of open connections.
     pub fn open(&self) -> usize {
-        self.open.load(Ordering::Relaxed)
+        self.open_by_protocol.iter().map(|open| open.load(Ordering::Relaxed)).sum()
     }
 
     /// The number of open connections of a protocol.
@@ -263,21 +252,22 @@ impl Connections {
 
     /// The number of connections rejected over the connection limit, or over the share of their user.
     pub fn rejected(&self) -> u64 {
-        self.rejected.load(Ordering::Relaxed) + self.users.rejected.load(Ordering::Relaxed)
+        self.rejected.load(Ordering::Relaxed)
     }
 
     /// The bytes of the pool that are in use.
     pub fn reserved_bytes(&self) -> usize {
-        self.memory.pool.used()
+        self.limits.memory.pool.used()
     }
 
-    pub fn reserved_by_user_of(&self, client: &ClientConnection) -> usize {
-        self.memory.used_by_user_of(client)
+    /// About how much more a client may take for work that could also wait, such as the rest of a pipeline.
+    pub fn spare_bytes(&self, client: &ClientConnection) -> usize {
+        self.limits.memory.spare_bytes(client)
     }
 
     /// The maximum of bytes that the connections of one user and protocol may reserve together.
     pub fn max_bytes(&self) -> usize {
-        self.memory.pool.max_share()
+        self.limits.memory.pool.max_share()
     }
 
     /// The number of reservations rejected over the memory limit.
@@ -307,19 +297,9 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        if self.client.must_authenticate {
-            self.connections.unauthenticated.lock().remove(&self.id);
-        }
+        self.connections.limits.slots.remove(self.id, self.client.protocol);
         self.connections.open_by_protocol[self.client.protocol as usize].fetch_sub(1, Ordering::Relaxed);
-        self.connections.open.fetch_sub(1, Ordering::AcqRel);
     }
-}
-
-/// Adds to a counter, unless it would exceed the limit. A rejected addition is never visible, so it
-/// cannot cause the rejection of another one.
-fn add_within(counter: &AtomicUsize, more: usize, max: usize) -> bool {
-    let add = |count: usize| count.checked_add(more).filter(|sum| *sum <= max);
-    counter.fetch_update(Ordering::AcqRel, Ordering::Acquire, add).is_ok()
 }
 
 /// Writes some of these bytes, and returns their number. If there are none, flushes the stream and
@@ -378,12 +358,11 @@ pub async fn serve<C, F, R>(
         };
         match connections.admit(Arc::clone(&client)) {
             Some(permit) => {
-                let handling = connections.run(&client, handle(stream, permit));
+                let handling = connections.run_until_replaced(&client, handle(stream, permit));
                 let disconnection = connections.disconnection();
                 running.spawn(async move {
                     tokio::select! {
                         biased;
-                        () = poll_fn(|context| client.poll_replaced(context)) => {}
                         () = disconnection, if protocol != Protocol::Http => {}
                         () = handling => {}
                     }
@@ -400,8 +379,6 @@ pub async fn serve<C, F, R>(
 
 #[cfg(test)]
 mod tests {
-    use std::task::{Context, Waker};
-
     use storage_node::security::access::{Caller, Transport};
 
     use super::memory::STALL_TIMEOUT;
@@ -420,22 +397,69 @@ mod tests {
 
     #[test]
     fn at_the_limit_a_new_client_replaces_the_oldest_that_has_not_authenticated() {
-        let (all, access) = (Connections::new(2, 100), node_for_tests::access_with_user());
-        let admit =
-            || all.admit(ClientConnection::new(Protocol::Redis, String::new(), Transport::new(None), true));
-        let is_replaced = |permit: &ConnectionPermit| {
-            permit.client.poll_replaced(&Context::from_waker(Waker::noop())).is_ready()
+        let all = Connections::new(4, 100);
+        let access = node_for_tests::access_with_user();
+        let admit = |()| {
+            all.admit(ClientConnection::new(Protocol::Redis, String::new(), Transport::new(None), true))
+                .unwrap()
         };
-        let (first, second) = (admit().unwrap(), admit().unwrap());
-        first.client.record_request(&access, &Caller::System);
-        second.client.record_request(&access, &Caller::Anonymous);
-        let third = admit().unwrap();
-        assert_eq!([&first, &second, &third].map(is_replaced), [false, true, false]);
-        drop(second);
-        third.client.record_request(&access, &Caller::System);
-        assert!(admit().is_none(), "a client that has authenticated was replaced");
-        drop((first, third));
-        assert_eq!((all.open(), all.unauthenticated.lock().len()), (0, 0));
+        let log_in =
+            |permit: &ConnectionPermit| permit.client.record_request(&access, &Caller::System).is_ok();
+        let is_replaced = |permit: &ConnectionPermit| permit.client.is_replaced.load(Ordering::Acquire);
+        let early = [(); 4].map(admit);
+        assert_eq!(early.each_ref().map(log_in), [true, true, true, false]);
+        early[3].client.record_request(&access, &Caller::Anonymous).unwrap();
+        let late = [(); 3].map(admit);
+        assert_eq!(early.each_ref().map(is_replaced), [false, false, false, true]);
+        assert_eq!(late.each_ref().map(is_replaced), [true, false, false]);
+        drop(early);
+        assert_eq!(late.each_ref().map(log_in), [false, true, true]);
+    }
+
+    #[test]
+    fn a_flood_on_one_port_replaces_no_client_of_another() {
+        let all = Connections::new(4, 100);
+        let admit =
+            |protocol| all.admit(ClientConnection::new(protocol, String::new(), Transport::new(None), true));
+        let probe = admit(Protocol::Http).unwrap();
+        let _flood = [Protocol::Redis; 10].map(admit);
+        assert!(!probe.client.is_replaced.load(Ordering::Acquire));
+    }
+
+    #[test]
+    fn rejected_logins_leave_room_for_new_clients_if_security_is_optional() {
+        let all = Connections::new(8, 100);
+        let access = node_for_tests::access_with_user();
+        let logins = [(); 20].map(|()| {
+            let permit = all.admit(ClientConnection::local(Protocol::Grpc)).unwrap();
+            (permit.client.record_request(&access, &Caller::System), permit)
+        });
+        assert_eq!(logins.iter().filter(|(login, _)| login.is_ok()).count(), 6);
+    }
+
+    #[test]
+    fn all_listeners_share_the_limit_and_each_finds_room() {
+        let limits = ConnectionLimits::new(120, Pool::new(100));
+        let fill = |protocol, user| {
+            let listener = Connections::sharing(Arc::clone(&limits));
+            std::iter::from_fn(|| listener.admit(ClientConnection::of_user(protocol, user)))
+                .collect::<Vec<_>>()
+        };
+        let open = [
+            fill(Protocol::Redis, UserId::ANONYMOUS),
+            fill(Protocol::Http, UserId::ANONYMOUS),
+            fill(Protocol::Grpc, UserId::ANONYMOUS),
+        ];
+        assert_eq!(open.each_ref().map(Vec::len), [90, 22, 6]);
+    }
+
+    #[test]
+    fn the_memory_of_one_user_does_not_end_the_pipelining_of_another() {
+        let all = Connections::new(2, 64 << 20);
+        let [mut greedy, other] = [b"eve", b"ann"]
+            .map(|name| all.admit(ClientConnection::of_user(Protocol::Redis, UserId::named(name))).unwrap());
+        greedy.reserve(ALLOWANCE_BYTES + (40 << 20)).unwrap();
+        assert_eq!([greedy, other].each_ref().map(|permit| all.spare_bytes(&permit.client)), [0, 12 << 20]);
     }
 
     #[test]
@@ -451,13 +475,13 @@ mod tests {
             [Err(MemoryLimitReached), Ok(()), Ok(())]
         );
         assert_eq!((three.reserve(MIB), three.reserve(1_000)), (Err(MemoryLimitReached), Ok(())));
-        three.client.record_request(&access, &Caller::System);
+        three.client.record_request(&access, &Caller::System).unwrap();
         assert_eq!(three.reserve(4 * MIB), Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
     async fn at_the_memory_limit_only_stalled_clients_are_closed() {
-        let all = Connections::new(3, 134);
+        let all = Connections::new(4, 134);
         let [mut stalled, mut active, mut small] =
             [(); 3].map(|()| all.admit(ClientConnection::local(Protocol::Grpc)).unwrap());
         stalled.reserve(ALLOWANCE_BYTES + 50).unwrap();
@@ -478,14 +502,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_user_at_its_limit_closes_no_connection_of_a_user_with_less() {
         let all = Connections::new(2, 100);
-        let [mut greedy, mut idle] = [b"eve", b"ann"].map(|name| {
-            let permit = all.admit(ClientConnection::local(Protocol::Redis)).unwrap();
-            permit.client.assign_to(UserId::named(name));
-            permit
-        });
-        idle.reserve(ALLOWANCE_BYTES + 10).unwrap();
+        let [mut greedy, mut idle] = [b"eve", b"ann"]
+            .map(|name| all.admit(ClientConnection::of_user(Protocol::Redis, UserId::named(name))).unwrap());
+        idle.reserve(ALLOWANCE_BYTES + 30).unwrap();
         for _ in 0..3 {
-            greedy.reserve(ALLOWANCE_BYTES + 90).unwrap_err();
+            greedy.reserve(ALLOWANCE_BYTES + 75).unwrap_err();
             tokio::time::advance(STALL_TIMEOUT).await;
         }
         assert!(!idle.client.is_replaced.load(Ordering::Acquire));
@@ -493,7 +514,7 @@ mod tests {
 
     #[test]
     fn rejected_connections_and_reservations_are_never_counted() {
-        let all = Connections::new(2, 136);
+        let all = Connections::new(3, 136);
         let mut one = all.admit(ClientConnection::local(Protocol::Text)).unwrap();
         let mut two = all.admit(ClientConnection::local(Protocol::Text)).unwrap();
         one.reserve(ALLOWANCE_BYTES + 100).unwrap();

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
-use crate::connections::{Connections, Listener, Offloading, RequestMemory};
+use crate::connections::{ConnectionLimits, Connections, Listener};
 use crate::resp::{self, RespServer};
 use crate::text::connection::Limits;
 use crate::{Operations, grpc, http, readiness, text};
@@ -55,12 +55,11 @@ impl Servers {
     ) -> Result<Self, tonic_reflection::server::Error> {
         let stop = CancellationToken::new();
         let config = &node.config;
-        let memory = RequestMemory::new(Arc::clone(&node.admission.pools.requests));
-        let offloading = Offloading::new();
+        let limits =
+            ConnectionLimits::new(config.max_connections, Arc::clone(&node.admission.pools.requests));
         let mut all_connections = Vec::new();
         let mut connections = |labels| {
-            let connections =
-                Connections::sharing(config.max_connections, Arc::clone(&memory), Arc::clone(&offloading));
+            let connections = Connections::sharing(Arc::clone(&limits));
             connections.register(node.metrics.registry(), labels);
             all_connections.push(Arc::clone(&connections));
             connections
@@ -125,7 +124,6 @@ impl Servers {
             tcp(listeners.http),
             http::Routers { admitted, probes },
             http::hosts::allowed(config, host_name),
-            // HTTP has its own limit, so that health probes are always served.
             connections(&[("protocols", "http")]),
             http::Shutdown { leaving: node.leaving.clone(), stop: stop.clone() },
         )));

@@ -28,9 +28,9 @@ const MAX_KEY_SIZE: ByteSize = ByteSize::kib(64);
 const MAX_SHUTDOWN_DELAY: TimeSpan = TimeSpan::from_millis(30_000);
 /// The maximum length of a DNS name.
 const MAX_NAME_LEN: usize = 253;
-/// By default, each connection limit allows one connection for this much memory. A connection has buffers
-/// that `max_connection_bytes` does not count.
-const MEMORY_PER_CONNECTION: ByteSize = ByteSize::kib(512);
+/// By default, a node allows one connection for this much memory, so a user gets one for each MiB. A connection has
+/// buffers that `max_connection_bytes` does not count.
+const MEMORY_PER_CONNECTION: ByteSize = ByteSize::kib(768);
 
 /// Properties of the machine that affect the configuration.
 pub trait Machine {

@@ -1,9 +1,10 @@
-//! The two clocks of a node: one measures time spans, the other gives the date.
+//! The clocks of a node: for time spans, for processor time, and for the date.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
 /// The current instant for timers and leases. It is tokio's clock, so that simulated time advances
@@ -11,6 +12,14 @@ use tokio::time::Instant;
 #[expect(clippy::disallowed_methods, reason = "this is the seam")]
 pub fn now() -> Instant {
     Instant::now()
+}
+
+/// The processor time that this thread has used. A simulation has none.
+pub fn thread_processor_time() -> Duration {
+    if super::simulation::is_active() {
+        return Duration::ZERO;
+    }
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 /// The node's wall clock, in milliseconds since 1970. Leaders use it to advance the clock of their

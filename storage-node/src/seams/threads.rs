@@ -92,7 +92,7 @@ fn offload_threads() -> Option<&'static Runtime> {
     static THREADS: OnceLock<Option<Runtime>> = OnceLock::new();
     let start = || {
         Builder::new_multi_thread()
-            .worker_threads(Handle::current().metrics().num_workers().div_ceil(2))
+            .worker_threads(worker_count().div_ceil(2))
             .thread_name("offload")
             .on_thread_start(|| IS_OFFLOAD_THREAD.set(true))
             .enable_all()
@@ -100,6 +100,11 @@ fn offload_threads() -> Option<&'static Runtime> {
             .ok()
     };
     THREADS.get_or_init(start).as_ref()
+}
+
+/// The number of threads that poll the tasks of the current runtime.
+pub fn worker_count() -> usize {
+    Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers())
 }
 
 fn has_workers() -> bool {

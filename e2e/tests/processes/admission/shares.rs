@@ -109,24 +109,25 @@ async fn a_user_leaves_connections_for_another() -> anyhow::Result<()> {
     let attacker = node.writer("eve").await?;
     let bystander = node.writer("ann").await?;
     let mut connections = Vec::new();
-    for _ in 0..14 {
+    for _ in 0..12 {
         connections.push(node.redis(&attacker, "default").await?);
     }
-    // Both protocols share the limit. The client keeps its end open, so the node must free the place.
-    let mut rejected = Vec::new();
-    for (address, login) in [
-        (node.cluster.redis_address(0)?, format!("AUTH eve {}\r\nPING\r\n", attacker.secret)),
-        (node.cluster.redis_address(0)?, format!("HELLO 2 AUTH eve {}\r\nPING\r\n", attacker.secret)),
-        (node.cluster.text_address(0)?, format!("AUTH|eve|{}\nPING\n", attacker.secret)),
-    ] {
-        let mut stream = BufReader::new(TcpStream::connect(address).await?);
-        stream.write_all(login.as_bytes()).await?;
-        let mut responses = String::new();
-        while timeout(TIMEOUT, stream.read_line(&mut responses)).await?.is_ok_and(|bytes| bytes > 0) {
-            ensure!(!responses.contains("PONG"), "a further connection is served: {responses:?}");
-        }
-        rejected.push(stream);
-    }
+    // All protocols share the limit, and leave one more connection to this user.
+    let mut last = BufReader::new(TcpStream::connect(node.cluster.text_address(0)?).await?);
+    last.write_all(format!("AUTH|eve|{}\n", attacker.secret).as_bytes()).await?;
+    let mut response = String::new();
+    timeout(TIMEOUT, last.read_line(&mut response)).await??;
+    ensure!(response == "OK\n", "AUTH returned {response}");
+
+    let redis = node.redis(&attacker, "default").await.err().context("Redis serves a further connection")?;
+    ensure!(format!("{redis:#}").contains("max number of clients reached"), "{redis:#}");
+    let text = node.text(&attacker, "PING\n").await.err().context("text serves a further connection")?;
+    ensure!(text.to_string().contains("max_connections"), "{text}");
+    ensure!(
+        node.rest(&attacker, "PUT", "kv/k", "1").await?.status == 503,
+        "REST serves a further connection"
+    );
+    ensure!(node.rest(&bystander, "GET", "kv/k", "").await?.status == 404, "the rejected put has run");
     until("another user connects", async || node.redis(&bystander, "default").await).await?;
     for connection in &mut connections {
         connection.run(&["PING"]).await?;

@@ -15,9 +15,9 @@ use trilith_client::{Options, PutOptions, Table};
 
 use crate::redis_bad_input::crowds;
 
-/// The connection limit of gRPC clients, and of the other protocols.
-const MAX_CONNECTIONS: usize = 4_000;
-/// The number of connections that send the same. With the silent ones, there are 10,000.
+const MAX_CONNECTIONS: usize = 10_000;
+const SILENT_CONNECTIONS: usize = 4_000;
+/// The number of connections that send the same. With the silent ones, they reach the limit.
 const CONNECTIONS_PER_INPUT: usize = 1_500;
 /// The number of connections that are opened at once.
 const CONCURRENT_OPENS: usize = 64;
@@ -69,14 +69,14 @@ async fn attack(cluster: &Cluster, newcomer: Options) -> anyhow::Result<u64> {
     let headers = format!("GET /api/v1/kv/k HTTP/1.1\r\nHost: localhost\r\nX-Long: {}", "x".repeat(30 << 10));
     let token = format!("AUTH|ann|{}", "x".repeat(1 << 20));
     let slow = b"*3\r\n$4\r\nAUTH\r\n$3\r\nann\r\n$1000\r\n".to_vec();
-    let silent = open(cluster.endpoint(0)?.parse()?, MAX_CONNECTIONS, b"").await?;
+    let silent = open(cluster.endpoint(0)?.parse()?, SILENT_CONNECTIONS, b"").await?;
     let mut busy = Vec::new();
     for (address, input) in
         [(http, handshake), (http, headers.into_bytes()), (text, token.into_bytes()), (redis, slow)]
     {
         busy.extend(open(address, CONNECTIONS_PER_INPUT, &input).await?);
     }
-    ensure!(silent.len() + busy.len() == 10_000, "there are too few connections");
+    ensure!(silent.len() + busy.len() == MAX_CONNECTIONS, "there are too few connections");
 
     let client = cluster.client_with(newcomer)?;
     let item = client.table("default").with_deadline(limit::timeout(Duration::from_secs(2))).get("k").await;

@@ -1,12 +1,10 @@
 //! The client of a connection.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll};
 
 use futures::task::AtomicWaker;
-use parking_lot::Mutex;
 use proto::failure;
 use proto::v1::Failure;
 use state_machine::access::{AccessPolicy, SecurityMode};
@@ -16,13 +14,7 @@ use storage_node::seams::network::Socket;
 use storage_node::security::access::{AccessControl, Action, Caller, Transport};
 use storage_node::security::tls::{ServerStream, Tls};
 
-/// The number of connections of each user, under one connection limit.
-#[derive(Debug)]
-pub(super) struct UserConnections {
-    pub max: usize,
-    pub open: Mutex<BTreeMap<UserId, usize>>,
-    pub rejected: AtomicU64,
-}
+use super::Connections;
 
 #[derive(Debug)]
 pub struct ClientConnection {
@@ -34,8 +26,8 @@ pub struct ClientConnection {
     pub(super) must_authenticate: bool,
     /// The first user that has made a request. The connection and its memory count for it.
     user: OnceLock<UserId>,
-    /// Set once the connection is admitted.
-    pub(super) user_connections: OnceLock<Arc<UserConnections>>,
+    /// Its listeners and its ID, once it is admitted.
+    pub(super) admitted: OnceLock<(Weak<Connections>, u64)>,
     /// Whether a request had access.
     has_made_request: AtomicBool,
     /// Whether it has released no memory since the last search for such clients.
@@ -63,6 +55,13 @@ impl ClientConnection {
         Self::new(protocol, "unix:0".to_owned(), Transport::new(None), false)
     }
 
+    /// The same with a user that needs no login.
+    pub(super) fn of_user(protocol: Protocol, user: UserId) -> Arc<Self> {
+        let client = Self::local(protocol);
+        client.user.get_or_init(|| user);
+        client
+    }
+
     pub(super) fn new(
         protocol: Protocol,
         address: String,
@@ -75,7 +74,7 @@ impl ClientConnection {
             transport,
             must_authenticate,
             user: OnceLock::new(),
-            user_connections: OnceLock::new(),
+            admitted: OnceLock::new(),
             has_made_request: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
             is_replaced: AtomicBool::new(false),
@@ -111,16 +110,19 @@ impl ClientConnection {
 
     /// Records a request, if its caller has access. From the first one on, no other client replaces
     /// this one. If it is anonymous or not encrypted, and from another machine, the client is reported
-    /// as insecure.
-    pub fn record_request(&self, access: &AccessControl, caller: &Caller) {
-        if self.user.get().is_none() && *caller != Caller::Anonymous {
-            self.assign_to(UserId::of(caller));
+    /// as insecure. Fails if the user has too many connections.
+    pub fn record_request(&self, access: &AccessControl, caller: &Caller) -> Result<(), Failure> {
+        let is_login = self.user.get().is_none() && *caller != Caller::Anonymous;
+        let is_first = is_login || !self.has_made_request.load(Ordering::Relaxed);
+        if !is_first || access.policy().check(caller, Action::Inspect).is_err() {
+            return Ok(());
         }
-        if self.has_made_request.load(Ordering::Relaxed)
-            || access.policy().check(caller, Action::Inspect).is_err()
-            || self.has_made_request.swap(true, Ordering::Relaxed)
-        {
-            return;
+        self.assign_slot(UserId::of(caller))?;
+        if is_login {
+            self.user.get_or_init(|| UserId::of(caller));
+        }
+        if self.has_made_request.swap(true, Ordering::Relaxed) {
+            return Ok(());
         }
         let is_secure = self.transport.is_secure() && !matches!(caller, Caller::Anonymous);
         if let Some(client) = self.transport.client()
@@ -129,15 +131,18 @@ impl ClientConnection {
         {
             access.note_insecure(self.protocol, client);
         }
+        Ok(())
     }
 
-    /// Counts the connection for a user, and closes it if the user has too many.
-    pub fn assign_to(&self, user: UserId) {
-        let (Ok(()), Some(all)) = (self.user.set(user), self.user_connections.get()) else { return };
-        if *all.open.lock().entry(user).and_modify(|count| *count += 1).or_insert(1) > all.max {
+    fn assign_slot(&self, user: UserId) -> Result<(), Failure> {
+        if let Some((all, id)) = self.admitted.get()
+            && let Some(all) = all.upgrade()
+            && !all.limits.slots.assign(*id, user, self.protocol)
+        {
             all.rejected.fetch_add(1, Ordering::Relaxed);
-            self.replace();
+            return Err(failure::not_ready("the user has its share of max_connections"));
         }
+        Ok(())
     }
 
     pub(super) fn holder(&self) -> Holder {
@@ -150,7 +155,7 @@ impl ClientConnection {
     }
 
     /// Ready once other clients need the place or the memory of this one. Then the connection must be closed.
-    pub fn poll_replaced(&self, context: &Context<'_>) -> Poll<()> {
+    pub(super) fn poll_replaced(&self, context: &Context<'_>) -> Poll<()> {
         self.replaced.register(context.waker());
         if self.is_replaced.load(Ordering::Acquire) { Poll::Ready(()) } else { Poll::Pending }
     }
@@ -159,15 +164,5 @@ impl ClientConnection {
     pub fn replace(&self) {
         self.is_replaced.store(true, Ordering::Release);
         self.replaced.wake();
-    }
-}
-
-impl Drop for ClientConnection {
-    fn drop(&mut self) {
-        let (Some(user), Some(all)) = (self.user.get(), self.user_connections.get()) else { return };
-        let mut open = all.open.lock();
-        if let Some(count @ 2..) = open.remove(user) {
-            open.insert(*user, count - 1);
-        }
     }
 }

@@ -58,7 +58,16 @@ impl RequestMemory {
         Account { id, all: Arc::clone(self), client, reservation }
     }
 
-    pub(super) fn used_by_user_of(&self, client: &ClientConnection) -> usize {
+    /// What is left of half the share of a client's user, and at most half of the free memory.
+    pub(super) fn spare_bytes(&self, client: &ClientConnection) -> usize {
+        let half_share = self.pool.max_share() / 2;
+        let used = self.pool.used();
+        // The usual case takes no lock.
+        let own = if used < half_share / 2 { used } else { self.used_by_user_of(client) };
+        half_share.saturating_sub(own).min(self.pool.capacity().saturating_sub(used) / 2)
+    }
+
+    fn used_by_user_of(&self, client: &ClientConnection) -> usize {
         self.pool.used_by(client.holder().user)
     }
 
@@ -91,12 +100,14 @@ impl Account {
             return Ok(());
         }
         let pool = &self.all.pool;
-        let max_bytes = match self.client.is_unauthenticated() {
-            true => (pool.capacity() / 2 + before).saturating_sub(pool.used()),
-            false => pool.max_share(),
-        };
+        // It would not help to close other connections.
+        if after > pool.max_share() {
+            return Err(MemoryLimitReached);
+        }
+        let needs_login =
+            self.client.is_unauthenticated() && pool.used() - before + after > pool.capacity() / 2;
         self.reservation.transfer(self.client.holder());
-        if after > max_bytes || self.reservation.resize(after).is_err() {
+        if needs_login || self.reservation.resize(after).is_err() {
             let user = self.reservation.holder().user;
             self.all.close_stalled(user, (pool.used_by(user) - before).saturating_add(after));
             return Err(MemoryLimitReached);

@@ -28,15 +28,19 @@ const TURN_BYTES: usize = 64 << 10;
 /// It also lets them run after this many new ones.
 /// Ten bytes can open a call, which takes kilobytes even if it is refused.
 const TURN_CALLS: usize = 32;
+/// The same if the client has not authenticated, or memory is scarce. So its calls stay near its allowance.
+const CAUTIOUS_TURN_CALLS: usize = 4;
 /// After an overloaded node has rejected a call, the next ones are read after this time. They then share the
 /// system calls.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(50);
-/// How far a read goes past the current frame if the client has not authenticated, or memory is scarce. The
-/// HTTP/2 library opens all calls in a read before it passes on the first.
-const CAUTIOUS_READ_BYTES: usize = 256;
+/// How far a cautious read goes past the current frame. The HTTP/2 library opens all calls in a read before it
+/// passes on the first.
+const CAUTIOUS_READ_BYTES: usize = 32;
+/// The memory of the calls that a full read can open.
+const MAX_READ_CALL_BYTES: usize = 4 << 20;
 /// The tables of the HTTP/2 library never shrink. They keep this much for each reservation that the calls
 /// of a connection have had at one time.
-const TABLE_BYTES: usize = 256;
+const TABLE_BYTES: usize = 512;
 /// The length of the HTTP/2 preface, the length of a frame's header, and the type of frame that opens a call.
 const PREFACE_BYTES: usize = 24;
 const FRAME_HEADER_BYTES: usize = 9;
@@ -196,7 +200,7 @@ impl AdmittedStream {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let end = || tokio::spawn(self.all.run(self.connection.memory.client(), async {}));
+        let end = || tokio::spawn(async {});
         let ended = ready!(Pin::new(self.turn.end.get_or_insert_with(end)).poll(context));
         if self.turn.bytes >= TURN_BYTES {
             self.connection.count_unread();
@@ -213,15 +217,6 @@ impl AdmittedStream {
         self.turn.is_blocked = !self.turn.has_sent;
         written
     }
-
-    /// Fails once another client has taken the place of this one. Writes check it too, because a client
-    /// that reads no responses also stops the reads.
-    fn check_replaced(&self, context: &mut Context<'_>) -> io::Result<()> {
-        match self.connection.memory.client().poll_replaced(context) {
-            Poll::Ready(()) => Err(io::ErrorKind::ConnectionAborted.into()),
-            Poll::Pending => Ok(()),
-        }
-    }
 }
 
 impl AsyncRead for AdmittedStream {
@@ -230,9 +225,11 @@ impl AsyncRead for AdmittedStream {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.check_replaced(context)?;
         let this = &mut *self;
-        if this.turn.bytes >= TURN_BYTES || this.turn.calls >= TURN_CALLS {
+        let client = this.connection.memory.client();
+        let is_cautious = client.is_unauthenticated() || this.all.spare_bytes(client) < MAX_READ_CALL_BYTES;
+        let max_calls = if is_cautious { CAUTIOUS_TURN_CALLS } else { TURN_CALLS };
+        if this.turn.bytes >= TURN_BYTES || this.turn.calls >= max_calls {
             ready!(this.poll_next_turn(context))?;
         }
         if let Some(pause) = &mut this.pause {
@@ -240,8 +237,7 @@ impl AsyncRead for AdmittedStream {
             this.pause = None;
         }
         let before = into.filled().len();
-        let is_scarce = this.all.reserved_bytes() > this.all.max_bytes() / 2;
-        let polled = if is_scarce || this.connection.memory.client().is_unauthenticated() {
+        let polled = if is_cautious {
             let limit = this.frames.missing + CAUTIOUS_READ_BYTES;
             Pin::new(&mut (&mut this.stream).take(limit as u64)).poll_read(context, into)
         } else {
@@ -267,7 +263,6 @@ impl AsyncWrite for AdmittedStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.check_replaced(context)?;
         self.has_written = true;
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.record_write(context, written)
@@ -278,7 +273,6 @@ impl AsyncWrite for AdmittedStream {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.check_replaced(context)?;
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
         self.record_write(context, written)
     }

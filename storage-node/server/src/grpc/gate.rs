@@ -86,7 +86,7 @@ impl Gate {
             (Audience::Clients, Some(client)) => {
                 let header = parts.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
                 let caller = basic_authentication::authenticate(header, client, access).await?;
-                client.record_request(access, &caller);
+                client.record_request(access, &caller)?;
                 caller
             }
             // Only the listeners of simulations have no connection limit.

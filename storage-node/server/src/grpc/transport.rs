@@ -4,16 +4,18 @@
 //! acknowledged only once it is read. While large requests of a connection wait for their turn, its streams get
 //! a small window. So the rest of these requests stays with the client, and small calls pass them.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::HttpBody;
 use axum::http::{Request, Response};
 use bytes::Bytes;
+use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, Reason, RecvStream};
@@ -25,7 +27,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
-use tower::ServiceExt as _;
+use tower::Service as _;
 
 use super::connection::{AdmittedStream, GrpcConnection};
 use super::gate::{GatedRoutes, is_short_call};
@@ -60,7 +62,7 @@ pub async fn serve(
                     Some(Ok(stream)) => {
                         let memory = stream.connection.memory.clone();
                         let serving = serve_connection(routes.clone(), stream, stop.clone());
-                        connections.spawn(memory.connections().run(memory.client(), serving));
+                        connections.spawn(memory.connections().run_until_replaced(memory.client(), serving));
                     }
                     Some(Err(_)) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
                     None => break,
@@ -74,7 +76,7 @@ pub async fn serve(
 
 /// After an error, the client sees that the connection is closed.
 async fn serve_connection(
-    routes: GatedRoutes,
+    mut routes: GatedRoutes,
     stream: AdmittedStream,
     stop: CancellationToken,
 ) -> Option<()> {
@@ -94,6 +96,8 @@ async fn serve_connection(
     let mut stopped = pin!(stop.run_until_cancelled(disconnection));
     let mut is_stopping = false;
     let mut short_calls = ShortCalls::default();
+    // The calls that have no task of their own.
+    let mut own_calls = FuturesUnordered::new();
     let calls = poll_fn(|context| {
         let mut connection = connection.lock();
         // The previous poll has ended because there was no further call.
@@ -102,11 +106,14 @@ async fn serve_connection(
             is_stopping = true;
             connection.graceful_shutdown();
         }
-        while let Some(Ok((request, mut respond))) = ready!(connection.poll_accept(context)) {
+        while let Poll::Ready(accepted) = connection.poll_accept(context) {
+            let Some(Ok((request, mut respond))) = accepted else { return Poll::Ready(()) };
             match short_calls.admit(request.uri().path(), || routes.check_overload()) {
                 Ok(counted) => {
-                    let call = serve_call(routes.clone(), with_body(request, &shared), respond, counted);
-                    tokio::spawn(all.run(shared.memory.client(), call));
+                    // This counts the memory of the call, before another connection is read.
+                    let response = routes.call(with_body(request, &shared));
+                    let call = serve_call(response, respond, counted);
+                    own_calls.extend(all.offloading().try_spawn(shared.memory.client(), call).err());
                 }
                 Err(rejection) => {
                     shared.record_rejection();
@@ -115,7 +122,8 @@ async fn serve_connection(
                 }
             }
         }
-        Poll::Ready(())
+        while !own_calls.is_empty() && own_calls.poll_next_unpin(context).is_ready() {}
+        Poll::Pending
     });
     let set_window = |bytes| connection.lock().set_initial_window_size(bytes).is_ok();
     tokio::select! {
@@ -200,14 +208,13 @@ fn with_body(request: Request<RecvStream>, connection: &GrpcConnection) -> Reque
 
 /// Runs a call and sends its response. Both end when the client cancels the call.
 async fn serve_call(
-    routes: GatedRoutes,
-    request: Request<Body>,
+    response: impl Future<Output = Result<Response<Body>, Infallible>>,
     mut respond: SendResponse<Bytes>,
     _counted: Option<Arc<()>>,
 ) -> Option<()> {
     let (parts, mut body) = tokio::select! {
         biased;
-        Ok(response) = routes.oneshot(request) => response.into_parts(),
+        Ok(response) = response => response.into_parts(),
         _ = poll_fn(|context| respond.poll_reset(context)) => return None,
     };
     let is_complete = body.is_end_stream();

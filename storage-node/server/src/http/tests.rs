@@ -41,7 +41,7 @@ impl Server {
         let access = AccessControl::new(SecurityMode::Open);
         let router = router(Arc::clone(&health) as Arc<dyn Health>, Arc::new(Metrics::new()), &access);
         let routers = Routers { admitted: router.clone().route("/more", get(livez)), probes: router };
-        let connections = Connections::new(2, 1 << 20);
+        let connections = Connections::new(3, 1 << 20);
         let allowed = AllowedHosts::parse(&["kv.example.com".to_owned()]).unwrap();
         let listener = Listener::Tcp(Box::new(listener), tls_without_certificates());
         let serving = serve_until(listener, routers, allowed, connections, shutdown.clone(), last_answers);

@@ -34,8 +34,8 @@ const MAX_IDLE_BUFFER_BYTES: usize = 64 << 10;
 const REQUEST_OVERHEAD_BYTES: usize = 24 << 20;
 /// The memory of a word without its text: its handle in each copy of the request.
 const WORD_BYTES: usize = 4 * size_of::<Bytes>();
-/// The same if it becomes a command of its own.
-const SPLIT_WORD_BYTES: usize = 3 * WORD_BYTES;
+/// The further memory of a key that becomes a command of its own.
+const SPLIT_KEY_BYTES: usize = 2 * WORD_BYTES;
 /// With this many words, the difference is not worth a lookup of the command.
 const FEW_WORDS: usize = 8;
 /// How long a client may take to read its last replies when the node shuts down.
@@ -100,11 +100,13 @@ struct Connection {
 
 /// The memory of a request while it runs. A command such as MGET may become one for each key.
 fn memory_of(request: &Request) -> usize {
-    let may_be_split = || {
-        request.first().and_then(|name| commands::find(name)).is_some_and(|command| command.merge.is_some())
-    };
-    let word_bytes = if request.len() > FEW_WORDS && may_be_split() { SPLIT_WORD_BYTES } else { WORD_BYTES };
-    OPERATION_BYTES + request.iter().map(|word| word.len() + word_bytes).sum::<usize>()
+    let command = request.first().filter(|_| request.len() > FEW_WORDS).and_then(|name| commands::find(name));
+    let parts = command
+        .filter(|command| command.merge.is_some())
+        .map_or(0, |command| command.keys.of(request).count());
+    OPERATION_BYTES
+        + parts * SPLIT_KEY_BYTES
+        + request.iter().map(|word| word.len() + WORD_BYTES).sum::<usize>()
 }
 
 /// Executes requests until the session ends, and sends all replies.
@@ -211,7 +213,7 @@ impl Connection {
         // The limits for the next request depend on the result of AUTH.
         let max_requests = if has_access { MAX_PARSED_REQUESTS } else { 1 };
         let all = self.session.server.shared.connections.as_ref();
-        let max_bytes = (all.max_bytes() / 2).saturating_sub(all.reserved_bytes()).max(READ_BUFFER_BYTES);
+        let max_bytes = all.spare_bytes(self.slot.connection().client()).max(READ_BUFFER_BYTES);
         while requests.len() < max_requests {
             let next =
                 self.deferred.take().map_or_else(|| self.parser.next(&mut self.input), |next| Ok(Some(next)));

@@ -131,7 +131,10 @@ impl Session {
                 return self.refuse(error, out).await;
             }
             let operations = &self.server.operations;
-            self.connection.record_request(&operations.node().access, operations.caller());
+            if self.connection.record_request(&operations.node().access, operations.caller()).is_err() {
+                let error = self.reject_connection();
+                return self.refuse(error, out).await;
+            }
         }
         let reply = match (found, found.and_then(|found| found.spec().check_arity(&words).err())) {
             // Close the connection on an HTTP request. A malicious web page can make a browser send

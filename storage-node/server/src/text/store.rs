@@ -90,8 +90,7 @@ impl Store for ClientStore {
         };
         let (access, caller) = (&operations.node().access, operations.caller());
         self.connection.check_access(access, &access.policy(), caller)?;
-        self.connection.record_request(access, caller);
-        Ok(())
+        self.connection.record_request(access, caller)
     }
 
     fn log_in(&self, name: Bytes, Secret(secret): Secret) -> BoxFuture<'static, Result<(), Failure>> {
@@ -104,7 +103,7 @@ impl Store for ClientStore {
             let access = &node.access;
             let caller =
                 access.authenticate(connection.protocol, &connection.transport, name, secret).await?;
-            connection.record_request(access, &caller);
+            connection.record_request(access, &caller)?;
             let mut operations = operations.lock();
             *operations = operations.with_caller(caller);
             Ok(())

@@ -61,7 +61,7 @@ async fn all_attacks_at_once_hurt_no_node_and_no_other_table() -> anyhow::Result
     record(bystander.finish(&scenario).await);
     record(exits(&mut target));
     record(leaders.changes(&target).await);
-    record(monitor.rejected_connections(&target).await);
+    record(monitor.log_rejected_connections(&scenario, &target).await.map(|()| Vec::new()));
     if target.cluster.running().count() == NODES && costly_attacks::all().iter().all(Attack::is_selected) {
         record(monitor.operations_by_table(&target).await.map(|after| idle_tables(&operations, &after)));
     }

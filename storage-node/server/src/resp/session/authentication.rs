@@ -90,9 +90,16 @@ impl Session {
             Reason::Unauthenticated => CommandError::with_code(format!("WRONGPASS {}", failure.message)),
             _ => failure.into(),
         })?;
-        self.connection.record_request(&self.server.operations.node().access, &caller);
+        let recorded = self.connection.record_request(&self.server.operations.node().access, &caller);
+        recorded.map_err(|_| self.reject_connection())?;
         self.set_caller(caller);
         Ok(())
+    }
+
+    /// Ends the session of a user with too many connections, as Redis does.
+    pub(super) fn reject_connection(&mut self) -> CommandError {
+        self.closing = true;
+        CommandError::with_code("ERR max number of clients reached".to_owned())
     }
 
     pub(super) fn set_caller(&mut self, caller: Caller) {

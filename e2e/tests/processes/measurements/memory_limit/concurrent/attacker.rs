@@ -19,7 +19,7 @@ use super::super::attacks::{Attack, Input};
 use super::super::wire;
 use super::NODES;
 
-/// An attack gets this fraction of its connections, so that all together stay below `max_connections`.
+/// An attack gets this fraction of its connections, so that it leaves some of `max_connections` to the others.
 const CONNECTION_DIVISOR: usize = 10;
 const MAX_CONNECTIONS: usize = 100;
 /// The input of all connections of an attack to one node. An attack with more gets fewer connections.

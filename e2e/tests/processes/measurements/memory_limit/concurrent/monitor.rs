@@ -53,13 +53,10 @@ impl Monitor {
         self.sum_by(target, "trilith_operations_total", "table").await
     }
 
-    /// A connection over the limit carries no attack to the node.
-    pub async fn rejected_connections(&self, target: &Target) -> anyhow::Result<Vec<String>> {
+    pub async fn log_rejected_connections(&self, scenario: &Scenario, target: &Target) -> anyhow::Result<()> {
         let counts = self.sum_by(target, "trilith_connections_rejected_total", "protocols").await?;
-        let counts = counts.iter().filter(|(_, count)| **count > 0);
-        Ok(counts
-            .map(|(protocols, count)| format!("{count} connections of {protocols} were rejected"))
-            .collect())
+        scenario.log(format_args!("rejected connections: {counts:?}"));
+        Ok(())
     }
 
     async fn sum_by(
