@@ -10,15 +10,23 @@ use tokio::net::{TcpListener, TcpSocket};
 
 /// The same as that of [`TcpListener::bind`].
 const BACKLOG_CONNECTIONS: u32 = 128;
+/// By default, Linux buffers up to 4 MiB for a client that does not read. The memory limit of a container includes
+/// them. Bytes in flight do not count here, so distant clients keep their throughput.
+#[cfg(target_os = "linux")]
+const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
 /// Listens on an address. `[::]` also accepts IPv4, whatever `net.ipv6.bindv6only` is. It stands for
 /// `0.0.0.0` if the kernel has no IPv6.
 pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    if address.ip() == Ipv6Addr::UNSPECIFIED {
-        bind_all(TcpSocket::new_v6(), address.port()).await
+    let listener = if address.ip() == Ipv6Addr::UNSPECIFIED {
+        bind_all(TcpSocket::new_v6(), address.port()).await?
     } else {
-        TcpListener::bind(address).await
-    }
+        TcpListener::bind(address).await?
+    };
+    // Connections inherit the option. Some sandboxes do not have it.
+    #[cfg(target_os = "linux")]
+    let _ = SockRef::from(&listener).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
+    Ok(listener)
 }
 
 async fn bind_all(ipv6: io::Result<TcpSocket>, port: u16) -> io::Result<TcpListener> {
@@ -46,6 +54,19 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.unwrap();
         TcpStream::connect((Ipv6Addr::LOCALHOST, port)).await.unwrap();
+    }
+
+    #[tokio::test]
+    #[cfg(target_os = "linux")]
+    async fn the_kernel_buffers_little_for_a_client_that_does_not_read() {
+        let listener = bind((Ipv4Addr::LOCALHOST, 0).into()).await.unwrap();
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(64 << 10).unwrap();
+        let _client = socket.connect(listener.local_addr().unwrap()).await.unwrap();
+        let (connection, _) = listener.accept().await.unwrap();
+        connection.writable().await.unwrap();
+        let written = connection.try_write(&vec![0; 8 << 20]).unwrap();
+        assert!(written < 512 << 10, "{written} bytes");
     }
 
     #[tokio::test]
