@@ -6,6 +6,7 @@ use std::path::Path;
 
 use bytes::{Buf, Bytes};
 use encryption::Cipher;
+use parking_lot::Mutex;
 use placement::ReplicaId;
 use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DBRecoveryMode, Direction, IteratorMode, LogLevel,
@@ -44,6 +45,8 @@ pub struct Checkpoint {
 pub struct RocksEngine {
     db: DB,
     synced: WriteOptions,
+    /// One read of entries runs at a time. It holds a block of several files, and a block has a whole entry.
+    reading: Mutex<()>,
     /// Locked until the database is closed, so this field comes after it.
     _owner: File,
 }
@@ -64,7 +67,7 @@ impl RocksEngine {
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
         check_format(&db, path, &synced)?;
-        Ok(Self { db, synced, _owner: owner })
+        Ok(Self { db, synced, reading: Mutex::new(()), _owner: owner })
     }
 
     /// The last checkpoint; `None` if there were no segments yet.
@@ -154,18 +157,22 @@ impl LogEngine for RocksEngine {
         let from = keys::entry_key(replica, range.start);
         let mut entries = Vec::new();
         let mut bytes = 0;
-        for item in self.db.iterator_opt(IteratorMode::From(&from, Direction::Forward), within) {
-            let (key, value) = item.map_err(LogError::Read)?;
+        let _turn = self.reading.lock();
+        let mut iterator = self.db.raw_iterator_opt(within);
+        iterator.seek(from);
+        while let Some((key, value)) = iterator.item() {
             if !entries.is_empty() {
                 bytes += value.len();
                 if bytes > max_bytes {
                     break;
                 }
             }
-            let index = keys::index_of(replica, &key).unwrap_or_default();
-            let entry = decode_entry(Bytes::from(value));
+            let index = keys::index_of(replica, key).unwrap_or_default();
+            let entry = decode_entry(Bytes::copy_from_slice(value));
             entries.push(entry.map_err(|source| LogError::Entry { replica, index, source })?);
+            iterator.next();
         }
+        iterator.status().map_err(LogError::Read)?;
         Ok(entries)
     }
 
