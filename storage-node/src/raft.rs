@@ -5,6 +5,7 @@
 //! [`groups`] creates and destroys replicas according to the partition map. [`network`] connects
 //! the replicas of a group.
 
+mod apply_turn;
 pub mod barrier;
 mod bucket_counters;
 pub mod coalescing;

@@ -260,7 +260,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-fn without_commands(mut entry: Entry) -> Entry {
+/// A [`CommandReader`] restores the commands.
+pub(super) fn without_commands(mut entry: Entry) -> Entry {
     if let EntryPayload::Normal(data) = &mut entry.payload {
         data.0 = Bytes::new();
     }

@@ -8,7 +8,6 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -28,13 +27,14 @@ use state_machine::partition::{CommandResult, Descriptor, Progress};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::apply_turn::ApplyTurn;
 use super::groups::{Ownership, SplitChildren, descriptor_in};
 use super::health::{Health, PinnedEntry, ReplicaHealth};
-use super::log_store::LogStore;
+use super::log_store::{LogStore, without_commands};
 use super::network::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource};
 use super::network::wire::{decode_snapshot_meta, encode_snapshot_meta};
 use super::type_config::{
-    EntryResults, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id_of, position_of,
+    Entry, EntryResults, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id_of, position_of,
 };
 use super::waiters::Waiters;
 use crate::admission::RecentWrites;
@@ -49,15 +49,6 @@ const MAX_WRITE_BYTES: usize = 4 << 20;
 const MAX_INLINE_BYTES: usize = 2 << 20;
 /// After such an entry, this many others count as large.
 const SUSPECT_ENTRIES: u32 = 256;
-
-/// Groups apply large entries one after another, and all entries during a write stall. Otherwise each would have a
-/// thread of its own, with all its changes in memory.
-static BLOCKING_WRITER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
-/// Large entries take turns while they are slowed down, so that their rate is that of the whole node.
-static PACED_WRITER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-/// How often a slowed entry checks whether the database has caught up.
-const PACING_INTERVAL: Duration = Duration::from_millis(5);
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFiles>;
 
@@ -398,31 +389,34 @@ impl StateMachine {
             + OptionalSend,
     {
         let (mut pending, mut applied, mut bytes) = (Vec::new(), 0, 0);
-        let mut turn = None;
+        let mut turn = ApplyTurn::default();
         let mut reader = self.log.as_ref().map(LogStore::command_reader);
         while let Some(next) = entries.next().await {
             let (mut entry, responder) = next?;
             if let Some(reader) = &mut reader {
                 entry = reader.complete(entry, entries.size_hint().0).await?;
             }
-            if let EntryPayload::Normal(data) = &entry.payload
-                && self.is_paced(data.0.len())
-            {
+            self.check_contiguous(entry.log_id)?;
+            let size = commands_of(&entry).map_or(0, Bytes::len);
+            // Many groups may wait here. So a large entry is dropped, and read again in its turn.
+            let log = self.log.as_ref().filter(|_| size > MAX_INLINE_BYTES);
+            let second_reader = log.map(LogStore::command_reader);
+            if second_reader.is_some() {
+                entry = without_commands(entry);
+            }
+            if self.is_paced(size) {
                 if !pending.is_empty() || self.state.pending_bytes() > 0 {
                     self.write(&mut pending)?;
                 }
-                turn = None;
-                pace(&*self.engine, data.0.len()).await;
+                turn.pace(&*self.engine, size).await;
             }
-            self.check_contiguous(entry.log_id)?;
-            let commands = match &entry.payload {
-                EntryPayload::Normal(data) => Some(data.0.clone()),
-                EntryPayload::Blank | EntryPayload::Membership(_) => None,
-            };
-            if turn.is_none() && (self.engine.is_stalled() || self.is_large(commands.as_ref())) {
-                turn = Some(BLOCKING_WRITER.lock().await);
+            // What a small entry derives is known only afterwards, so the recent entries stand in for it.
+            let is_large = size > MAX_INLINE_BYTES || self.suspect_entries > 0;
+            turn.acquire(is_large, self.engine.is_stalled()).await;
+            if let Some(mut reader) = second_reader {
+                entry = reader.complete(entry, 0).await?;
             }
-            let results = self.apply_entry(entry.log_id, commands);
+            let results = self.apply_entry(&entry, is_large);
             let results = results.map_err(|error| match error {
                 ApplyError::State(error) => io::Error::from(error),
                 error @ ApplyError::UnknownCommand { .. } => io::Error::other(error),
@@ -451,7 +445,7 @@ impl StateMachine {
                 || digest.is_some()
             {
                 self.write(&mut pending)?;
-                turn = None;
+                turn.release();
             }
             if let Some(id) = digest.filter(|_| !self.applied.is_frozen()) {
                 self.applied.health.pin(PinnedEntry {
@@ -469,20 +463,11 @@ impl StateMachine {
         self.write(&mut pending)
     }
 
-    /// What a small entry derives is known only afterwards, so the recent entries stand in for it.
-    fn is_large(&self, commands: Option<&Bytes>) -> bool {
-        self.suspect_entries > 0 || commands.is_some_and(|data| data.len() > MAX_INLINE_BYTES)
-    }
-
     /// Leaves the worker thread for a large entry.
-    fn apply_entry(
-        &mut self,
-        log_id: LogId,
-        commands: Option<Bytes>,
-    ) -> Result<Vec<CommandResult>, ApplyError> {
-        let is_large = self.is_large(commands.as_ref());
+    fn apply_entry(&mut self, entry: &Entry, is_large: bool) -> Result<Vec<CommandResult>, ApplyError> {
         let before = self.state.pending_bytes();
-        let apply = || self.state.apply(position_of(&log_id), commands, &*self.engine);
+        let commands = commands_of(entry).cloned();
+        let apply = || self.state.apply(position_of(&entry.log_id), commands, &*self.engine);
         let results = if is_large { threads::block_in_place(apply) } else { apply() };
         let was_large = self.state.pending_bytes() > before + MAX_INLINE_BYTES;
         self.suspect_entries =
@@ -668,14 +653,10 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-/// Waits for as long as the database needs for these bytes. Its own write stall would also stop small writes.
-async fn pace(engine: &dyn StateEngine, bytes: usize) {
-    let _turn = PACED_WRITER.lock().await;
-    let began = clock::now();
-    while let Some(rate) = engine.max_write_rate()
-        && let Some(left) = Duration::from_secs_f64(bytes as f64 / rate as f64).checked_sub(began.elapsed())
-    {
-        tokio::time::sleep(left.min(PACING_INTERVAL)).await;
+fn commands_of(entry: &Entry) -> Option<&Bytes> {
+    match &entry.payload {
+        EntryPayload::Normal(data) => Some(&data.0),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
     }
 }
 
