@@ -14,26 +14,41 @@ const HEADROOM_BYTES: usize = 160 << 20;
 /// With a lower limit, full caches would leave no such headroom.
 const MIN_LIMIT_BYTES: usize = 512 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Memory that stays in use must not stop large evaluations, so a pause ends after this many checks.
-const CHECKS_PER_PAUSE: u64 = 40;
+/// Memory that stays in use must not stop large evaluations. So a pause takes one check for each such part of the
+/// headroom that is missing.
+const MISSING_BYTES_PER_CHECK: usize = 512 << 10;
 /// The allocator also needs purges without pressure: see decision 0080.
 const CHECKS_PER_PURGE: u64 = 200;
 
 /// Watches the memory until the process ends. Blocks the thread.
 pub fn watch(limit: Option<usize>, large_evaluations: &Arc<Pool>, purge_allocator: fn()) {
     let threshold = limit.filter(|limit| *limit >= MIN_LIMIT_BYTES).map(|limit| limit - HEADROOM_BYTES);
-    for check in 1.. {
+    let mut pause = Pause::default();
+    for check in 1_u64.. {
         std::thread::sleep(CHECK_INTERVAL);
-        let has_pressure = threshold.is_some_and(|bytes| process::anonymous_bytes() > Some(bytes as u64));
-        throttle(large_evaluations, has_pressure, check);
-        if has_pressure || check.is_multiple_of(CHECKS_PER_PURGE) {
+        let missing_bytes = threshold.map_or(0, bytes_above);
+        pause.update(large_evaluations, missing_bytes);
+        if missing_bytes > 0 || check.is_multiple_of(CHECKS_PER_PURGE) {
             purge_allocator();
         }
     }
 }
 
-fn throttle(pool: &Arc<Pool>, has_pressure: bool, check: u64) {
-    pool.set_paused(has_pressure && !check.is_multiple_of(CHECKS_PER_PAUSE));
+fn bytes_above(threshold: usize) -> usize {
+    process::anonymous_bytes().map_or(0, |bytes| (bytes as usize).saturating_sub(threshold))
+}
+
+/// The time under pressure since the last large evaluation.
+#[derive(Default)]
+struct Pause {
+    checks: usize,
+}
+
+impl Pause {
+    fn update(&mut self, pool: &Arc<Pool>, missing_bytes: usize) {
+        self.checks = if missing_bytes == 0 || pool.used() > 0 { 0 } else { self.checks + 1 };
+        pool.set_paused(self.checks < missing_bytes.min(HEADROOM_BYTES) / MISSING_BYTES_PER_CHECK);
+    }
 }
 
 #[cfg(test)]
@@ -45,16 +60,25 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn work_waits_for_the_end_of_the_pressure_but_not_forever() {
-        for (last_pressure, expected) in [(0, 1), (5, 6), (u64::MAX, CHECKS_PER_PAUSE)] {
-            let pool = Pool::new(1);
+    /// The checks at which two evaluations begin, if each takes ten.
+    fn starts(missing_mib: impl Fn(usize) -> usize) -> [usize; 2] {
+        let pool = Pool::new(1);
+        let mut pause = Pause::default();
+        let mut checks = (1..1000).inspect(|check| pause.update(&pool, missing_mib(*check) << 20));
+        std::array::from_fn(|_| {
             let mut work = pin!(pool.reserve(UserId::SYSTEM.holder(Purpose::Peers), 1));
-            let began = (1..100).find(|check| {
-                throttle(&pool, *check <= last_pressure, *check);
-                work.as_mut().now_or_never().is_some()
-            });
-            assert_eq!(began, Some(expected));
-        }
+            let (start, _memory) =
+                checks.find_map(|check| Some((check, work.as_mut().now_or_never()?))).unwrap();
+            checks.nth(9);
+            start
+        })
+    }
+
+    #[test]
+    fn work_waits_longer_with_more_pressure_but_not_forever() {
+        assert_eq!(starts(|_| 0), [1, 12]);
+        assert_eq!(starts(|_| 10), [20, 50]);
+        assert_eq!(starts(|_| 1000), [320, 650]);
+        assert_eq!(starts(|check| if check < 5 { 100 } else { 0 }), [5, 16]);
     }
 }
