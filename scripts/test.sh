@@ -68,7 +68,12 @@ run_part() {
         # Installation, writes, and scaling in both directions.
         operator) build && suite operator scripts/e2e.sh 1 2 ;;
         # These tests use all cores.
-        load | attacks | torture | benchmarks) max_jobs=1 rust_tests ;;
+        load | torture | benchmarks) max_jobs=1 rust_tests ;;
+        # Beside the attackers, two slow cores cannot run three nodes of the dev profile.
+        attacks)
+            [ -n "${TRILITH_BIN_DIR:-}" ] || scripts/optimised.sh trilith trilith-node
+            TRILITH_BIN_DIR=${TRILITH_BIN_DIR:-$CARGO_TARGET_DIR/optimised} max_jobs=1 rust_tests
+            ;;
         # Many of their tests have limits on real time.
         suites) max_jobs=1 rust_tests ;;
         s3) E2E_BACKUP_STORE=s3 rust_tests ;;
