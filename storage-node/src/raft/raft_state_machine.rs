@@ -4,43 +4,38 @@
 //! copies nothing: it records how far the state is flushed, or pins the state. Files are made only
 //! when a snapshot is sent.
 
+mod applied_state;
+
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use placement::{BucketRange, PartitionId};
-use proto::v1::{IndexReport, TableSettings, index_status};
 use state_machine::engine::{Changes, PinnedState, StateEngine, StateError, StateResult, StateView};
 use state_machine::group_state::{Bootstrap, GroupState, ranges_of};
-use state_machine::keys::{self, GroupRecord, KeyRange};
-use state_machine::meta::MetaState;
-use state_machine::partition::removals::Removals;
-use state_machine::partition::sessions::{SessionUsage, SharedSessions};
+use state_machine::keys::{self, GroupRecord};
 use state_machine::partition::state::ApplyError;
 use state_machine::partition::{CommandResult, Descriptor, Progress};
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
+pub use self::applied_state::AppliedState;
 use super::apply_turn::ApplyTurn;
 use super::groups::{Ownership, SplitChildren, descriptor_in};
-use super::health::{Health, PinnedEntry, ReplicaHealth};
+use super::health::{Health, PinnedEntry};
 use super::log_store::{LogStore, without_commands};
 use super::network::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource};
 use super::network::wire::{decode_snapshot_meta, encode_snapshot_meta};
 use super::type_config::{
     Entry, EntryResults, LogId, SnapshotMeta, StoredMembership, TypeConfig, log_id_of, position_of,
 };
-use super::waiters::Waiters;
 use crate::admission::RecentWrites;
 use crate::admission::fair_share::MIN_SHARED_BYTES;
 use crate::observability::metrics::Counter;
-use crate::raft::feed::Feed;
 use crate::seams::{clock, fatal, threads};
 
 /// The maximum size of a write when many entries are applied at once.
@@ -51,199 +46,6 @@ const MAX_INLINE_BYTES: usize = 2 << 20;
 const SUSPECT_ENTRIES: u32 = 256;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFiles>;
-
-/// A group's applied state, as the rest of the node sees it.
-#[derive(Debug)]
-pub struct AppliedState {
-    progress: RwLock<Progress>,
-    descriptor: RwLock<Option<Descriptor>>,
-    settings: RwLock<Option<TableSettings>>,
-    /// The progress of the partition's indexes.
-    indexes: RwLock<Vec<IndexReport>>,
-    /// Recent changes, for watchers.
-    feed: Arc<Feed>,
-    removals: Mutex<Arc<Removals>>,
-    waiters: Waiters,
-    deletion_waiters: Waiters,
-    next_due_ms: AtomicU64,
-    sessions: Mutex<SharedSessions>,
-    /// The size of all commands that were applied since the start.
-    bytes: AtomicU64,
-    /// The moving average of an entry's size.
-    entry_bytes: AtomicU64,
-    /// The state of the meta group; none for other groups.
-    meta: watch::Sender<Option<Arc<MetaState>>>,
-    ranges: RwLock<Vec<KeyRange>>,
-    health: ReplicaHealth,
-    /// Cancelled when the state machine is dropped.
-    ended: CancellationToken,
-}
-
-impl AppliedState {
-    /// Waits until no more entries of the group are applied. The shutdown of Raft does not wait for
-    /// that: queued entries are still applied, and must not write to data that is being deleted.
-    pub async fn ended(&self) {
-        self.ended.cancelled().await;
-    }
-
-    /// Whether the state is damaged.
-    pub fn health(&self) -> &ReplicaHealth {
-        &self.health
-    }
-
-    /// Gives up the buckets of a stopped replica, so that reads that are still in progress fail.
-    pub(super) fn take_descriptor(&self) -> Option<Descriptor> {
-        self.descriptor.write().take()
-    }
-
-    /// The applied position of the group. The written state is never behind it.
-    pub fn progress(&self) -> Progress {
-        *self.progress.read()
-    }
-
-    /// The table, buckets and epoch of the partition. None for the meta group.
-    pub fn descriptor(&self) -> Option<Descriptor> {
-        *self.descriptor.read()
-    }
-
-    /// The settings of the partition's table. None until the group has received them.
-    pub fn settings(&self) -> Option<TableSettings> {
-        self.settings.read().clone()
-    }
-
-    /// Whether the partition records its changes for watchers, as far as its table keeps history.
-    pub fn is_watchable(&self) -> bool {
-        self.settings.read().as_ref().is_some_and(|settings| !settings.unwatched)
-    }
-
-    /// The version of the table's settings; 0 without settings.
-    pub fn settings_version(&self) -> u64 {
-        self.settings.read().as_ref().map_or(0, |settings| settings.version)
-    }
-
-    /// The progress of each index.
-    pub fn indexes(&self) -> Vec<IndexReport> {
-        self.indexes.read().clone()
-    }
-
-    /// Whether the partition is frozen, so that another partition can absorb it.
-    pub fn is_frozen(&self) -> bool {
-        self.descriptor().is_some_and(|owned| owned.frozen_for.is_some())
-    }
-
-    /// An index that is being built.
-    pub fn building(&self) -> Option<u32> {
-        let building = |report: &&IndexReport| report.state() == index_status::State::Building;
-        let index = self.indexes.read().iter().find(building).map(|report| report.index);
-        index.filter(|_| !self.is_frozen())
-    }
-
-    /// Recent changes, for watchers.
-    pub fn feed(&self) -> &Arc<Feed> {
-        &self.feed
-    }
-
-    /// Recent removals of keys, for WATCH.
-    pub fn removals(&self) -> Arc<Removals> {
-        Arc::clone(&self.removals.lock())
-    }
-
-    /// The blocking commands that wait for changes.
-    pub fn waiters(&self) -> &Waiters {
-        &self.waiters
-    }
-
-    /// The reads that wait for the deletion of a key.
-    pub fn deletion_waiters(&self) -> &Waiters {
-        &self.deletion_waiters
-    }
-
-    /// The earliest time at which an item may expire.
-    pub fn next_due_ms(&self) -> u64 {
-        self.next_due_ms.load(Ordering::Acquire)
-    }
-
-    /// Resets the earliest expiry before the expiry index is searched for it. Entries that are
-    /// applied during the search record their own. Returns the previous value.
-    pub fn reset_next_due(&self) -> u64 {
-        self.next_due_ms.swap(u64::MAX, Ordering::AcqRel)
-    }
-
-    /// Records the earliest expiry that a search of the expiry index found.
-    pub fn note_due(&self, expires_at_ms: u64) {
-        self.next_due_ms.fetch_min(expires_at_ms, Ordering::AcqRel);
-    }
-
-    /// The client sessions of the partition.
-    pub fn sessions(&self) -> SessionUsage {
-        self.shared_sessions().lock().usage()
-    }
-
-    /// The sessions themselves. They are never behind the written state of a leader.
-    pub fn shared_sessions(&self) -> SharedSessions {
-        Arc::clone(&self.sessions.lock())
-    }
-
-    /// The size of all commands that were applied since this replica was started.
-    pub fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
-    }
-
-    /// The moving average of an entry's size.
-    pub fn entry_bytes(&self) -> u64 {
-        self.entry_bytes.load(Ordering::Relaxed)
-    }
-
-    fn count(&self, entries: u64, bytes: u64) {
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let average = bytes / entries.max(1);
-        self.entry_bytes.store((7 * self.entry_bytes() + average).div_ceil(8), Ordering::Relaxed);
-    }
-
-    /// The state of the meta group, as it changes.
-    pub fn meta(&self) -> watch::Receiver<Option<Arc<MetaState>>> {
-        self.meta.subscribe()
-    }
-
-    /// The key ranges of the group's state.
-    pub fn ranges(&self) -> Vec<KeyRange> {
-        self.ranges.read().clone()
-    }
-
-    /// Publishes what was just written.
-    fn publish(&self, group: PartitionId, state: &mut GroupState) {
-        if state.take_feed_reset() {
-            self.feed.mark_incomplete(state.progress().counter);
-        }
-        let ranges = state.ranges(group);
-        if *self.ranges.read() != ranges {
-            *self.ranges.write() = ranges;
-        }
-        match state {
-            GroupState::Partition(partition) => {
-                *self.descriptor.write() = Some(partition.descriptor);
-                if *self.settings.read() != partition.settings {
-                    self.settings.write().clone_from(&partition.settings);
-                }
-                if let Some(indexes) = partition.take_indexes() {
-                    *self.indexes.write() = indexes;
-                }
-                self.removals.lock().clone_from(&partition.removals);
-                self.sessions.lock().clone_from(&partition.sessions);
-                let earliest = std::mem::replace(&mut partition.next_due_ms, u64::MAX);
-                self.next_due_ms.fetch_min(earliest, Ordering::AcqRel);
-            }
-            GroupState::Meta(meta) => {
-                if meta.take_changed() {
-                    self.meta.send_replace(Some(Arc::new(meta.state.clone())));
-                }
-            }
-        }
-        *self.progress.write() = *state.progress();
-        let counter = state.progress().counter;
-        self.feed.publish(state.take_feed_changes(), counter);
-    }
-}
 
 /// The position up to which a group's state is flushed.
 #[derive(Debug, Clone)]
@@ -282,24 +84,7 @@ impl StateMachine {
     pub fn load(group: PartitionId, bootstrap: Bootstrap, engine: Arc<dyn StateEngine>) -> StateResult<Self> {
         let mut state = GroupState::load(group, &bootstrap, &*engine)?;
         let membership = read_membership(group, &*engine)?;
-        let applied = Arc::new(AppliedState {
-            progress: RwLock::default(),
-            descriptor: RwLock::default(),
-            settings: RwLock::default(),
-            indexes: RwLock::default(),
-            feed: Arc::new(Feed::default()),
-            removals: Mutex::new(Arc::new(Removals::new(u64::MAX))),
-            waiters: Waiters::default(),
-            deletion_waiters: Waiters::default(),
-            next_due_ms: AtomicU64::new(u64::MAX),
-            sessions: Mutex::default(),
-            bytes: AtomicU64::new(0),
-            entry_bytes: AtomicU64::new(0),
-            meta: watch::Sender::new(None),
-            ranges: RwLock::default(),
-            health: ReplicaHealth::default(),
-            ended: CancellationToken::new(),
-        });
+        let applied = Arc::new(AppliedState::new());
         applied.publish(group, &mut state);
         Ok(Self {
             group,
@@ -367,11 +152,11 @@ impl StateMachine {
         if let Some(seeds) = &self.split_children {
             seeded.iter().for_each(|seeded| seeds.register(seeded));
         }
-        let deleted = self.applied.deletion_waiters.awaited(changes.deleted_items());
+        let deleted = self.applied.deletion_waiters().awaited(changes.deleted_items());
         self.engine.write(changes)?;
         self.applied.publish(self.group, &mut self.state);
         if !deleted.is_empty() {
-            self.applied.deletion_waiters.wake(&deleted);
+            self.applied.deletion_waiters().wake(&deleted);
         }
         if let Some(seeds) = &self.split_children {
             seeded.into_iter().for_each(|seeded| seeds.create_replica(seeded));
@@ -448,7 +233,7 @@ impl StateMachine {
                 turn.release();
             }
             if let Some(id) = digest.filter(|_| !self.applied.is_frozen()) {
-                self.applied.health.pin(PinnedEntry {
+                self.applied.health().pin(PinnedEntry {
                     id,
                     state: self.engine.pin(),
                     owned: self.state.descriptor(),
@@ -487,9 +272,9 @@ impl StateMachine {
             fatal::stop(what, &error);
         }
         tracing::error!(partition = %self.group, %error, "{what}: this replica must be repaired");
-        self.applied.health.set(Health::Failed);
+        self.applied.health().set(Health::Failed);
         if self.started.load(Ordering::Acquire) {
-            self.applied.health.stopping.cancelled().await;
+            self.applied.health().stopping.cancelled().await;
         }
         error
     }
@@ -537,7 +322,7 @@ impl StateMachine {
         }
         self.state = state;
         self.membership = membership;
-        self.applied.feed.mark_gap();
+        self.applied.feed().mark_gap();
         self.applied.publish(self.group, &mut self.state);
         if self.state.descriptor().is_some() {
             // Triggers a search for expired items. The meta group has none.
@@ -545,9 +330,7 @@ impl StateMachine {
         }
         Ok(())
     }
-}
 
-impl StateMachine {
     /// Erases buckets that this replica no longer owns after a snapshot, which may be from after a
     /// split. The data is of no use: a replica of the other partition starts from its own snapshot,
     /// and only once this replica owns fewer buckets. Returns whether there were any.
@@ -567,9 +350,7 @@ impl StateMachine {
 
 impl Drop for StateMachine {
     fn drop(&mut self) {
-        self.applied.health.release_pin();
-        self.applied.feed.close();
-        self.applied.ended.cancel();
+        self.applied.close();
     }
 }
 
