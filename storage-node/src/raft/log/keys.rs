@@ -7,7 +7,8 @@
 //! vote        02 │ replica u64                          term u64 │ voted for u64 │ committed u8
 //! committed   03 │ replica u64                          term u64 │ index u64
 //! purged      04 │ replica u64                          term u64 │ index u64
-//! entry       05 │ replica u64 │ index u64              see `raft::entry`
+//! entry       05 │ replica u64 │ index u64              see `raft::entry` and `rocks::chunks`
+//! chunk       05 │ replica u64 │ index u64 │ number u16 a part of the commands of a large entry
 //! ```
 //!
 //! Integers are big-endian. So the entries of one replica are contiguous and ordered by index, and
@@ -68,13 +69,22 @@ pub fn entry_key(replica: ReplicaId, index: u64) -> [u8; 17] {
     key
 }
 
-/// A key after all entries of this replica, and before those of the next one.
-pub fn entries_end(replica: ReplicaId) -> [u8; 18] {
-    let mut key = [0; 18];
+pub fn chunk_key(replica: ReplicaId, index: u64, number: u16) -> [u8; 19] {
+    let mut key = [0; 19];
     let mut to = &mut key[..];
-    to.put_slice(&entry_key(replica, u64::MAX));
-    to.put_u8(0);
+    to.put_slice(&entry_key(replica, index));
+    to.put_u16(number);
     key
+}
+
+/// A key after an entry and its chunks, and before the next entry.
+pub fn entry_end(replica: ReplicaId, index: u64) -> [u8; 19] {
+    chunk_key(replica, index, u16::MAX)
+}
+
+/// A key after all entries of this replica, and before those of the next one.
+pub fn entries_end(replica: ReplicaId) -> [u8; 19] {
+    entry_end(replica, u64::MAX)
 }
 
 /// The index in the key of an entry of this replica; `None` for any other key.
@@ -117,12 +127,7 @@ pub fn lower(record: &Record, sink: &mut impl KeySink) {
         }
         Record::Purge { replica, log_id } => {
             sink.put(&replica_key(Kind::Purged, *replica), encode_log_id(log_id));
-            let mut end = [0; 18];
-            let mut to = &mut end[..];
-            // The successor of the last key to delete, which exists for the greatest index too.
-            to.put_slice(&entry_key(*replica, log_id.index()));
-            to.put_u8(0);
-            sink.delete_range(&entry_key(*replica, 0), &end);
+            sink.delete_range(&entry_key(*replica, 0), &entry_end(*replica, log_id.index()));
         }
         Record::Replica(record) => {
             sink.put(&replica_key(Kind::Replica, record.replica), encode_replica_record(record));
@@ -208,6 +213,7 @@ mod tests {
         assert_eq!(replica_key(Kind::Committed, REPLICA), [3, 0, 0, 0, 0, 0, 0, 1, 2]);
         assert_eq!(replica_key(Kind::Purged, REPLICA), [4, 0, 0, 0, 0, 0, 0, 1, 2]);
         assert_eq!(entry_key(REPLICA, 0x0304), [5, 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 3, 4]);
+        assert_eq!(chunk_key(REPLICA, 3, 0x0405), [5, 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 0, 0, 0, 3, 4, 5]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::raft::type_config::{Entry, LogId};
 
 type Keys = BTreeMap<Vec<u8>, Bytes>;
 
-/// Stores the logs of all replicas in memory, with the same bytes as on disk.
+/// Stores the logs of all replicas in memory, with the same bytes as on disk, but without chunks.
 ///
 /// As with a disk, a write is visible before it is synced, and until then a [crash](Self::crash)
 /// loses it.
@@ -171,7 +171,7 @@ impl LogEngine for MemoryEngine {
 }
 
 /// The id of the entry under a key.
-pub(super) fn last_of(replica: ReplicaId, key: &[u8], value: Bytes) -> Result<LogId, LogError> {
+fn last_of(replica: ReplicaId, key: &[u8], value: Bytes) -> Result<LogId, LogError> {
     let index = keys::index_of(replica, key).unwrap_or_default();
     let entry = decode_entry(value).map_err(|source| LogError::Entry { replica, index, source })?;
     Ok(entry.log_id)

@@ -1,5 +1,7 @@
 //! The part of the log that is no longer in segments, in its own RocksDB.
 
+mod chunks;
+
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::ops::Range;
 use std::path::Path;
@@ -9,16 +11,15 @@ use encryption::Cipher;
 use parking_lot::Mutex;
 use placement::ReplicaId;
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, DBRecoveryMode, Direction, IteratorMode, LogLevel,
+    BlockBasedOptions, Cache, DB, DBCompressionType, DBRecoveryMode, Direction, Env, IteratorMode, LogLevel,
     Options, ReadOptions, WriteBatch, WriteOptions,
 };
 
+use self::chunks::Head;
 use super::engine::{LogEngine, Positions, Record, ReplicaRecord};
 use super::error::LogError;
 use super::keys::{self, CHECKPOINT_KEY, FORMAT, FORMAT_KEY, KeySink, Kind};
-use super::memory::last_of;
 use super::wal;
-use crate::raft::entry::decode_entry;
 use crate::raft::type_config::{Entry, LogId};
 use crate::seams::runtime;
 
@@ -29,6 +30,11 @@ const OWNER_FILE: &str = "OWNER";
 const BLOCK_CACHE_BYTES: usize = 4 << 20;
 /// Small, because a file is deleted only if all of its entries are purged.
 const FILE_BYTES: u64 = 8 << 20;
+/// A checkpoint writes entries in batches of about this size, because a memtable takes a whole batch.
+const BATCH_BYTES: usize = 2 << 20;
+/// The threads for flushes, and those for compactions. All databases of a process share them, and the log must not
+/// wait for the state.
+const BACKGROUND_THREADS: i32 = 2;
 
 /// How many of the segments are checkpointed into the database, see `segments`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +51,7 @@ pub struct Checkpoint {
 pub struct RocksEngine {
     db: DB,
     synced: WriteOptions,
-    /// One read of entries runs at a time. It holds a block of several files, and a block has a whole entry.
+    /// One read of entries runs at a time. It holds a block of each file, and a whole entry.
     reading: Mutex<()>,
     /// Locked until the database is closed, so this field comes after it.
     _owner: File,
@@ -59,6 +65,9 @@ impl RocksEngine {
         let owner = own(path)?;
         wal::check_and_cut(path, cipher)?;
         let failed = |source| LogError::Open { path: path.to_owned(), source };
+        let mut threads = Env::new().map_err(failed)?;
+        threads.set_high_priority_background_threads(BACKGROUND_THREADS);
+        threads.set_low_priority_background_threads(BACKGROUND_THREADS);
         let mut options = options(memtable_bytes);
         if let Some(cipher) = cipher {
             options.set_env(&cipher.env());
@@ -77,9 +86,19 @@ impl RocksEngine {
     }
 
     /// Writes records of a segment. With a checkpoint, the segment is no longer needed.
+    ///
+    /// A crash may leave the records only up to any entry. The segment still has all of them.
     pub fn store_checkpoint(&self, records: &[Record], settled: Option<Checkpoint>) -> Result<(), LogError> {
         let mut batch = WriteBatch::default();
-        records.iter().for_each(|record| keys::lower(record, &mut batch));
+        for record in records {
+            let Record::Append { replica, entries } = record else {
+                keys::lower(record, &mut batch);
+                continue;
+            };
+            for entry in entries {
+                chunks::write(*replica, entry, |key, value| self.put(&mut batch, key, value))?;
+            }
+        }
         if let Some(settled) = settled {
             batch.put(CHECKPOINT_KEY, settled.encode());
         }
@@ -94,8 +113,18 @@ impl RocksEngine {
     /// Deletes the files that have only purged entries of a replica, up to `last`. Purged entries
     /// in other files are deleted by compaction.
     pub fn drop_files(&self, replica: ReplicaId, last: LogId) -> Result<(), LogError> {
-        let (from, to) = (keys::entry_key(replica, 0), keys::entry_key(replica, last.index()));
-        self.db.delete_file_in_range(from, to).map_err(LogError::Write)
+        let from = keys::entry_key(replica, 0);
+        let to = keys::entry_end(replica, last.index());
+        self.db.delete_file_in_range(&from[..], &to[..]).map_err(LogError::Write)
+    }
+
+    /// Adds a value to a batch. A full batch is written first.
+    fn put(&self, batch: &mut WriteBatch, key: &[u8], value: &[u8]) -> Result<(), LogError> {
+        if batch.size_in_bytes() >= BATCH_BYTES {
+            self.db.write_opt(std::mem::take(batch), &self.synced).map_err(LogError::Write)?;
+        }
+        batch.put(key, value);
+        Ok(())
     }
 
     fn value<T>(
@@ -113,9 +142,13 @@ impl RocksEngine {
         let mut within = ReadOptions::default();
         within.set_iterate_lower_bound(keys::entry_key(replica, 0));
         let end = keys::entries_end(replica);
-        let mut backwards = self.db.iterator_opt(IteratorMode::From(&end, Direction::Reverse), within);
-        let last = backwards.next().transpose().map_err(LogError::Read)?;
-        last.map(|(key, value)| last_of(replica, &key, value.into())).transpose()
+        for item in self.db.iterator_opt(IteratorMode::From(&end, Direction::Reverse), within) {
+            let (key, value) = item.map_err(LogError::Read)?;
+            if let Some(index) = keys::index_of(replica, &key) {
+                return Ok(Some(Head::decode(replica, index, &value)?.log_id()));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -161,15 +194,16 @@ impl LogEngine for RocksEngine {
         let mut iterator = self.db.raw_iterator_opt(within);
         iterator.seek(from);
         while let Some((key, value)) = iterator.item() {
-            if !entries.is_empty() {
-                bytes += value.len();
-                if bytes > max_bytes {
-                    break;
+            if let Some(index) = keys::index_of(replica, key) {
+                let head = Head::decode(replica, index, value)?;
+                if !entries.is_empty() {
+                    bytes += value.len() + head.chunk_bytes;
+                    if bytes > max_bytes {
+                        break;
+                    }
                 }
+                entries.push(head.read_chunks(replica, &mut iterator)?);
             }
-            let index = keys::index_of(replica, key).unwrap_or_default();
-            let entry = decode_entry(Bytes::copy_from_slice(value));
-            entries.push(entry.map_err(|source| LogError::Entry { replica, index, source })?);
             iterator.next();
         }
         iterator.status().map_err(LogError::Read)?;

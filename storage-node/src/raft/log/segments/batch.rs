@@ -63,6 +63,8 @@ pub fn encode(
     out: &mut Vec<u8>,
 ) -> Result<(), NoRandomness> {
     let begin = out.len();
+    // A buffer that grows would copy the large entries in it.
+    out.reserve(HEAD + NONCE_BYTES + records.iter().map(Record::size).sum::<usize>());
     out.resize(begin + HEAD + cipher.map_or(0, |_| NONCE_BYTES), 0);
     records.iter().for_each(|record| put_record(record, out));
     if let Some(cipher) = cipher {

@@ -37,6 +37,11 @@ impl SyncedFile {
 
     /// Writes whole blocks at a block boundary. The rest of the last block is filled with zeros.
     pub fn write(&mut self, bytes: &[u8], at: u64) -> io::Result<()> {
+        let offsets = (at..).step_by(MAX_KEPT_BUFFER_BYTES);
+        bytes.chunks(MAX_KEPT_BUFFER_BYTES).zip(offsets).try_for_each(|(part, at)| self.write_part(part, at))
+    }
+
+    fn write_part(&mut self, bytes: &[u8], at: u64) -> io::Result<()> {
         let length = bytes.len().next_multiple_of(BLOCK_BYTES);
         if self.memory.len() < length + BLOCK_BYTES {
             self.memory = vec![0; length + BLOCK_BYTES];
@@ -46,17 +51,25 @@ impl SyncedFile {
         let (filled, rest) = blocks.split_at_mut(bytes.len());
         filled.copy_from_slice(bytes);
         rest.fill(0);
-        self.file.write_all_at(blocks, at)?;
-        if self.memory.len() > MAX_KEPT_BUFFER_BYTES {
-            self.memory = Vec::new();
-        }
-        Ok(())
+        self.file.write_all_at(blocks, at)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_write_needs_only_a_small_buffer() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("segment");
+        std::fs::write(&path, [0; BLOCK_BYTES]).unwrap();
+        let bytes: Vec<u8> = (0..2 * MAX_KEPT_BUFFER_BYTES + 5).map(|at| (at % 251) as u8).collect();
+        let mut file = SyncedFile::open(&path).unwrap();
+        file.write(&bytes, BLOCK_BYTES as u64).unwrap();
+        assert!(std::fs::read(&path).unwrap()[BLOCK_BYTES..].starts_with(&bytes));
+        assert_eq!(file.memory.len(), MAX_KEPT_BUFFER_BYTES + BLOCK_BYTES);
+    }
 
     /// No other test would notice a missing sync, because none cuts the power.
     #[test]

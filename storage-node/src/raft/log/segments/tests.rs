@@ -125,6 +125,7 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         12 => (1_u64..8, 0_usize..600).prop_map(|(count, size)| Step::Append(count, size)),
+        1 => (200_000_usize..600_000).prop_map(|size| Step::Append(1, size)),
         3 => (1_u64..12).prop_map(Step::Truncate),
         3 => (1_u64..30).prop_map(Step::Purge),
         1 => (1_u64..9).prop_map(Step::Vote),
