@@ -251,8 +251,9 @@ impl Group {
         let (applied, flushed, started) = (machine.applied(), machine.flushed(), machine.started());
         let config = config(group, timing).validate().map_err(|error| failed(error.to_string()))?;
         let applied_state = Arc::clone(&applied);
-        let network =
+        let mut network =
             peers.factory(group, replica, Box::new(move || applied_state.progress().applied.map(log_id_of)));
+        network.set_log(log.clone());
         let lease = network.lease();
         let raft =
             RaftHandle::build(replica.0, Arc::new(config), network, log, machine).await.map_err(|error| {

@@ -35,7 +35,7 @@ pub struct LogStore {
     log: Arc<ReplicaLog>,
 }
 
-/// Reads the commands that [`LogStore::entries_stream`] leaves out, for one batch of committed
+/// Reads the commands that `without_commands` has removed, for one batch of consecutive
 /// entries. At most [`READ_BYTES`] are read ahead.
 pub struct CommandReader {
     log: Arc<ReplicaLog>,
@@ -56,7 +56,7 @@ impl CommandReader {
             stored = self.read_ahead.pop_front();
         }
         let stored = stored.filter(|stored| stored.log_id == id);
-        stored.ok_or_else(|| io::Error::other(format!("the committed entry {id} is not in the log")))
+        stored.ok_or_else(|| io::Error::other(format!("the entry {id} is not in the log")))
     }
 }
 

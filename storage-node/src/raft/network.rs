@@ -25,6 +25,7 @@ pub mod counters;
 pub mod endpoint;
 pub mod forward;
 pub mod inbound;
+mod large_appends;
 pub mod leader_lease;
 pub mod links;
 pub mod liveness;

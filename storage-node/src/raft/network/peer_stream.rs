@@ -11,6 +11,7 @@ use proto::v1::message::Body;
 use proto::v1::{AppendResponse, Frame, Message};
 use tokio::sync::{mpsc, oneshot};
 
+use super::large_appends::LargeAppends;
 use super::send_queue::SendQueue;
 
 /// Why a request has no response.
@@ -39,6 +40,7 @@ pub struct PeerStream {
     send_queue: SendQueue,
     /// The size of all entries, of all pipelines, that are sent and not acknowledged.
     pub in_flight: AtomicUsize,
+    pub(super) large_appends: LargeAppends,
     waiting: Mutex<Waiting>,
 }
 
@@ -51,7 +53,12 @@ struct Waiting {
 
 impl PeerStream {
     pub fn new(send_queue: SendQueue) -> Self {
-        Self { send_queue, in_flight: AtomicUsize::new(0), waiting: Mutex::default() }
+        Self {
+            send_queue,
+            in_flight: AtomicUsize::new(0),
+            large_appends: LargeAppends::default(),
+            waiting: Mutex::default(),
+        }
     }
 
     pub fn send_queue(&self) -> &SendQueue {

@@ -32,13 +32,15 @@ use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use proto::v1::PipelineEnd;
 use proto::v1::message::Body;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, Sleep};
 
 use super::connection::{PeerConnection, Route};
+use super::large_appends::{MIN_LARGE_APPEND_BYTES, WaitingAppend};
 use super::leader_lease::LeaderLease;
 use super::peer_stream::{CallError, PeerStream, PipelineResponse};
 use super::wire;
+use crate::raft::log_store::LogStore;
 use crate::raft::type_config::{Entry, TypeConfig};
 use crate::seams::clock;
 
@@ -104,6 +106,9 @@ pub(super) struct Pipeline<S> {
     input_ended: bool,
     /// Parts of split appends that are not sent yet.
     parts: VecDeque<AppendEntriesRequest<TypeConfig>>,
+    /// A large part that comes before them.
+    waiting: Option<WaitingAppend>,
+    log: Option<LogStore>,
     route: Route,
     id: u64,
     stream: Arc<PeerStream>,
@@ -133,6 +138,7 @@ struct AppendInFlight {
     bytes: usize,
     term: u64,
     at: Instant,
+    _window: Option<OwnedSemaphorePermit>,
 }
 
 impl<S> Pipeline<S>
@@ -146,6 +152,7 @@ where
         input: S,
         timeout: Duration,
         lease: Arc<LeaderLease>,
+        log: Option<LogStore>,
     ) -> Result<Self, (S, CallError)> {
         let id = connection.next_id();
         let opened = connection.stream().and_then(|stream| {
@@ -162,6 +169,8 @@ where
             input,
             input_ended: false,
             parts: VecDeque::new(),
+            waiting: None,
+            log,
             route,
             id,
             stream,
@@ -186,6 +195,12 @@ where
     /// Sends appends up to the limits.
     fn send_appends(&mut self, context: &mut Context<'_>) -> Result<(), String> {
         loop {
+            if let Some(waiting) = &mut self.waiting {
+                let Poll::Ready(admitted) = waiting.poll_unpin(context) else { return Ok(()) };
+                self.waiting = None;
+                let (part, window) = admitted.map_err(|error| error.to_string())?;
+                self.send(part, Some(window))?;
+            }
             let full =
                 self.in_flight.len() >= MAX_APPENDS_IN_FLIGHT || self.bytes_in_flight >= MAX_BYTES_IN_FLIGHT;
             let is_peer_full = self.stream.in_flight.load(Ordering::Relaxed) >= MAX_BYTES_IN_FLIGHT_TO_PEER;
@@ -193,7 +208,12 @@ where
                 return Ok(());
             }
             if let Some(part) = self.parts.pop_front() {
-                self.send(part)?;
+                let bytes = part.entries.iter().map(entry_bytes).sum();
+                if bytes < MIN_LARGE_APPEND_BYTES {
+                    self.send(part, None)?;
+                } else {
+                    self.waiting = Some(self.stream.large_appends.admit(part, bytes, self.log.clone()));
+                }
                 continue;
             }
             if self.input_ended || self.batching.waits(context) {
@@ -236,7 +256,11 @@ where
         }
     }
 
-    fn send(&mut self, mut append: AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
+    fn send(
+        &mut self,
+        mut append: AppendEntriesRequest<TypeConfig>,
+        window: Option<OwnedSemaphorePermit>,
+    ) -> Result<(), String> {
         append.leader_commit = self.lease.follower_commit(append.leader_commit);
         let bytes = append.entries.iter().map(entry_bytes).sum();
         let place = self.next_sequence;
@@ -251,7 +275,8 @@ where
             self.last_progress = at;
         }
         self.next_sequence += 1;
-        self.in_flight.push_back(AppendInFlight { bytes, term: append.vote.leader_id().term, at });
+        let term = append.vote.leader_id().term;
+        self.in_flight.push_back(AppendInFlight { bytes, term, at, _window: window });
         self.bytes_in_flight += bytes;
         self.stream.in_flight.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
@@ -349,7 +374,8 @@ where
             }
             Poll::Pending => {}
         }
-        if this.input_ended && this.parts.is_empty() && this.notice.is_none() && this.in_flight.is_empty() {
+        let is_all_sent = this.waiting.is_none() && this.parts.is_empty() && this.notice.is_none();
+        if this.input_ended && is_all_sent && this.in_flight.is_empty() {
             this.ended = true;
             return Poll::Ready(None);
         }

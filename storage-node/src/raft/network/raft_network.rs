@@ -25,6 +25,7 @@ use super::pipeline::{Pipeline, RpcResult, unreachable};
 use super::snapshot_files::SnapshotFiles;
 use super::snapshot_sender::{SendError, SnapshotSender};
 use super::wire;
+use crate::raft::log_store::LogStore;
 use crate::raft::type_config::{ReplicaLocation, TypeConfig, Vote};
 use crate::seams::clock;
 
@@ -41,11 +42,17 @@ pub struct NetworkFactory {
     group: u64,
     from: u64,
     lease: Arc<LeaderLease>,
+    log: Option<LogStore>,
 }
 
 impl NetworkFactory {
     pub(super) fn new(peers: Arc<Peers>, group: u64, from: u64, lease: Arc<LeaderLease>) -> Self {
-        Self { peers, group, from, lease }
+        Self { peers, group, from, lease, log: None }
+    }
+
+    /// Sets the log in which large entries wait for their turn.
+    pub fn set_log(&mut self, log: LogStore) {
+        self.log = Some(log);
     }
 
     /// The replica's lease as the leader.
@@ -56,7 +63,7 @@ impl NetworkFactory {
     fn network(&self, append_connection: ConnectionKind, to: u64, place: ReplicaLocation) -> Network {
         let route = Route { group: self.group, from: self.from, to };
         let lease = Arc::clone(&self.lease);
-        Network { peer: self.peers.peer(place.node), route, append_connection, lease }
+        Network { peer: self.peers.peer(place.node), route, append_connection, lease, log: None }
     }
 }
 
@@ -64,7 +71,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     type Network = Network;
 
     async fn new_client(&mut self, target: u64, node: &ReplicaLocation) -> Network {
-        self.network(ConnectionKind::Log, target, *node)
+        Network { log: self.log.clone(), ..self.network(ConnectionKind::Log, target, *node) }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &ReplicaLocation) -> Network {
@@ -84,6 +91,7 @@ pub struct Network {
     /// The connection for appends. The client for heartbeats uses the control connection.
     append_connection: ConnectionKind,
     lease: Arc<LeaderLease>,
+    log: Option<LogStore>,
 }
 
 impl Network {
@@ -159,13 +167,15 @@ impl NetStreamAppend<TypeConfig> for Network {
                 ConnectionKind::Control => Box::pin(heartbeats(self, input, option)),
                 ConnectionKind::Log | ConnectionKind::Operations => {
                     let timeout = self.peer.shared.settings.append_timeout.max(option.soft_ttl());
-                    let connection = self.peer.connection(self.append_connection);
-                    match Pipeline::open(connection, self.route, input, timeout, Arc::clone(&self.lease)) {
+                    let connection = Arc::clone(self.peer.connection(self.append_connection));
+                    let lease = Arc::clone(&self.lease);
+                    let log = self.log.clone();
+                    match Pipeline::open(&connection, self.route, input, timeout, lease.clone(), log.clone())
+                    {
                         Ok(pipeline) => Box::pin(pipeline),
-                        Err((input, _)) => {
-                            let (connection, lease) = (Arc::clone(connection), Arc::clone(&self.lease));
-                            Box::pin(open_with_first_append(connection, self.route, input, timeout, lease))
-                        }
+                        Err((input, _)) => Box::pin(open_with_first_append(
+                            connection, self.route, input, timeout, lease, log,
+                        )),
                     }
                 }
             };
@@ -183,6 +193,7 @@ fn open_with_first_append<S>(
     input: S,
     timeout: Duration,
     lease: Arc<LeaderLease>,
+    log: Option<LogStore>,
 ) -> impl Stream<Item = RpcResult> + Send
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
@@ -192,7 +203,7 @@ where
         let mut input = input.fuse();
         let first = input.next().await;
         let input = futures::stream::iter(first).chain(input);
-        match Pipeline::open(&connection, route, input, timeout, lease) {
+        match Pipeline::open(&connection, route, input, timeout, lease, log) {
             Ok(pipeline) => pipeline.left_stream(),
             Err((_, error)) => futures::stream::iter([Err(unreachable(error))]).right_stream(),
         }

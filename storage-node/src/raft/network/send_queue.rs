@@ -18,7 +18,7 @@ use super::counters::Counters;
 use crate::memory::Reservation;
 
 /// The maximum size of a frame with more than one message.
-const MAX_FRAME_BYTES: usize = 4 << 20;
+pub(super) const MAX_FRAME_BYTES: usize = 4 << 20;
 /// The maximum number of messages in a frame.
 const MAX_FRAME_MESSAGES: usize = 1024;
 

@@ -25,7 +25,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Interval, MissedTickBehavior};
 
 use super::rpc::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MAX_MESSAGE_BYTES};
-use super::send_queue::Frames;
+use super::send_queue::{Frames, MAX_FRAME_BYTES};
 use crate::memory::{Holder, Pool, Purpose, Reservation, UserId};
 use crate::seams::clock;
 use crate::seams::network::ByteStream;
@@ -140,7 +140,8 @@ impl FramedTransport {
     fn poll_send(&mut self, context: &mut Context<'_>) -> Result<(), TransportError> {
         loop {
             if self.unsent.is_empty() {
-                if self.unsent.capacity() > MAX_IDLE_BUFFER_BYTES {
+                // The capacity would not include the bytes that were sent.
+                if self.unsent.try_reclaim(MAX_IDLE_BUFFER_BYTES + 1) {
                     self.unsent = BytesMut::new();
                 }
                 match self.outgoing.as_mut().map(|frames| frames.poll_next_unpin(context)) {
@@ -195,7 +196,7 @@ impl FramedTransport {
             }
             self.received.advance(LENGTH_BYTES);
             if length > 0 {
-                let frame = Frame::decode(self.received.split_to(length).freeze());
+                let frame = decode_frame(self.received.split_to(length));
                 if self.frame_memory.take().is_some() {
                     // Later frames must not keep the buffer of this one.
                     self.received = BytesMut::from(&self.received[..]);
@@ -267,6 +268,16 @@ pub fn other_protocol_error() -> String {
         "this node supports only version {PROTOCOL_VERSION} of the peer protocol, and the caller another one: run the \
          same release on all nodes"
     )
+}
+
+/// Copies the messages of a large frame that may have several. A small cached entry would otherwise keep the whole
+/// frame in memory.
+fn decode_frame(bytes: BytesMut) -> Result<Frame, prost::DecodeError> {
+    if (MAX_IDLE_BUFFER_BYTES..MAX_FRAME_BYTES + MAX_IDLE_BUFFER_BYTES).contains(&bytes.len()) {
+        Frame::decode(&bytes[..])
+    } else {
+        Frame::decode(bytes.freeze())
+    }
 }
 
 fn encode_frame(frame: &Frame, into: &mut BytesMut) {
@@ -357,6 +368,15 @@ mod tests {
         drop(all);
         assert_eq!(next(&mut other, &mut one).await.messages, [message(1, 1 << 19)]);
         assert_eq!(pool.used(), 0);
+    }
+
+    #[test]
+    fn a_small_message_does_not_share_the_memory_of_a_large_one() {
+        let frame = Frame { messages: vec![message(1, 10), message(2, 1 << 20)], hello: None };
+        let decoded = decode_frame(frame.encode_to_vec()[..].into()).unwrap();
+        assert!(
+            matches!(&decoded.messages[0].body, Some(Body::Append(small)) if small.entries[0].is_unique())
+        );
     }
 
     #[tokio::test]

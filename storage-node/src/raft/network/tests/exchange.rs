@@ -175,6 +175,26 @@ async fn appends_are_pipelined_in_order_and_share_frames() {
         .await;
 }
 
+#[tokio::test]
+async fn a_large_append_waits_for_that_of_another_group_and_a_small_one_does_not() {
+    let book = Arc::new(TestAddressBook::default());
+    let (first, second) = (Node::start(1, &book).await, Node::start(2, &book).await);
+    let slow = Arc::new(Recorder { permits: Arc::new(Semaphore::new(0)), ..Recorder::default() });
+    let fast = Arc::new(Recorder::default());
+    for (group, recorder) in [(1, &slow), (2, &fast), (3, &fast)] {
+        second.add_replica(group, 2, recorder.clone());
+    }
+    let send = async |group, bytes| {
+        let answers = results(&mut network_to_second(&first, group).await, vec![append(0, bytes)]).await;
+        assert!(matches!(answers[..], [Ok(Ok(_))]), "{answers:?}");
+    };
+    futures::join!(send(1, 9 << 20), send(2, 9 << 20), async {
+        send(3, 10).await;
+        assert_eq!(fast.commit_indexes.lock().len(), 1, "both large appends were sent");
+        slow.permits.add_permits(1);
+    });
+}
+
 /// An append without entries is replaced by the next append. It is sent only if none follows.
 #[tokio::test]
 async fn a_commit_index_is_sent_with_the_next_append() {
