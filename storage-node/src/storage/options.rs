@@ -30,6 +30,10 @@ const MAX_COMPACTION_FILES: u64 = 40;
 const LOW_LEVEL0_TRIGGERS: (i32, i32) = (8, 12);
 /// Smaller memtables mean that the node has little memory.
 const SMALL_MEMTABLE_BYTES: usize = 32 << 20;
+/// A compaction keeps the index of its new file in memory. With long keys, that can be most of the file.
+const SMALL_MEMORY_FILE_BYTES: u64 = 16 << 20;
+/// One key in this many of an index is complete. The others omit the prefix that they share.
+const INDEX_RESTART_INTERVAL: i32 = 16;
 /// The size of a partition of the index or the filter of a file. It holds 16 of the longest keys.
 const METADATA_PARTITION_BYTES: usize = 64 << 10;
 /// Writes slow down when pending compactions must rewrite this fraction of the disk. Otherwise
@@ -124,7 +128,7 @@ impl RocksStateOptions {
         let memtables = self.write_buffer_bytes.saturating_mul(MEMTABLE_COUNT as usize);
         let without_setter = format!(
             "memtable_op_scan_flush_trigger={MAX_SKIPPED_MEMTABLE_KEYS};strict_bytes_per_sync=true;\
-             memtable_max_range_deletions={MAX_MEMTABLE_RANGE_DELETIONS}"
+             memtable_max_range_deletions={MAX_MEMTABLE_RANGE_DELETIONS};target_file_size_is_upper_bound=true"
         );
         let mut options =
             Options::default().get_options_from_string(without_setter).expect("RocksDB has these options");
@@ -155,6 +159,7 @@ impl RocksStateOptions {
         }
         options.set_max_background_jobs(2);
         options.set_disable_auto_compactions(self.damage.has_state_damage());
+        options.set_target_file_size_base(self.table_file_bytes());
         self.adapt_to_disk_size(&mut options);
         options
             .set_soft_pending_compaction_bytes_limit(self.stall_limits().pending_compaction_bytes as usize);
@@ -224,6 +229,11 @@ impl RocksStateOptions {
         self.shares_write_buffers && self.write_buffer_bytes < SMALL_MEMTABLE_BYTES
     }
 
+    fn table_file_bytes(&self) -> u64 {
+        let bytes = self.disk_bytes.map_or(FILE_BYTES, file_bytes);
+        if self.has_little_memory() { bytes.min(SMALL_MEMORY_FILE_BYTES) } else { bytes }
+    }
+
     fn adapt_to_disk_size(&self, options: &mut Options) {
         let Some(disk) = self.disk_bytes else { return };
         let file = file_bytes(disk);
@@ -231,7 +241,6 @@ impl RocksStateOptions {
             return;
         }
         options.set_write_buffer_size(self.write_buffer_bytes.min(file as usize));
-        options.set_target_file_size_base(file);
         options.set_max_bytes_for_level_base(4 * file);
     }
 
@@ -239,6 +248,7 @@ impl RocksStateOptions {
         let mut tables = BlockBasedOptions::default();
         tables.set_block_cache(cache);
         tables.set_block_size(8 << 10);
+        tables.set_index_block_restart_interval(INDEX_RESTART_INTERVAL);
         if self.bloom_bits > 0 {
             tables.set_bloom_filter(f64::from(self.bloom_bits), false);
         }
@@ -311,10 +321,38 @@ mod tests {
         context.metric(PerfMetric::BlockReadByte)
     }
 
+    /// Such are the pages of a collection with a long key.
+    #[test]
+    fn keys_with_a_long_common_prefix_have_a_small_index() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = DB::open(&RocksStateOptions::default().database(), folder.path()).unwrap();
+        for page in 0..1_000_u32 {
+            db.put([&[0; 4_000][..], &page.to_be_bytes()].concat(), [0; 2_000]).unwrap();
+        }
+        db.flush().unwrap();
+        let properties = db.property_value("rocksdb.aggregated-table-properties").unwrap().unwrap();
+        let index = properties.split(';').find(|property| property.contains("index block size")).unwrap();
+        let bytes: usize = index.rsplit('=').next().unwrap().trim().parse().unwrap();
+        assert!(bytes < 400_000, "{index}");
+    }
+
+    #[test]
+    fn range_deletions_do_not_pile_up_in_a_memtable() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = DB::open(&RocksStateOptions::default().database(), folder.path()).unwrap();
+        for _ in 0..MAX_MEMTABLE_RANGE_DELETIONS + 10 {
+            let mut batch = WriteBatch::default();
+            batch.delete_range(b"a", b"b");
+            db.write_without_wal(batch).unwrap();
+        }
+        let entries = db.property_int_value("rocksdb.num-entries-active-mem-table").unwrap().unwrap();
+        assert!(entries <= 10, "the memtable has {entries} entries");
+    }
+
     #[test]
     fn a_filter_or_an_index_that_exceeds_the_cache_is_not_read_for_each_key() {
         // The first file has a filter of 750 KB, and the second one an index of about 2 MB.
-        for (keys, length) in [(250_000, 8), (1_500, 4_000)] {
+        for (keys, length) in [(250_000, 8), (24_000, 4_000)] {
             assert_eq!(bytes_of_second_read(keys, length), 0, "{keys} keys");
         }
     }
