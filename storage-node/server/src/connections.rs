@@ -209,7 +209,9 @@ impl Connections {
     {
         let running = Arc::clone(self.offloading()).run(Arc::clone(client), Box::pin(task));
         let client = Arc::clone(client);
+        let open = client.closed.clone().drop_guard();
         async move {
+            let _open = open;
             tokio::select! {
                 biased;
                 () = poll_fn(|context| client.poll_replaced(context)) => {}

@@ -128,6 +128,21 @@ async fn a_user_leaves_connections_for_another() -> anyhow::Result<()> {
         "REST serves a further connection"
     );
     ensure!(node.rest(&bystander, "GET", "kv/k", "").await?.status == 404, "the rejected put has run");
+    // The client keeps its end open, so the node must close the connection.
+    let mut rejected = Vec::new();
+    for (address, login) in [
+        (node.cluster.redis_address(0)?, format!("AUTH eve {}\r\nPING\r\n", attacker.secret)),
+        (node.cluster.redis_address(0)?, format!("HELLO 2 AUTH eve {}\r\nPING\r\n", attacker.secret)),
+        (node.cluster.text_address(0)?, format!("AUTH|eve|{}\nPING\n", attacker.secret)),
+    ] {
+        let mut stream = BufReader::new(TcpStream::connect(address).await?);
+        stream.write_all(login.as_bytes()).await?;
+        let mut responses = String::new();
+        while timeout(TIMEOUT, stream.read_line(&mut responses)).await?.is_ok_and(|bytes| bytes > 0) {
+            ensure!(!responses.contains("PONG"), "a further connection is served: {responses:?}");
+        }
+        rejected.push(stream);
+    }
     until("another user connects", async || node.redis(&bystander, "default").await).await?;
     for connection in &mut connections {
         connection.run(&["PING"]).await?;

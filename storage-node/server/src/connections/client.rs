@@ -13,6 +13,7 @@ use storage_node::observability::Protocol;
 use storage_node::seams::network::Socket;
 use storage_node::security::access::{AccessControl, Action, Caller, Transport};
 use storage_node::security::tls::{ServerStream, Tls};
+use tokio_util::sync::CancellationToken;
 
 use super::Connections;
 
@@ -36,6 +37,8 @@ pub struct ClientConnection {
     /// The number of its requests and responses that take long to parse or to encode.
     pub large_reservations: AtomicUsize,
     pub(super) polls_before_login: AtomicUsize,
+    /// Cancelled when the task of the connection has ended.
+    pub(super) closed: CancellationToken,
     /// Wakes the task of the connection after it was replaced.
     replaced: AtomicWaker,
 }
@@ -80,6 +83,7 @@ impl ClientConnection {
             is_replaced: AtomicBool::new(false),
             large_reservations: AtomicUsize::new(0),
             polls_before_login: AtomicUsize::new(0),
+            closed: CancellationToken::new(),
             replaced: AtomicWaker::new(),
         })
     }

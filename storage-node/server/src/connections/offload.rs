@@ -85,10 +85,10 @@ impl Offloading {
     {
         while !self.poll_on_worker(&client, task.as_mut()).await {
             let this = Arc::clone(&self);
-            let client = Arc::clone(&client);
-            let offloaded =
-                async move { (!this.poll_in_turns(&client, task.as_mut()).await).then_some(task) };
-            match Box::pin(threads::offload(offloaded)).await {
+            let own = Arc::clone(&client);
+            let offloaded = async move { (!this.poll_in_turns(&own, task.as_mut()).await).then_some(task) };
+            // A task would notice the end of its connection only in its turn. New connections come faster than turns.
+            match Box::pin(client.closed.run_until_cancelled(threads::offload(offloaded))).await.flatten() {
                 Some(unfinished) => task = unfinished,
                 None => return,
             }
@@ -194,6 +194,7 @@ mod tests {
     use tokio::task::JoinSet;
 
     use super::*;
+    use crate::connections::Connections;
 
     fn client_of(user: &str) -> Arc<ClientConnection> {
         ClientConnection::of_user(Protocol::Http, UserId::named(user.as_bytes()))
@@ -239,6 +240,20 @@ mod tests {
         }
         tasks.join_all().await;
         assert!(order.lock()[..3].contains(&"ann"), "{order:?}");
+    }
+
+    #[tokio::test]
+    async fn a_task_that_waits_for_its_turn_ends_with_its_connection() {
+        let connections = Connections::new(1, 1 << 20);
+        let offloading = connections.offloading();
+        let client = client_of("eve");
+        let _turn = offloading.turns.reserve(client.holder(), 1).await;
+        client.large_reservations.store(1, Ordering::Relaxed);
+        let connection = connections.run_until_replaced(&client, async {});
+        let mut task = pin!(Arc::clone(offloading).run(client, Box::pin(async {})));
+        assert!(futures::poll!(&mut task).is_pending());
+        drop(connection);
+        assert!(futures::poll!(task).is_ready());
     }
 
     #[tokio::test]
