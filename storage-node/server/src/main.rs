@@ -35,6 +35,7 @@ const FENCED_VARIABLE: &str = "TRILITH_FENCED";
 /// Idle threads for blocking work take turns, and each keeps about 1 MiB. With tokio's default of ten
 /// seconds, a few operations a second keep all threads of the largest burst alive.
 const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(200);
+const PURGE_INTERVAL: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
     match start() {
@@ -64,6 +65,7 @@ fn start() -> anyhow::Result<()> {
         identity::check_before_creation(&config.data)?;
     }
     allocator::adapt_to_limit(config.memory);
+    threads::spawn("allocator", purge_regularly).context("cannot start a thread")?;
     let levels =
         logging::start(&logging::Logging { format: config.log_format, filter: config.log_level.clone() })?;
     if let Some(error) = cluster_settings_error {
@@ -82,6 +84,13 @@ fn start() -> anyhow::Result<()> {
     let startup_settings = StartupSettings { node_settings, cached, levels };
     let runtime = runtime.enable_all().build().context("cannot start the runtime")?;
     runtime.block_on(serve(config, startup_settings, create))
+}
+
+fn purge_regularly() {
+    loop {
+        std::thread::sleep(PURGE_INTERVAL);
+        allocator::purge();
+    }
 }
 
 /// Whether this node must not use its data, so that a person can inspect or repair it.
@@ -173,10 +182,8 @@ async fn serve(config: NodeConfig, startup_settings: StartupSettings, create: bo
 
     let environment = Environment { startup_settings, ..Environment::default() };
     let node = Node::start(config, addresses, began, environment).await.context("cannot start")?;
-    let limit = node.config.memory;
     let pool = Arc::clone(&node.admission.pools.large_evaluations);
-    threads::spawn("memory", move || memory_pressure::watch(limit, &pool, allocator::purge))
-        .context("cannot start a thread")?;
+    memory_pressure::watch(node.config.memory, pool, allocator::purge).context("cannot start a thread")?;
     // Clients can connect already, and are served once the table is ready.
     let created = if create { node.create().await } else { Ok(false) };
     let has_created =

@@ -3,11 +3,13 @@
 //! No pool counts the fragmentation of the allocator, or the buffers of connections and compactions. Their peaks
 //! must not coincide with that of a large evaluation.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use storage_node::memory::Pool;
 use storage_node::observability::metrics::process;
+use storage_node::seams::threads;
 
 /// A large evaluation begins if this much is free: for itself, and for the copies of its entry.
 const HEADROOM_BYTES: usize = 160 << 20;
@@ -17,21 +19,22 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Memory that stays in use must not stop large evaluations. So a pause takes one check for each such part of the
 /// headroom that is missing.
 const MISSING_BYTES_PER_CHECK: usize = 512 << 10;
-/// The allocator also needs purges without pressure: see decision 0080.
-const CHECKS_PER_PURGE: u64 = 200;
 
-/// Watches the memory until the process ends. Blocks the thread.
-pub fn watch(limit: Option<usize>, large_evaluations: &Arc<Pool>, purge_allocator: fn()) {
-    let threshold = limit.filter(|limit| *limit >= MIN_LIMIT_BYTES).map(|limit| limit - HEADROOM_BYTES);
-    let mut pause = Pause::default();
-    for check in 1_u64.. {
-        std::thread::sleep(CHECK_INTERVAL);
-        let missing_bytes = threshold.map_or(0, bytes_above);
-        pause.update(large_evaluations, missing_bytes);
-        if missing_bytes > 0 || check.is_multiple_of(CHECKS_PER_PURGE) {
-            purge_allocator();
+/// Watches the memory on a thread until the process ends, unless the limit is absent or too low.
+pub fn watch(limit: Option<usize>, large_evaluations: Arc<Pool>, purge_allocator: fn()) -> io::Result<()> {
+    let Some(limit) = limit.filter(|limit| *limit >= MIN_LIMIT_BYTES) else { return Ok(()) };
+    threads::spawn("memory", move || {
+        let mut pause = Pause::default();
+        loop {
+            std::thread::sleep(CHECK_INTERVAL);
+            let missing_bytes = bytes_above(limit - HEADROOM_BYTES);
+            pause.update(&large_evaluations, missing_bytes);
+            if missing_bytes > 0 {
+                purge_allocator();
+            }
         }
-    }
+    })
+    .map(drop)
 }
 
 fn bytes_above(threshold: usize) -> usize {
