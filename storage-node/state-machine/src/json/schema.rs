@@ -1,6 +1,6 @@
 //! Validation of values against a JSON Schema.
 //!
-//! Values are validated while a log entry is applied, so the cost must be bounded by the schema. A
+//! A validation cannot be interrupted, so its cost is estimated and charged before it begins. A
 //! schema may refer only to itself, without cycles, and must be small after all references are
 //! expanded. Patterns use the `regex` crate, which matches in linear time.
 
@@ -26,6 +26,8 @@ const MAX_ALL_PATTERNS_BYTES: usize = 8 << 20;
 /// The largest product of the memory of a value and the parts of a schema with alternatives for which an
 /// error names its place.
 const MAX_EXPLAINED_BYTES: usize = 4 << 20;
+/// This many values of an `enum` count as one pass over the value.
+const ENUM_VALUES_PER_PASS: usize = 16;
 /// The most characters of a validation error.
 const MAX_ERROR_CHARS: usize = 400;
 
@@ -33,6 +35,7 @@ const MAX_ERROR_CHARS: usize = 400;
 pub struct Schema {
     validator: Validator,
     parts: usize,
+    passes: usize,
     has_alternatives: bool,
 }
 
@@ -49,7 +52,7 @@ impl Schema {
             return Err("a schema must be an object, true or false".to_owned());
         }
         let mut measure = SizeCheck { root: &schema, known: HashMap::new(), expanding: Vec::new(), depth: 0 };
-        let Size { parts, .. } = measure.size(&schema, Members::RootKeywords)?;
+        let Size { parts, passes, .. } = measure.size(&schema, Members::RootKeywords)?;
         let pattern_bytes = MAX_PATTERN_BYTES.min(MAX_ALL_PATTERNS_BYTES / count_patterns(&schema).max(1));
         let validator = jsonschema::options()
             .with_draft(draft_of(&schema)?)
@@ -63,7 +66,13 @@ impl Schema {
                 format!("the schema is invalid: {} ({place})", truncated(error.to_string()))
             })?;
         let text = schema.to_string();
-        Ok(Self { validator, parts, has_alternatives: text.contains("anyOf") || text.contains("oneOf") })
+        let has_alternatives = text.contains("anyOf") || text.contains("oneOf");
+        Ok(Self { validator, parts, passes, has_alternatives })
+    }
+
+    /// The work of a validation, without that of the parser.
+    pub fn work_bytes(&self, value_bytes: usize) -> usize {
+        self.passes.saturating_mul(value_bytes)
     }
 
     /// Validates a value. An error names the invalid part of the value and the violated part of the
@@ -163,6 +172,8 @@ struct SizeCheck<'a> {
 struct Size {
     parts: usize,
     levels: usize,
+    /// The most subschemas that apply to one byte of a value.
+    passes: usize,
 }
 
 /// The meaning of the members of an object.
@@ -173,25 +184,33 @@ enum Members {
     Keywords,
     /// Schemas with user-defined names.
     Schemas,
+    /// The same, but each applies to another member of the value.
+    Properties,
 }
 
 impl<'a> SizeCheck<'a> {
     fn size(&mut self, value: &'a Value, members: Members) -> Result<Size, String> {
-        let mut size = Size { parts: 1, levels: 0 };
+        let mut size = Size { parts: 1, levels: 0, passes: usize::from(value.is_boolean()) };
         self.depth += 1;
         self.check_levels(0)?;
         match value {
             Value::Array(elements) => {
                 for element in elements {
-                    size.add(self.size(element, Members::Keywords)?);
+                    size.add(self.size(element, Members::Keywords)?, members);
                 }
             }
             Value::Object(named) => {
                 for (name, member) in named {
-                    size.add(match members {
-                        Members::Schemas => self.size(member, Members::Keywords)?,
+                    let inner = match members {
+                        Members::Schemas | Members::Properties => self.size(member, Members::Keywords)?,
                         Members::Keywords | Members::RootKeywords => self.keyword(name, member, members)?,
-                    });
+                    };
+                    size.add(inner, members);
+                }
+                if matches!(members, Members::Keywords | Members::RootKeywords) {
+                    // Such a keyword evaluates the others again.
+                    let is_repeated = named.keys().any(|name| name.starts_with("unevaluated"));
+                    size.passes = size.passes.saturating_add(1).saturating_mul(1 + usize::from(is_repeated));
                 }
             }
             _ => {}
@@ -208,12 +227,15 @@ impl<'a> SizeCheck<'a> {
     fn keyword(&mut self, name: &str, member: &'a Value, members: Members) -> Result<Size, String> {
         match (name, member) {
             // These keywords contain data, not schemas.
-            ("const" | "enum" | "default" | "examples", _) => Ok(Size { parts: 1, levels: 1 }),
-            (
-                "properties" | "patternProperties" | "$defs" | "definitions" | "dependentSchemas"
-                | "dependencies",
-                _,
-            ) => self.size(member, Members::Schemas),
+            ("enum", Value::Array(values)) => {
+                Ok(Size { parts: 1, levels: 1, passes: values.len() / ENUM_VALUES_PER_PASS })
+            }
+            ("const" | "enum" | "default" | "examples", _) => Ok(Size { parts: 1, levels: 1, passes: 0 }),
+            ("properties", _) => self.size(member, Members::Properties),
+            ("$defs" | "definitions", _) => Ok(Size { passes: 0, ..self.size(member, Members::Schemas)? }),
+            ("patternProperties" | "dependentSchemas" | "dependencies", _) => {
+                self.size(member, Members::Schemas)
+            }
             ("$ref", Value::String(target)) => self.expand_reference(target),
             ("$dynamicRef" | "$recursiveRef", Value::String(_)) => {
                 Err(format!("{name} is not supported: use $ref"))
@@ -267,7 +289,11 @@ impl<'a> SizeCheck<'a> {
 }
 
 impl Size {
-    fn add(&mut self, inner: Self) {
+    fn add(&mut self, inner: Self, members: Members) {
+        self.passes = match members {
+            Members::Properties => self.passes.max(inner.passes),
+            _ => self.passes.saturating_add(inner.passes),
+        };
         self.parts = self.parts.saturating_add(inner.parts);
         self.levels = self.levels.max(inner.levels);
     }
@@ -309,6 +335,16 @@ mod tests {
         assert!(error(r#"{"name":"ann"}"#).contains("does not match"));
         assert!(error("[]").contains("as a whole"));
         assert!(error(r#"{"name":"Ann","age":1e400}"#).contains("out of range"));
+    }
+
+    #[test]
+    fn the_work_counts_the_subschemas_that_apply_to_the_same_byte() {
+        let passes = |schema: &str| Schema::parse(schema.as_bytes()).unwrap().work_bytes(1);
+        assert_eq!(passes(PERSON), 4);
+        assert_eq!(passes(r#"{"properties":{"a":{},"b":{},"c":{}}}"#), 2);
+        assert_eq!(passes(r#"{"patternProperties":{"a":{},"b":{},"c":true}}"#), 4);
+        assert_eq!(passes(r#"{"anyOf":[{},{}],"unevaluatedItems":false}"#), 8);
+        assert_eq!(passes(&format!(r#"{{"enum":{:?}}}"#, (0..160).collect::<Vec<_>>())), 11);
     }
 
     #[test]

@@ -251,10 +251,11 @@ impl Draft {
         match *self.constraint {
             ValueConstraint::Any => return Ok(Kind::Put),
             _ if !is_string => return Err(collections_not_allowed().into()),
-            ValueConstraint::Schema(_) => {
+            ValueConstraint::Schema(ref schema) => {
                 let tree_bytes = max_tree_bytes(value);
                 // Patterns and alternatives can take long for a short value.
                 meter.announce(Cost { work_bytes: usize::MAX, memory_bytes: tree_bytes + value.len() })?;
+                meter.charge(schema.work_bytes(value.len()))?;
             }
             _ => {}
         }

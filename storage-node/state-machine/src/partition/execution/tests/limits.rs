@@ -1,7 +1,10 @@
 //! Ordinary work passes the limits, and expensive work takes turns. `tests/metering` tries all commands.
 
 use proto::TypedOperation;
-use proto::v1::{BatchRequest, GetRequest, HistorySettings, ModifyRequest, Reason, modify_request::Change};
+use proto::v1::value_settings::Constraint;
+use proto::v1::{
+    BatchRequest, GetRequest, HistorySettings, ModifyRequest, Reason, ValueSettings, modify_request::Change,
+};
 
 use super::*;
 
@@ -50,6 +53,21 @@ fn a_batch_continues_in_higher_tiers_and_repeats_nothing() {
     assert!(entry.cost.memory_bytes > MAX_SMALL_MEMORY_BYTES);
     it.apply(&entry);
     assert_eq!(["STRLEN n", "STRLEN a", "STRLEN b"].map(|line| it.run(line)), [":4", ":1048576", ":5242880"]);
+}
+
+#[test]
+fn each_pass_of_a_schema_counts_as_work() {
+    let mut it = leader();
+    let schema = format!(r#"{{"allOf":[{}]}}"#, vec![r#"{"minLength":1}"#; 1_000].join(",")).into();
+    let values = Some(ValueSettings { constraint: Constraint::JsonOnly.into(), schema });
+    it.configure(TableSettings { values, ..TableSettings::default() });
+    let mut put = |bytes| {
+        let value = format!(r#""{}""#, "x".repeat(bytes)).into();
+        let put = PutRequest { key: "k".into(), value, ..PutRequest::default() };
+        PutRequest::response(it.evaluate_operations([put.into()]).responses.remove(0).unwrap())
+    };
+    assert!(put(1_000).is_ok());
+    assert_eq!(put(1 << 20).unwrap_err().reason(), Reason::OverLimit);
 }
 
 #[test]
