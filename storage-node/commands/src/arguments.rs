@@ -1,5 +1,6 @@
 //! Parsers for the words of a command.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -8,6 +9,8 @@ use bytes::Bytes;
 use crate::{Error, Result};
 
 static EMPTY: Bytes = Bytes::new();
+/// Enough for a key.
+const MAX_QUOTED_BYTES: usize = 4 << 10;
 
 /// A word of a command; empty if it is missing.
 pub fn word(words: &[Bytes], index: usize) -> &Bytes {
@@ -25,6 +28,11 @@ pub fn pairs(words: &[Bytes], index: usize) -> Result<&[[Bytes; 2]]> {
         (pairs, []) => Ok(pairs),
         _ => Err(Error::arity(&String::from_utf8_lossy(word(words, 0)).to_lowercase())),
     }
+}
+
+/// The beginning of a word, for an error message. Each invalid byte becomes three.
+pub fn quoted(word: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(word.get(..MAX_QUOTED_BYTES).unwrap_or(word))
 }
 
 /// Whether a word equals a name, ignoring case.

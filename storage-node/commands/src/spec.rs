@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 
-use crate::arguments::{integer, is};
+use crate::arguments::{integer, is, quoted};
 use crate::{Context, Error, Reply, Result};
 
 /// An upper bound for the length of command names.
@@ -242,7 +242,7 @@ impl<H> Index<H> {
 
 /// The error for an unknown subcommand.
 pub fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Error {
-    let subcommand: String = String::from_utf8_lossy(subcommand).chars().take(128).collect();
+    let subcommand: String = quoted(subcommand).chars().take(128).collect();
     Error::new(format!("unknown subcommand '{subcommand}'. Try {} HELP.", command.to_uppercase()))
 }
 

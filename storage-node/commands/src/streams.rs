@@ -7,7 +7,7 @@ use bytes::Bytes;
 use self::id::{Id, RequestedId};
 use self::stream::{Stream, entry_reply};
 pub(crate) use self::transfer::{EXPORTED_TREES, export_element, export_ids, import};
-use crate::arguments::{integer, is, rest, word};
+use crate::arguments::{integer, is, quoted, rest, word};
 use crate::spec::Access::{Read, Remove, Write};
 use crate::spec::Keys;
 use crate::{Command, Context, Error, Reply, Result};
@@ -259,7 +259,7 @@ fn subcommand_syntax_error(words: &[Bytes]) -> Error {
 
 /// A word for an error message. As in Redis, it ends at a zero byte.
 fn text(word: &[u8]) -> std::borrow::Cow<'_, str> {
-    String::from_utf8_lossy(word.split(|byte| *byte == 0).next().unwrap_or_default())
+    quoted(word.split(|byte| *byte == 0).next().unwrap_or_default())
 }
 
 /// Parses an integer, with a message for negative ones.

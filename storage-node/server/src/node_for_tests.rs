@@ -33,7 +33,10 @@ pub async fn start_node(folder: &TempDir) -> Arc<Node> {
         ..Settings::default()
     };
     let config = config::validate(settings, &ThisMachine).unwrap();
-    Node::start(config, Addresses::default(), clock::now(), Environment::default()).await.unwrap()
+    // A cluster needs addresses, although nothing connects to its only node.
+    let unused = "127.0.0.1:1".to_owned();
+    let addresses = Addresses { grpc: unused.clone(), peer: unused, ..Addresses::default() };
+    Node::start(config, addresses, clock::now(), Environment::default()).await.unwrap()
 }
 
 /// Access control that knows the user.
@@ -45,15 +48,19 @@ pub fn access_with_user() -> Arc<AccessControl> {
 
 /// Requires security, and adds the user.
 pub fn add_user(access: &AccessControl) {
-    let token = Sha256::digest(SECRET).to_vec().into();
     let user = User {
         name: USER.to_owned(),
         grants: vec![Grant { rights: vec![Right::Admin.into()], ..Grant::default() }],
-        credentials: vec![Credential { kind: Some(Kind::TokenSha256(token)) }],
+        credentials: vec![credential()],
         ..User::default()
     };
     let users = Arc::new(BTreeMap::from([(USER.to_owned(), user)]));
     access.update(AccessPolicy { mode: SecurityMode::Required, users, ..AccessPolicy::default() });
+}
+
+/// The hash of [`SECRET`].
+pub fn credential() -> Credential {
+    Credential { kind: Some(Kind::TokenSha256(Sha256::digest(SECRET).to_vec().into())) }
 }
 
 /// Drops all users. Security stays required.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use commands::arguments::{is, parse_integer};
+use commands::arguments::{is, parse_integer, quoted};
 use commands::reply::Reply;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
@@ -227,10 +227,7 @@ pub async fn list(server: &RespServer, words: &[Bytes]) -> Result<Reply, Command
                 return Ok(Reply::Text(String::new()));
             }
             () => {
-                return Err(CommandError::new(format!(
-                    "Unknown client type '{}'",
-                    String::from_utf8_lossy(kind)
-                )));
+                return Err(CommandError::new(format!("Unknown client type '{}'", quoted(kind))));
             }
         },
         [option, ids @ ..] if is(option, "ID") && !ids.is_empty() => {

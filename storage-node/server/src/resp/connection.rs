@@ -361,6 +361,9 @@ impl Connection {
 }
 
 #[cfg(test)]
+mod metering_tests;
+
+#[cfg(test)]
 mod tests {
     use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use commands::arguments::{integer, is, word};
+use commands::arguments::{integer, is, quoted, word};
 use commands::spec::{Access, Keys, unknown_subcommand};
 use commands::{Error, Spec, glob};
 use storage_node::security::access::Action;
@@ -16,6 +16,9 @@ use super::command_table::{self, Found};
 use super::errors::CommandError;
 use super::{REDIS_VERSION, RespServer};
 use commands::reply::Reply;
+
+/// The most names in COMMAND INFO. The reply to a name takes far more memory than the name.
+const MAX_COMMAND_NAMES: usize = 1_000;
 
 /// PING [message]
 pub fn ping(words: &[Bytes]) -> Result<Reply, CommandError> {
@@ -77,7 +80,7 @@ pub async fn client(server: &RespServer, own: &Arc<Client>, words: &[Bytes]) -> 
                 name if is(name, "LIB-NAME") => state.library = value,
                 name if is(name, "LIB-VER") => state.library_version = value,
                 other => {
-                    let other = String::from_utf8_lossy(other);
+                    let other = quoted(other);
                     return Err(CommandError::new(format!("Unrecognized option '{other}'")));
                 }
             }
@@ -205,6 +208,9 @@ pub fn command(words: &[Bytes]) -> Result<Reply, CommandError> {
             Ok(Reply::Array(keys))
         }
         () if arguments.is_empty() => Ok(Reply::Array(all.map(command_info).collect())),
+        () if arguments.len() > MAX_COMMAND_NAMES => {
+            Err(CommandError::new(format!("COMMAND INFO accepts at most {MAX_COMMAND_NAMES} names")))
+        }
         () => Ok(Reply::Array(
             arguments.iter().map(|name| find(name).map_or(Reply::NullArray, command_info)).collect(),
         )),

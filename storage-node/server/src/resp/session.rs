@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use commands::Error;
-use commands::arguments::{integer, is, word};
+use commands::arguments::{integer, is, quoted, word};
 use commands::reply::{Reply, Version};
 use commands::spec::unknown_command;
 use proto::v1::WatchedKey;
@@ -327,7 +327,7 @@ impl Session {
             } else if is(option, "AUTH") {
                 credentials = Some(options.next().zip(options.next()).ok_or_else(Error::syntax)?);
             } else {
-                let option = String::from_utf8_lossy(option);
+                let option = quoted(option);
                 return Err(CommandError::new(format!("Syntax error in HELLO option '{option}'")));
             }
         }
@@ -350,7 +350,8 @@ impl Session {
     }
 
     async fn select(&mut self, words: &[Bytes]) -> Result<Reply, CommandError> {
-        let name = String::from_utf8_lossy(word(words, 1)).into_owned();
+        // No table has a name that this shortens.
+        let name = quoted(word(words, 1)).into_owned();
         let name = if name == "0" { DEFAULT_TABLE.to_owned() } else { name };
         if name[..] != self.table[..] && !self.watched.is_empty() {
             return Err(CommandError::new(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use commands::arguments::{is, rest, word};
+use commands::arguments::{is, quoted, rest, word};
 use commands::glob::{Pattern, literal_prefix};
 use commands::reply::{Reply, Version};
 use futures::future::{BoxFuture, OptionFuture};
@@ -297,7 +297,7 @@ async fn pubsub(operations: Operations, table: String, words: Vec<Bytes>) -> Res
         request.set_kind(SubscriptionKind::Pattern);
         Ok(Reply::count(count_subscribers(&operations, arguments, request).await?.len()))
     } else {
-        let name = String::from_utf8_lossy(subcommand);
+        let name = quoted(subcommand);
         let message = format!("unknown subcommand or wrong number of arguments for '{name:.128}'");
         Err(CommandError::new(format!("{message}. Try PUBSUB HELP.")))
     }
