@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::{BoxFuture, MaybeDone};
 use futures::{FutureExt as _, Stream, StreamExt};
 use placement::NodeId;
@@ -270,13 +270,37 @@ pub fn other_protocol_error() -> String {
     )
 }
 
-/// Copies the messages of a large frame that may have several. A small cached entry would otherwise keep the whole
-/// frame in memory.
 fn decode_frame(bytes: BytesMut) -> Result<Frame, prost::DecodeError> {
-    if (MAX_IDLE_BUFFER_BYTES..MAX_FRAME_BYTES + MAX_IDLE_BUFFER_BYTES).contains(&bytes.len()) {
-        Frame::decode(&bytes[..])
-    } else {
-        Frame::decode(bytes.freeze())
+    // A larger frame has only one message.
+    if !(MAX_IDLE_BUFFER_BYTES..MAX_FRAME_BYTES + MAX_IDLE_BUFFER_BYTES).contains(&bytes.len()) {
+        return Frame::decode(bytes.freeze());
+    }
+    Frame::decode(LargeFrame { length: bytes.len(), rest: bytes.freeze() })
+}
+
+/// Shares its buffer only with a field that takes most of it. A small cached entry would otherwise keep the whole
+/// frame in memory.
+struct LargeFrame {
+    length: usize,
+    rest: Bytes,
+}
+
+impl Buf for LargeFrame {
+    fn remaining(&self) -> usize {
+        self.rest.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.rest
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.rest.advance(count);
+    }
+
+    fn copy_to_bytes(&mut self, length: usize) -> Bytes {
+        let field = self.rest.split_to(length);
+        if length > self.length / 4 * 3 { field } else { Bytes::copy_from_slice(&field) }
     }
 }
 
@@ -290,7 +314,6 @@ fn encode_frame(frame: &Frame, into: &mut BytesMut) {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use proto::v1::{AppendRequest, Hello};
     use tokio::io::{DuplexStream, duplex};
 
@@ -371,12 +394,17 @@ mod tests {
     }
 
     #[test]
-    fn a_small_message_does_not_share_the_memory_of_a_large_one() {
+    fn only_a_large_entry_shares_the_memory_of_a_large_frame() {
         let frame = Frame { messages: vec![message(1, 10), message(2, 1 << 20)], hello: None };
-        let decoded = decode_frame(frame.encode_to_vec()[..].into()).unwrap();
-        assert!(
-            matches!(&decoded.messages[0].body, Some(Body::Append(small)) if small.entries[0].is_unique())
-        );
+        let bytes = BytesMut::from(&frame.encode_to_vec()[..]);
+        let buffer = bytes.as_ptr_range();
+        let decoded = decode_frame(bytes).unwrap();
+        let is_shared = |message: &Message| match &message.body {
+            Some(Body::Append(append)) => buffer.contains(&append.entries[0].as_ptr()),
+            _ => false,
+        };
+        assert!(decoded == frame);
+        assert_eq!(decoded.messages.iter().map(is_shared).collect::<Vec<_>>(), [false, true]);
     }
 
     #[tokio::test]
