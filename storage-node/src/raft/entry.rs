@@ -31,6 +31,14 @@ pub enum BadEntry {
     Damaged(&'static str),
 }
 
+/// Drops the commands of an entry, which the log still has.
+pub(super) fn without_commands(mut entry: Entry) -> Entry {
+    if let EntryPayload::Normal(data) = &mut entry.payload {
+        data.0 = Bytes::new();
+    }
+    entry
+}
+
 pub fn encode_entry(entry: &Entry) -> Bytes {
     let length = match &entry.payload {
         EntryPayload::Normal(data) => data.0.len(),

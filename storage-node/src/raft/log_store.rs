@@ -6,7 +6,6 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -15,6 +14,7 @@ use placement::{PartitionId, ReplicaId};
 use state_machine::LogPosition;
 use tokio::sync::oneshot;
 
+use super::entry::without_commands;
 use super::type_config::{
     Entry, EntryData, LogId, Membership, ReplicaLocation, TypeConfig, Vote, log_id_of, position_of,
 };
@@ -258,14 +258,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         Ok(self.log.purge(log_id)?)
     }
-}
-
-/// A [`CommandReader`] restores the commands.
-pub(super) fn without_commands(mut entry: Entry) -> Entry {
-    if let EntryPayload::Normal(data) = &mut entry.payload {
-        data.0 = Bytes::new();
-    }
-    entry
 }
 
 fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {

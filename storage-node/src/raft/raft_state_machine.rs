@@ -25,9 +25,10 @@ use state_machine::partition::{CommandResult, Descriptor, Progress};
 
 pub use self::applied_state::AppliedState;
 use super::apply_turn::ApplyTurn;
+use super::entry::without_commands;
 use super::groups::{Ownership, SplitChildren, descriptor_in};
 use super::health::{Health, PinnedEntry};
-use super::log_store::{LogStore, without_commands};
+use super::log_store::LogStore;
 use super::network::snapshot_files::{SnapshotFileIterator, SnapshotFiles, SnapshotSource};
 use super::network::wire::{decode_snapshot_meta, encode_snapshot_meta};
 use super::type_config::{

@@ -11,7 +11,8 @@ use futures::future::BoxFuture;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::raft::log_store::{LogStore, without_commands};
+use crate::raft::entry::without_commands;
+use crate::raft::log_store::LogStore;
 use crate::raft::type_config::TypeConfig;
 
 /// Smaller appends never wait for large ones.

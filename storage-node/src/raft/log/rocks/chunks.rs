@@ -16,7 +16,7 @@ use openraft::entry::RaftEntry;
 use placement::ReplicaId;
 use rocksdb::DBRawIterator;
 
-use crate::raft::entry::{BadEntry, decode_entry, encode_entry};
+use crate::raft::entry::{BadEntry, decode_entry, encode_entry, without_commands};
 use crate::raft::log::error::LogError;
 use crate::raft::log::keys;
 use crate::raft::type_config::{Entry, EntryData, LogId};
@@ -92,7 +92,7 @@ pub fn write(
         put(&keys::chunk_key(replica, index, number), chunk)?;
     }
     let length = (commands.len() as u32).to_be_bytes();
-    let empty = Entry::new(entry.log_id, EntryPayload::Normal(EntryData(Bytes::new())));
+    let empty = without_commands(entry.clone());
     put(&key, &[&[HEAD_MARKER][..], &length, &encode_entry(&empty)].concat())
 }
 
