@@ -16,6 +16,9 @@ const HEADROOM_BYTES: usize = 160 << 20;
 /// With a lower limit, full caches would leave no such headroom.
 const MIN_LIMIT_BYTES: usize = 512 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Checks are skipped while this growth would leave the headroom free.
+const MAX_GROWTH_PER_CHECK_BYTES: usize = 64 << 20;
 /// Memory that stays in use must not stop large evaluations. So a pause takes one check for each such part of the
 /// headroom that is missing.
 const MISSING_BYTES_PER_CHECK: usize = 512 << 10;
@@ -26,19 +29,17 @@ pub fn watch(limit: Option<usize>, large_evaluations: Arc<Pool>, purge_allocator
     threads::spawn("memory", move || {
         let mut pause = Pause::default();
         loop {
-            std::thread::sleep(CHECK_INTERVAL);
-            let missing_bytes = bytes_above(limit - HEADROOM_BYTES);
+            let free_bytes = limit.saturating_sub(process::anonymous_bytes().unwrap_or(0) as usize);
+            let missing_bytes = HEADROOM_BYTES.saturating_sub(free_bytes);
             pause.update(&large_evaluations, missing_bytes);
             if missing_bytes > 0 {
                 purge_allocator();
             }
+            let intervals = free_bytes.saturating_sub(HEADROOM_BYTES) / MAX_GROWTH_PER_CHECK_BYTES;
+            std::thread::sleep((CHECK_INTERVAL * intervals as u32).clamp(CHECK_INTERVAL, MAX_CHECK_INTERVAL));
         }
     })
     .map(drop)
-}
-
-fn bytes_above(threshold: usize) -> usize {
-    process::anonymous_bytes().map_or(0, |bytes| (bytes as usize).saturating_sub(threshold))
 }
 
 /// The time under pressure since the last large evaluation.
@@ -50,7 +51,7 @@ struct Pause {
 impl Pause {
     fn update(&mut self, pool: &Arc<Pool>, missing_bytes: usize) {
         self.checks = if missing_bytes == 0 || pool.used() > 0 { 0 } else { self.checks + 1 };
-        pool.set_paused(self.checks < missing_bytes.min(HEADROOM_BYTES) / MISSING_BYTES_PER_CHECK);
+        pool.set_paused(self.checks < missing_bytes / MISSING_BYTES_PER_CHECK);
     }
 }
 
@@ -81,7 +82,7 @@ mod tests {
     fn work_waits_longer_with_more_pressure_but_not_forever() {
         assert_eq!(starts(|_| 0), [1, 12]);
         assert_eq!(starts(|_| 10), [20, 50]);
-        assert_eq!(starts(|_| 1000), [320, 650]);
+        assert_eq!(starts(|_| 160), [320, 650]);
         assert_eq!(starts(|check| if check < 5 { 100 } else { 0 }), [5, 16]);
     }
 }

@@ -40,7 +40,7 @@ const CELLS: usize = 4096;
 
 thread_local! {
     /// The last sample of this thread's processor time.
-    static SAMPLE: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+    static SAMPLE: Cell<Option<Sample>> = const { Cell::new(None) };
 }
 
 /// Decides where the tasks of clients run.
@@ -131,11 +131,11 @@ impl Offloading {
         task: Pin<&mut F>,
         context: &mut Context<'_>,
     ) -> Poll<F::Output> {
-        let processor_time = estimate_processor_time(began);
+        let sample = Sample::recent(began);
         let polled = task.poll(context);
         let mut time = began.elapsed();
         if time >= LONG_POLL && !self.exceeds_debt(client, began) {
-            time = time.min(clock::thread_processor_time().saturating_sub(processor_time) * MAX_SLOWDOWN);
+            time = time.min(sample.elapsed() * MAX_SLOWDOWN);
         }
         self.record_poll(client, began, time);
         polled
@@ -175,12 +175,27 @@ impl Offloading {
     }
 }
 
-/// The processor time that this thread has used at most.
-fn estimate_processor_time(now: Instant) -> Duration {
-    let recent = SAMPLE.get().filter(|(at, _)| now - *at < SAMPLE_INTERVAL);
-    let (at, time) = recent.unwrap_or_else(|| (now, clock::thread_processor_time()));
-    SAMPLE.set(Some((at, time)));
-    time + (now - at)
+/// The processor time that a thread had used a moment ago.
+#[derive(Clone, Copy)]
+struct Sample {
+    processor_time: Duration,
+    expires_at: Instant,
+}
+
+impl Sample {
+    fn recent(now: Instant) -> Self {
+        let sample = SAMPLE.get().filter(|sample| now < sample.expires_at).unwrap_or_else(|| Self {
+            processor_time: clock::thread_processor_time(),
+            expires_at: now + SAMPLE_INTERVAL,
+        });
+        SAMPLE.set(Some(sample));
+        sample
+    }
+
+    /// The least processor time that the thread has used since the call of [`Self::recent`].
+    fn elapsed(self) -> Duration {
+        clock::thread_processor_time().saturating_sub(self.processor_time + SAMPLE_INTERVAL)
+    }
 }
 
 #[cfg(test)]
