@@ -36,8 +36,16 @@ fn span_of(positions: &[RangePosition]) -> Option<BucketRange> {
     Some(BucketRange { first, last })
 }
 
+fn continues_clear(last: &Event, next: &Event) -> bool {
+    last.kind() == Kind::Clear && next.kind() == Kind::Clear && last.last_slot + 1 == next.first_slot
+}
+
 /// The approximate size of one batch of events.
 const PAGE_BYTES: usize = 256 << 10;
+/// The work to examine an item, without its value and a byte for each interest.
+const EXAMINED_ITEM_BYTES: usize = 256;
+/// This much of such work counts as one byte of a batch.
+const EXAMINED_BYTES_PER_BYTE: usize = 16;
 /// The most pairs of an event and an interest in a batch. Each event can match thousands of interests.
 const MAX_PAGE_MATCHES: usize = 32 << 10;
 
@@ -307,6 +315,13 @@ impl PartitionWatch {
                 page.up_to = last.revision;
                 break;
             }
+            // A batch cannot end within a clear, whose event for each bucket names all interests.
+            if matches > MAX_PAGE_MATCHES
+                && let Some(last) = events.last_mut().filter(|last| continues_clear(last, &event))
+            {
+                last.last_slot = event.last_slot;
+                continue;
+            }
             matches += event.interests.len();
             events.push(event);
         }
@@ -399,9 +414,8 @@ impl PartitionWatch {
                     return Ok(EventBatch { events, next: NextRead::Immediately, ..EventBatch::default() });
                 }
                 let matching = self.matching_interests(key);
-                if matching.is_empty() {
-                    bytes += 16;
-                } else {
+                bytes += (EXAMINED_ITEM_BYTES + value.len() + self.interests.len()) / EXAMINED_BYTES_PER_BYTE;
+                if !matching.is_empty() {
                     let item = StoredItem::decode(Bytes::copy_from_slice(value)).map_err(|why| {
                         let what = format!("the item {:?}", String::from_utf8_lossy(key));
                         StateError::Damaged { what, why: why.to_string() }

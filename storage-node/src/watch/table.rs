@@ -340,7 +340,7 @@ impl Watch {
 
     /// Waits for the next response. If the future is dropped early, no events are lost.
     pub async fn next(&mut self) -> Result<WatchResponse, Failure> {
-        loop {
+        'response: loop {
             // A busy watch may never wait below.
             if self.policy.has_changed().unwrap_or(false) {
                 self.check_rights()?;
@@ -353,9 +353,14 @@ impl Watch {
                 return Ok(response);
             }
             while let Some(partition) = self.ready.pop_front() {
-                self.read_partition(partition)?;
+                let has_read_disk = self.read_partition(partition)?;
                 if let Some(response) = self.next_buffered() {
                     return Ok(response);
+                }
+                // All further batches of a large table may be empty too.
+                if has_read_disk {
+                    tokio::task::yield_now().await;
+                    continue 'response;
                 }
             }
             if std::mem::take(&mut self.progress_due) {
@@ -398,17 +403,17 @@ impl Watch {
         WatchResponse { token, ..response }
     }
 
-    /// Reads the next events of a partition.
-    fn read_partition(&mut self, partition: PartitionId) -> Result<(), Failure> {
+    /// Reads the next events of a partition. Returns whether it has read history or initial items.
+    fn read_partition(&mut self, partition: PartitionId) -> Result<bool, Failure> {
         if !self.attach(partition) {
-            return Ok(());
+            return Ok(false);
         }
-        let Some(state) = self.partitions.get_mut(&partition) else { return Ok(()) };
+        let Some(state) = self.partitions.get_mut(&partition) else { return Ok(false) };
         let before = state.source.positions().to_vec();
         let result = match &mut state.source {
             Source::Local(local) => local.read_batch(),
             Source::Remote(remote) => remote.take(),
-            Source::Detached(..) => return Ok(()),
+            Source::Detached(..) => return Ok(false),
         };
         let batch = match result {
             Ok(batch) => batch,
@@ -419,7 +424,7 @@ impl Watch {
                 return if has_partial_items(&self.pending_items, partition) {
                     Err(restart_needed())
                 } else {
-                    Ok(())
+                    Ok(false)
                 };
             }
         };
@@ -434,6 +439,7 @@ impl Watch {
             NextRead::Immediately => self.ready.push_back(partition),
             NextRead::AfterDelay => drop(self.delayed.insert(partition)),
         }
+        let has_read_disk = batch.from_history || self.pending_items.contains_key(&partition);
         let EventBatch { events, items_given, .. } = batch;
         if let Some(pending) = self.pending_items.get_mut(&partition) {
             pending.started |= !events.is_empty();
@@ -447,7 +453,7 @@ impl Watch {
             self.buffered =
                 Some(BufferedEvents { partition, positions: before, events: events.into(), items_sent });
         }
-        Ok(())
+        Ok(has_read_disk)
     }
 
     /// Takes as many of the buffered events as fit into a response.

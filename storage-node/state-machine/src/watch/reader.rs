@@ -84,7 +84,8 @@ pub fn read(
         last = current.revision();
         let size = current.change().map_or(0, crate::change::StoredChange::size);
         let key = current.change().and_then(|change| change.key());
-        scanned_bytes += size;
+        // Each interest is compared with the key.
+        scanned_bytes += size + interests.len();
         if key.is_none_or(|key| interests.iter().any(|interest| interest.matches(key))) {
             bytes += size;
             changes.push(current);
