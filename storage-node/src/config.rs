@@ -28,7 +28,7 @@ pub use memory::{MEMTABLE_COUNT, MemoryBudget};
 pub use otlp_endpoint::{BadOtlpEndpoint, OtlpEndpoint};
 pub use ratio::{BadRatio, Ratio};
 pub use settings::{DECLARATIONS, Declaration, NodeConfig, Settings};
-pub use validate::{Machine, ThisMachine, validate};
+pub use validate::{MAX_KEY_SIZE, Machine, ThisMachine, validate};
 
 mod address;
 mod allowed_hosts;

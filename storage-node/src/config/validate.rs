@@ -22,7 +22,7 @@ const MAX_BATCH_SIZE: ByteSize = ByteSize((MAX_WRITTEN_BYTES - (128 << 10)) as u
 /// MiB, and the rest of the message needs space too.
 const MAX_RESPONSE_SIZE: ByteSize = ByteSize::mib(18);
 /// Several copies of a key are in memory while an operation on it runs.
-const MAX_KEY_SIZE: ByteSize = ByteSize::kib(64);
+pub const MAX_KEY_SIZE: ByteSize = ByteSize::kib(64);
 /// Kubernetes and systemd kill the process a minute after SIGTERM. It needs the rest of the time to
 /// transfer leaders, finish requests and flush its data.
 const MAX_SHUTDOWN_DELAY: TimeSpan = TimeSpan::from_millis(30_000);

@@ -11,7 +11,12 @@ use prost::Message;
 use proto::failure::bad_cursor;
 use proto::v1::{Cursor, Failure, IndexPosition, QueryCursor, QueryRequest, ScanRequest};
 
+use crate::config::MAX_KEY_SIZE;
+
 const FORMAT: u32 = 1;
+/// The longest key with an indexed value and the id of a snapshot. A client can forge a cursor, and a read copies its
+/// position for each bucket.
+const MAX_POSITION_BYTES: usize = MAX_KEY_SIZE.0 as usize + 1024;
 
 /// The position at which a scan or a query continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,6 +147,9 @@ fn position(
     snapshot_id: Bytes,
     snapshot_ms: u64,
 ) -> Result<Option<CursorPosition>, Failure> {
+    if value.len() + key.len() + snapshot_id.len() > MAX_POSITION_BYTES {
+        return Err(bad_cursor("its position is too long"));
+    }
     match (snapshot_id.is_empty(), snapshot_ms == 0) {
         (true, true) | (false, false) => {
             Ok(Some(CursorPosition { after: IndexPosition { value, key }, snapshot_id }))
@@ -188,7 +196,11 @@ mod tests {
         assert_eq!(decode_scan(CLUSTER, TABLE, &own).unwrap(), Some(position("", "c")));
         let reverse = ScanRequest { reverse: true, ..own.clone() };
         let with_snapshot = ScanRequest { snapshot_ms: 9, ..own.clone() };
+        let mut forged = position("", "");
+        forged.after.key = vec![b'c'; MAX_POSITION_BYTES + 1].into();
+        let forged = request(encode_scan(CLUSTER, TABLE, &own, forged));
         for (cluster, table, request, error) in [
+            (CLUSTER, TABLE, &forged, "too long"),
             (CLUSTER, TableId(2), &own, "another table"),
             (ClusterId::default(), TABLE, &own, "another cluster"),
             (CLUSTER, TABLE, &reverse, "other bounds"),

@@ -65,7 +65,7 @@ impl Limits {
             OperationKind::Get(get) => {
                 let projection = parts::projection_of(&get.paths)?;
                 projection
-                    .map_or(Ok(()), |projection| projection.check_overlap())
+                    .map_or(Ok(()), |projection| projection.check_overlap().map(drop))
                     .map_err(failure::invalid)?;
             }
             OperationKind::Put(PutRequest { content, .. })

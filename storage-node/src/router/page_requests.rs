@@ -47,12 +47,14 @@ pub struct PageScope {
     pub(super) reverse: bool,
     pub(super) stale: bool,
     pub(super) count_only: bool,
+    /// How often an item of the page can contain its value.
+    pub(super) value_copies: usize,
     /// The reference to the read snapshot, if the page uses one.
     pub(super) snapshot: Option<ReadSnapshotRef>,
 }
 
 /// A request for one partition's part of a page.
-pub trait PageRequest: Clone + Send + Sync + 'static {
+pub trait PageRequest: prost::Message + Clone + 'static {
     /// The response.
     type Page: Default + Send;
 
@@ -102,6 +104,7 @@ macro_rules! page_request {
                     reverse: self.reverse,
                     stale: self.stale,
                     count_only: self.count_only,
+                    value_copies: 1,
                     snapshot: self.snapshot.clone(),
                 }
             }

@@ -279,18 +279,22 @@ impl Router {
     ) -> Result<(), PageError> {
         let mut pending = Vec::new();
         for (index, part) in parts.iter().enumerate().filter(|(_, part)| part.more && part.items.is_empty()) {
-            let reference = snapshot.reference(part.responded);
-            let mut request = request.for_partition(part.partition, part.buckets, limits, reference);
-            if let Some(last) = &part.last {
-                P::continue_after(&mut request, last);
-            }
-            let (router, context) = (Arc::clone(self), context.clone());
+            let Part { partition, buckets, responded, .. } = *part;
+            let last = part.last.clone();
             let permit = merged.permit.clone();
+            // Only the partitions that are being read have a copy of the request.
             pending.push(async move {
-                let page = router.fetch_page(&context, &permit, request).await?;
+                let mut request =
+                    request.for_partition(partition, buckets, limits, snapshot.reference(responded));
+                if let Some(last) = &last {
+                    P::continue_after(&mut request, last);
+                }
+                let page = self.fetch_page(context, &permit, request).await?;
                 Ok::<_, PageError>((index, P::index_page_of(page)))
             });
         }
+        let request_bytes = request.encoded_len() * pending.len().min(MAX_CONCURRENT_PARTITIONS);
+        merged.memory.grow_to(request_bytes).map_err(PageError::Failed)?;
         merged.plan.requests += pending.len() as u32;
         let mut pages = stream::iter(pending).buffer_unordered(MAX_CONCURRENT_PARTITIONS);
         let (max_bytes, mut buffered) = (self.limits().page_bytes, buffered_bytes(parts));
@@ -309,7 +313,10 @@ impl Router {
                 drop_items_after(parts, max_bytes.saturating_sub(merged.bytes), request.scope().reverse);
                 buffered = buffered_bytes(parts);
             }
-            merged.memory.grow_to((merged.bytes + buffered) as usize).map_err(PageError::Failed)?;
+            merged
+                .memory
+                .grow_to(request_bytes + (merged.bytes + buffered) as usize)
+                .map_err(PageError::Failed)?;
             merged.count += page.count;
             merged.plan.entries += page.entries;
             merged.plan.items += page.items;

@@ -67,7 +67,11 @@ pub(in crate::router) async fn read_page<P: Send + 'static>(
     } else {
         let purpose =
             if scope.count_only { Purpose::Counts(owned.table) } else { Purpose::Scans(owned.table) };
-        let bytes = if group.engine().has_large_values() { LARGE_PAGE_BYTES } else { SMALL_PAGE_BYTES };
+        let bytes = if group.engine().has_large_values() {
+            scope.value_copies * LARGE_PAGE_BYTES
+        } else {
+            SMALL_PAGE_BYTES
+        };
         let memory = group.pools.reads.reserve(user.holder(purpose), bytes);
         let memory = tokio::time::timeout_at(deadline, memory).await;
         let memory = memory.map_err(|_| LocalError::Failed(deadline_exceeded()))?;

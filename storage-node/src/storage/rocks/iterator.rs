@@ -23,7 +23,7 @@ thread_local! {
     static BLOCK_READS: (PerfContext, Cell<u64>) = Default::default();
 }
 
-/// How much was read without blocking. Each key counts as [`KEY_BYTES`].
+/// How much was read without blocking. Each key, and each end of a range, counts as [`KEY_BYTES`].
 #[derive(Debug, Default)]
 pub struct ReadBudget(AtomicUsize);
 
@@ -62,7 +62,7 @@ impl<'a> RocksIterator<'a> {
     /// An iterator stops at an error as it does at its end. So its status must be checked.
     fn check(&self) -> StateResult<()> {
         if !self.inner.valid() {
-            return self.inner.status().map_err(|why| self.errors.of("cannot be read", why));
+            self.inner.status().map_err(|why| self.errors.of("cannot be read", why))?;
         }
         self.budget.map_or(Ok(()), |budget| budget.spend(self.inner.value()))
     }

@@ -43,8 +43,8 @@ impl Projection {
         Ok((!paths.is_empty()).then_some(Self { paths }))
     }
 
-    /// Rejects a request if too many of its paths select the same part.
-    pub fn check_overlap(&self) -> Result<(), String> {
+    /// Rejects a request if too many of its paths select the same part. Otherwise returns how many may do so.
+    pub fn check_overlap(&self) -> Result<usize, String> {
         let paths = || self.paths.iter().map(|(_, path)| path);
         // Different paths with the same step types never select the same value, so they count once.
         // Equal paths are numbered, so that each of them counts.
@@ -52,16 +52,18 @@ impl Projection {
             |index: usize, path: &Path| paths().take(index).filter(|other| *other == path).count();
         let classes: Vec<_> =
             paths().enumerate().map(|(index, path)| (path.step_types(), repetition(index, path))).collect();
+        let mut most = 1;
         for (text, path) in &self.paths {
             let overlapping = paths().zip(&classes).filter(|(other, _)| other.may_contain(path));
-            if overlapping.map(|(_, class)| class).collect::<BTreeSet<_>>().len() > MAX_OVERLAPPING_PATHS {
+            most = most.max(overlapping.map(|(_, class)| class).collect::<BTreeSet<_>>().len());
+            if most > MAX_OVERLAPPING_PATHS {
                 return Err(format!(
                     "more than {MAX_OVERLAPPING_PATHS} paths select the values of {text:?}: request only the \
                      outermost"
                 ));
             }
         }
-        Ok(())
+        Ok(most)
     }
 
     /// The total number of steps of the paths.

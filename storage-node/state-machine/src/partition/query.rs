@@ -12,6 +12,7 @@ use super::indexes::{ENTRY_IS_ONE_OF_MANY, ENTRY_IS_TRUNCATED, parse_entry};
 use super::ordered_keys::OrderedKeys;
 use super::overlay::read_item;
 use super::read::Clocks;
+use super::selection::MAX_PAGE_WORK_BYTES;
 use crate::engine::{StateError, StateResult, StateView};
 use crate::index::extract::extract;
 use crate::index::value::length_in;
@@ -33,6 +34,13 @@ pub struct IndexQuery<'a> {
     pub clocks: Clocks,
 }
 
+/// The items that a page has read. An item with several values is read for each of them.
+#[derive(Default)]
+struct ItemReads {
+    count: u64,
+    bytes: usize,
+}
+
 /// One page of the partition's results, ordered by value and then by key.
 pub fn index_page(
     state: &dyn StateView,
@@ -41,6 +49,7 @@ pub fn index_page(
 ) -> StateResult<IndexPage> {
     let mut page = IndexPage::default();
     let mut bytes = 0;
+    let mut reads = ItemReads::default();
     let reverse = question.request.reverse;
     let (table, buckets, index) = (descriptor.table, descriptor.buckets, question.definition.id);
     for (start, end) in question.remaining_ranges() {
@@ -50,15 +59,14 @@ pub fn index_page(
         while let Some((entry, value)) = entries.next()? {
             let request = question.request;
             let full = page.hits.len() as u64 == request.limit || bytes >= request.max_bytes;
-            if page.entries == MAX_PAGE_ENTRIES || (full && !request.count_only) {
+            let is_exhausted = page.entries == MAX_PAGE_ENTRIES || reads.bytes >= MAX_PAGE_WORK_BYTES;
+            if is_exhausted || (full && !request.count_only) {
                 page.more = true;
                 break;
             }
             page.entries += 1;
             let position = question.parse_position(keys::parse_index_entry(entry), descriptor)?;
-            if let Some(item) =
-                question.matching_item(state, descriptor, &position, value, &mut page.items)?
-            {
+            if let Some(item) = question.matching_item(state, descriptor, &position, value, &mut reads)? {
                 page.count += 1;
                 if !request.count_only {
                     bytes += (item.key.len() + item.value.len()) as u64 + 32;
@@ -72,14 +80,12 @@ pub fn index_page(
             break;
         }
     }
-    Ok(page)
+    Ok(IndexPage { items: reads.count, ..page })
 }
 
 impl IndexQuery<'_> {
     /// The ranges that are still to be read, as bounds of entries, in reading order.
     fn remaining_ranges(&self) -> Vec<(Bytes, Bytes)> {
-        let after =
-            self.request.after.as_ref().map(|position| [&position.value[..], &position.key[..]].concat());
         let mut ranges: Vec<(Bytes, Bytes)> =
             self.ranges.iter().map(|range| (range.start.clone(), range.end.clone())).collect();
         // Long strings that differ only after the indexed part have the same range.
@@ -87,11 +93,15 @@ impl IndexQuery<'_> {
         if self.request.reverse {
             ranges.reverse();
         }
-        for (start, end) in &mut ranges {
-            match &after {
-                Some(after) if self.request.reverse => *end = end.clone().min(after.clone().into()),
-                Some(after) => *start = start.clone().max([after, &[0][..]].concat().into()),
-                None => {}
+        if let Some(IndexPosition { value, key }) = &self.request.after {
+            // All ranges share these bounds, because a client can forge a long one.
+            let next = Bytes::from([&value[..], key, &[0]].concat());
+            let last = next.slice(..next.len() - 1);
+            for (start, end) in &mut ranges {
+                match self.request.reverse {
+                    true => *end = end.clone().min(last.clone()),
+                    false => *start = start.clone().max(next.clone()),
+                }
             }
         }
         ranges.retain(|(start, end)| start < end);
@@ -116,7 +126,7 @@ impl IndexQuery<'_> {
         descriptor: &Descriptor,
         place: &IndexPosition,
         entry: &[u8],
-        read: &mut u64,
+        reads: &mut ItemReads,
     ) -> StateResult<Option<Item>> {
         let (flags, expires_at_ms) = parse_entry(entry);
         if is_due(expires_at_ms, self.clocks.partition_ms) {
@@ -130,7 +140,6 @@ impl IndexQuery<'_> {
                 StoredItem { version: 0, expires_at_ms, content: ContentKind::Bytes, value: Bytes::new() };
             return Ok(Some(item.into_item(key, self.clocks.time_before(expires_at_ms))));
         }
-        *read += 1;
         let bucket = descriptor.bucket_count.bucket_of_key(&key);
         let Some(item) = read_item(state, descriptor.table, bucket, &key)? else {
             return Err(StateError::Damaged {
@@ -138,6 +147,8 @@ impl IndexQuery<'_> {
                 why: format!("key {:?} does not exist", String::from_utf8_lossy(&key)),
             });
         };
+        reads.count += 1;
+        reads.bytes += item.value.len();
         if must_read_item && !self.is_first_match(place, &item) {
             return Ok(None);
         }

@@ -15,7 +15,7 @@ use crate::json::projection::{Projection, ProjectionError};
 /// Limit on the items that one partition examines for a page.
 const MAX_PAGE_ITEMS: u64 = 10_000;
 /// Limit on the bytes of values that it reads for a page. The last item may exceed it.
-const MAX_PAGE_WORK_BYTES: usize = 16 << 20;
+pub(super) const MAX_PAGE_WORK_BYTES: usize = 16 << 20;
 
 /// The filter and the projection of a scan, and the work done for the current page.
 #[derive(Debug, Default)]
