@@ -104,3 +104,5 @@ fn no_memory(_: MemoryLimitReached) -> tonic::Status {
 mod access_tests;
 #[cfg(test)]
 mod join_tests;
+#[cfg(test)]
+mod metering_tests;

@@ -1,21 +1,27 @@
-//! A node for tests, and one user, who may do everything.
+//! A node for tests, and one user.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use proto::v1::credential::Kind;
 use proto::v1::grant::Right;
-use proto::v1::{Addresses, Credential, Grant, User};
+use proto::v1::{Addresses, Credential, Grant, Grants, PutUserRequest, User};
 use sha2::{Digest, Sha256};
 use state_machine::access::{AccessPolicy, SecurityMode};
 use storage_node::config::{self, Settings, ThisMachine};
 use storage_node::node::{Environment, Node};
+use storage_node::observability::Protocol;
 use storage_node::seams::clock;
 use storage_node::security::access::AccessControl;
 use storage_node::security::tls::Tls;
 use tempfile::TempDir;
 
+use crate::Operations;
+
+/// It only ends hangs.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 /// The name of the user.
 pub const USER: &str = "ann";
 /// The secret of the user.
@@ -46,7 +52,7 @@ pub fn access_with_user() -> Arc<AccessControl> {
     access
 }
 
-/// Requires security, and adds the user.
+/// Requires security, and adds the user, who may do everything.
 pub fn add_user(access: &AccessControl) {
     let user = User {
         name: USER.to_owned(),
@@ -58,8 +64,25 @@ pub fn add_user(access: &AccessControl) {
     access.update(AccessPolicy { mode: SecurityMode::Required, users, ..AccessPolicy::default() });
 }
 
+/// Stores the user in the cluster of a node. It has only the keys with this prefix.
+pub async fn add_user_with_prefix(node: &Arc<Node>, table: &str, prefix: &'static str) {
+    let rights = vec![Right::Read.into(), Right::Write.into()];
+    let grants = vec![Grant { table: table.to_owned(), prefix: prefix.into(), rights }];
+    let user = PutUserRequest {
+        name: USER.to_owned(),
+        grants: Some(Grants { grants }),
+        credential: Some(credential()),
+        ..PutUserRequest::default()
+    };
+    let operations = Operations::new(Arc::clone(node), Protocol::Grpc);
+    operations.admin(&operations.context(TIMEOUT), user).await.unwrap();
+    let mut policy = node.access.changes();
+    let has_user = policy.wait_for(|policy| policy.users.contains_key(USER));
+    tokio::time::timeout(TIMEOUT, has_user).await.unwrap().unwrap();
+}
+
 /// The hash of [`SECRET`].
-pub fn credential() -> Credential {
+fn credential() -> Credential {
     Credential { kind: Some(Kind::TokenSha256(Sha256::digest(SECRET).to_vec().into())) }
 }
 

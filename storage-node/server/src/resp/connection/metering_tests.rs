@@ -5,8 +5,6 @@
 
 use std::sync::Arc;
 
-use proto::v1::grant::Right;
-use proto::v1::{Grant, Grants, PutUserRequest};
 use storage_node::node::Node;
 use storage_node::observability::Protocol;
 use tempfile::TempDir;
@@ -14,7 +12,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::*;
 use crate::connections::{ClientConnection, Connections};
-use crate::node_for_tests::{self, SECRET, USER};
+use crate::node_for_tests::{self, SECRET, TIMEOUT, USER};
 use crate::resp::{DEFAULT_TABLE, Shared, command_table};
 
 const MEMORY_FACTOR: usize = 4;
@@ -24,7 +22,6 @@ const FREE_BYTES: usize = 512 << 10;
 /// How often an argument is repeated. Several commands accept 1,000.
 const REPETITIONS: [usize; 5] = [0, 1, 2, 1_000, 10_000];
 const MAX_REQUEST_BYTES: usize = 1 << 20;
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Commands with the options that their declarations do not name.
 const WITH_OPTIONS: [&str; 13] = [
@@ -105,8 +102,10 @@ fn requests(max_repetitions: usize) -> Vec<(String, Request)> {
             own.extend(fitting.map(|word| [head.clone(), vec![word; count]].concat()));
         }
         own.dedup();
-        // The name alone gets its arguments as unknown subcommands.
-        own.retain(|request| spec.check_arity(request).is_ok() || request.len() == 2);
+        let is_valid = |request: &Request| spec.check_arity(request).is_ok();
+        // Such a name gets its arguments as unknown subcommands. Each known one has its own requests.
+        let lacks_subcommand = head.len() == 1 && !spec.subcommands.is_empty();
+        own.retain(|request| is_valid(request) || lacks_subcommand && request.len() == 2);
         assert!(!own.is_empty(), "{command} needs a line in WITH_OPTIONS, or more REPETITIONS");
         all.extend(own.into_iter().map(|request| (command.clone(), request)));
     }
@@ -155,25 +154,9 @@ impl Cluster {
         let node = runtime.block_on(node_for_tests::start_node(&folder));
         runtime.block_on(node.create()).unwrap();
         let cluster = Self { node, runtime, _folder: folder };
-        cluster.runtime.block_on(cluster.add_user());
+        cluster.runtime.block_on(node_for_tests::add_user_with_prefix(&cluster.node, DEFAULT_TABLE, "own/"));
         cluster.add_keys("own/");
         cluster
-    }
-
-    async fn add_user(&self) {
-        let rights = vec![Right::Read.into(), Right::Write.into()];
-        let grants = vec![Grant { table: DEFAULT_TABLE.to_owned(), prefix: "own/".into(), rights }];
-        let user = PutUserRequest {
-            name: USER.to_owned(),
-            grants: Some(Grants { grants }),
-            credential: Some(node_for_tests::credential()),
-            ..PutUserRequest::default()
-        };
-        let operations = self.connect(Protocol::Redis).0.operations;
-        operations.admin(&operations.context(TIMEOUT), user).await.unwrap();
-        let mut policy = self.node.access.changes();
-        let has_user = policy.wait_for(|policy| policy.users.contains_key(USER));
-        tokio::time::timeout(TIMEOUT, has_user).await.unwrap().unwrap();
     }
 
     /// The cluster is open, so this needs no login.
