@@ -49,7 +49,8 @@ impl Environment<'_> {
 
 /// Whether a key or a channel begins with one of the prefixes.
 pub fn has_prefix(name: &[u8], prefixes: &[Bytes]) -> bool {
-    prefixes.iter().any(|prefix| name.starts_with(prefix))
+    // An empty slice has no valid address, which makes the masked loads of `memcmp` slow with AVX-512.
+    prefixes.iter().any(|prefix| prefix.is_empty() || name.starts_with(prefix))
 }
 
 /// The state of a command, a transaction or a script that runs.

@@ -116,7 +116,8 @@ impl RespServer {
             connections,
             reject_with(MAX_CLIENTS_REACHED),
             stop,
-            move |stream, slot| connection::serve(self.clone(), stream, slot, shutdown.clone()),
+            // All connections would share the lock of a clone.
+            move |stream, slot| connection::serve(self.clone(), stream, slot, shutdown.child_token()),
         )
         .await;
     }

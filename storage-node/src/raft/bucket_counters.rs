@@ -81,7 +81,10 @@ impl BucketCounters {
     }
 
     fn counter(&self, owned: &Descriptor, bucket: Bucket) -> Option<&Counter> {
-        self.is_used.store(true, Ordering::Relaxed);
+        // A store would take the cache line from the other cores.
+        if !self.is_used.load(Ordering::Relaxed) {
+            self.is_used.store(true, Ordering::Relaxed);
+        }
         let new = || (0..owned.bucket_count.get()).map(|_| Counter::default()).collect();
         self.buckets.get_or_init(new).get(usize::from(bucket.0))
     }

@@ -95,6 +95,9 @@ impl Account {
     pub fn resize(&mut self, bytes: usize) -> Result<(), MemoryLimitReached> {
         let before = self.reservation.bytes();
         let after = bytes.saturating_sub(ALLOWANCE_BYTES);
+        if after == 0 && before == 0 {
+            return Ok(());
+        }
         if after <= before {
             self.force_resize(bytes);
             return Ok(());

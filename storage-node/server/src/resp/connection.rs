@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use proto::failure;
 use proto::v1::Failure;
 use storage_node::admission::UNANNOUNCED_REQUEST_BYTES;
@@ -74,11 +75,13 @@ pub async fn serve(
         stop.cancelled().await;
         tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
     };
+    // Do not wait for a killed client, not even to send it pending replies. The set polls its future only after a
+    // wake-up, because each poll of a token takes locks.
+    let mut ended = FuturesUnordered::from_iter([kill.run_until_cancelled(shutdown_timeout)]);
     tokio::select! {
+        biased;
         _ = connection.run(&stop) => {}
-        // Do not wait for a killed client, not even to send it pending replies.
-        () = kill.cancelled() => {}
-        () = shutdown_timeout => {}
+        _ = ended.next() => {}
     }
 }
 
@@ -115,6 +118,7 @@ async fn execute_requests(
     requests: Vec<Request>,
     out: &mut ReplyWriter<'_>,
 ) -> Result<(), ConnectionError> {
+    session.server.shared.clients.count_commands(requests.len() as u64);
     for request in requests {
         session.handle(request, out).await?;
         if session.is_closing() {

@@ -122,7 +122,6 @@ impl Session {
 
     /// Executes a request, or adds it to the current batch.
     pub async fn handle(&mut self, words: Request, out: &mut ReplyWriter<'_>) -> Result<(), ConnectionError> {
-        self.server.shared.clients.count_commands(1);
         let found = words.first().and_then(command_table::find);
         self.record_command(found);
         let verb = found.and_then(Found::on_connection);

@@ -143,10 +143,13 @@ impl<'a> Unit<'a> {
 
     /// The slot to which the unit is limited. None: it may use all keys of the table.
     fn slot(self, descriptor: &Descriptor) -> Result<Option<Slot>, Interruption> {
+        let has_all_keys = u32::from(descriptor.buckets.count()) == u32::from(descriptor.bucket_count.get());
+        if self.environment.any_keys && has_all_keys && descriptor.frozen_for.is_none() {
+            return Ok(None);
+        }
         let key = self.keys().next().map_or(&[][..], |key| &key[..]);
         descriptor.bucket_of(key).ok_or(Interruption::NotOwned)?;
-        let has_all_keys = u32::from(descriptor.buckets.count()) == u32::from(descriptor.bucket_count.get());
-        Ok((!self.environment.any_keys || !has_all_keys).then(|| Slot::of_key(key)))
+        Ok(Some(Slot::of_key(key)))
     }
 
     /// Runs the commands, and adds their replies to the response. The store keeps their effects only if it has.
