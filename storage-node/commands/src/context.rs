@@ -49,7 +49,7 @@ impl Environment<'_> {
 
 /// Whether a key or a channel begins with one of the prefixes.
 pub fn has_prefix(name: &[u8], prefixes: &[Bytes]) -> bool {
-    // An empty slice has no valid address, which makes the masked loads of `memcmp` slow with AVX-512.
+    // Most grants have the empty prefix, which needs no call of `memcmp`.
     prefixes.iter().any(|prefix| prefix.is_empty() || name.starts_with(prefix))
 }
 

@@ -93,7 +93,7 @@ pub enum Merge {
 }
 
 /// Finds commands by name.
-pub struct Index<H: 'static>(FxHashMap<u64, &'static Spec<H>>);
+pub struct Index<H: 'static>(FxHashMap<&'static [u8], &'static Spec<H>>);
 
 impl Keys {
     /// The second word.
@@ -227,28 +227,17 @@ impl<H: Copy> Spec<H> {
 
 impl<H> Index<H> {
     pub fn new(specs: impl Iterator<Item = &'static Spec<H>>) -> Self {
-        let mut by_hash = FxHashMap::default();
-        for spec in specs {
-            let other = by_hash.insert(hash_ignoring_case(spec.name.as_bytes()), spec);
-            assert!(other.is_none(), "{} has the hash of another command", spec.name);
-        }
-        Self(by_hash)
+        Self(specs.map(|spec| (spec.name.as_bytes(), spec)).collect())
     }
 
     /// Finds a command by its name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<&'static Spec<H>> {
-        self.0
-            .get(&hash_ignoring_case(name))
-            .copied()
-            .filter(|spec| name.eq_ignore_ascii_case(spec.name.as_bytes()))
+        let mut buffer = [0_u8; MAX_NAME_BYTES];
+        let lowercase = buffer.get_mut(..name.len())?;
+        lowercase.copy_from_slice(name);
+        lowercase.make_ascii_lowercase();
+        self.0.get(&*lowercase).copied()
     }
-}
-
-/// Each step of a request looks its command up. A copy in lowercase would take most of that time.
-fn hash_ignoring_case(name: &[u8]) -> u64 {
-    name.iter()
-        .take(MAX_NAME_BYTES)
-        .fold(0, |hash, byte| hash.rotate_left(7) ^ u64::from(byte.to_ascii_lowercase()))
 }
 
 /// The error for an unknown subcommand.
