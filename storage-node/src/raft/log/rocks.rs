@@ -171,7 +171,12 @@ impl Checkpoint {
 
 impl LogEngine for RocksEngine {
     fn write(&self, records: &[Record]) -> Result<(), LogError> {
-        self.store_checkpoint(records, None)
+        let size = records.iter().map(Record::size).sum();
+        let mut batch = WriteBatch::with_capacity_bytes(size);
+        for record in records {
+            keys::lower(record, &mut batch);
+        }
+        self.db.write_opt(batch, &self.synced).map_err(LogError::Write)
     }
 
     fn read_entries(
