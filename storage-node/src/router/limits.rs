@@ -63,10 +63,7 @@ impl Limits {
         }
         match kind {
             OperationKind::Get(get) => {
-                let projection = parts::projection_of(&get.paths)?;
-                projection
-                    .map_or(Ok(()), |projection| projection.check_overlap().map(drop))
-                    .map_err(failure::invalid)?;
+                value_copies(&get.paths)?;
             }
             OperationKind::Put(PutRequest { content, .. })
             | OperationKind::Modify(ModifyRequest {
@@ -229,6 +226,12 @@ fn check_client_id(kind: &OperationKind) -> Result<(), Failure> {
         }
         _ => Ok(()),
     }
+}
+
+/// How many of these paths may select the same part of a value. Too many are an error.
+pub(super) fn value_copies(paths: &[String]) -> Result<usize, Failure> {
+    let projection = parts::projection_of(paths)?;
+    projection.map_or(Ok(1), |projection| projection.check_overlap().map_err(failure::invalid))
 }
 
 #[cfg(test)]

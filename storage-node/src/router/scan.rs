@@ -8,13 +8,13 @@ use proto::failure;
 use proto::v1::read_snapshot_ref::Action;
 use proto::v1::{Failure, IndexHit, IndexPage, IndexPosition, ScanPage, ScanPageRequest, ScanRequest};
 use state_machine::access::common_prefix;
-use state_machine::json::projection::Projection;
 use state_machine::partition::read::{count_items, scan_page};
 use state_machine::partition::selection::Selection;
 use tokio::time::Instant;
 
 use super::context::Context;
 use super::cursor::{self, CursorPosition};
+use super::limits::value_copies;
 use super::local::{LocalError, pages};
 use super::operations::{Router, deadline_exceeded};
 use super::page_requests::{PageError, PageRequest, PageScope};
@@ -174,12 +174,6 @@ pub(super) async fn read_local(
         }
     })
     .await
-}
-
-/// How many of these paths may select the same part of a value. Too many are an error.
-fn value_copies(paths: &[String]) -> Result<usize, Failure> {
-    let projection = Projection::parse(paths).map_err(failure::invalid)?;
-    projection.map_or(Ok(1), |projection| projection.check_overlap().map_err(failure::invalid))
 }
 
 /// The range of keys of a scan: the start is included, the end is excluded. An empty end means no
