@@ -7,7 +7,7 @@ use proto::v1::{ScanPage, ScanPageRequest};
 use super::descriptor::Descriptor;
 use super::ordered_keys::OrderedKeys;
 use super::overlay::{damaged, read_item};
-use super::selection::Selection;
+use super::selection::{MAX_PAGE_WORK_BYTES, Selection};
 use crate::engine::{PinnedState, StateResult, StateView};
 use crate::item::{self, StoredItem};
 use crate::keys::{self, KeyRange, MultiBucketRange};
@@ -90,16 +90,19 @@ pub fn scan_page(
         Err(refused) => return Ok(ScanPage { failure: Some(refused), ..page }),
     };
     let (mut bytes, mut last_examined_key) = (0, Vec::new());
+    // A page of only keys reads their values too.
+    let mut read_bytes = 0;
     while let Some((key, value)) = items.next()? {
         let key = keys::user_key(key);
         let head = StoredItem::decode_head(value).map_err(|why| damaged(descriptor.table, key, &why))?;
         if !item::is_due(head.1, clocks.partition_ms) {
             let full = page.items.len() as u64 == request.limit || bytes >= request.max_bytes;
-            if full || selection.is_exhausted() {
+            if full || read_bytes >= MAX_PAGE_WORK_BYTES || selection.is_exhausted() {
                 page.more = true;
                 page.last_examined_key = last_examined_key.into();
                 break;
             }
+            read_bytes += value.len();
             let stored = StoredItem::decode(Bytes::copy_from_slice(value))
                 .map_err(|why| damaged(descriptor.table, key, &why))?;
             let picked = if selection.is_active() {

@@ -356,6 +356,17 @@ fn a_page_has_the_remaining_ttl_by_the_leaders_clock() {
 }
 
 #[test]
+fn a_page_of_only_keys_ends_after_few_large_values() {
+    let mut it = fixture();
+    for key in ["a", "b", "c", "d", "e"] {
+        it.run(1, PutRequest { value: vec![1; 4 << 20].into(), ..put(key, "") });
+    }
+    let page =
+        it.scan(&ScanPageRequest { limit: 100, max_bytes: 1 << 20, keys_only: true, ..Default::default() });
+    assert_eq!((page.items.len(), page.more), (4, true));
+}
+
+#[test]
 fn a_scan_merges_buckets_in_key_order_both_ways() {
     let mut it = fixture();
     for at in 0..50 {
