@@ -54,7 +54,7 @@ fn finds_a_lease_longer_than_the_election_timeout() -> anyhow::Result<()> {
 #[ignore = "make test-bugs"]
 fn finds_a_missing_vote_guard_after_a_restart() -> anyhow::Result<()> {
     // In addition, one follower must have restarted and another one must just start an election.
-    is_found("missing-vote-guard", 47, 200)
+    is_found("missing-vote-guard", 65, 200)
 }
 
 #[test]
