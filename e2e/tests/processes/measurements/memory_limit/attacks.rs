@@ -4,9 +4,9 @@ use bytes::Bytes;
 use e2e::cluster::security::User;
 use prost::Message;
 use proto::v1::{
-    AlterTableRequest, BatchRequest, BeginWatch, Credential, GetRequest, Grants, Interest, Operation,
-    PutRequest, PutUserRequest, ScanRequest, StreamRequest, TableOptions, TxnRequest, ValueSettings,
-    WatchRequest, credential, value_settings, watch_request,
+    AlterTableRequest, BatchRequest, BeginWatch, Credential, GetRequest, Grants, IndexValues, Interest,
+    Operation, PutRequest, PutUserRequest, QueryRequest, ScanRequest, StreamRequest, TableOptions,
+    TxnRequest, ValueSettings, WatchRequest, credential, query_request, value_settings, watch_request,
 };
 
 use super::wire::{message, open_streams};
@@ -126,6 +126,16 @@ fn over_grpc() -> Vec<Attack> {
             )
         }),
         attack("gRPC: long keys with many index entries", Port::Grpc, 2, many_index_entries),
+        attack("gRPC: queries for many values", Port::Grpc, 50, |user| {
+            let values = (0..1000).map(|value| value.to_string()).collect();
+            let query = QueryRequest {
+                table: "indexed".to_owned(),
+                index: "i0".to_owned(),
+                which: Some(query_request::Which::In(IndexValues { values })),
+                ..Default::default()
+            };
+            unary("KV/Query", user, &query)
+        }),
         attack("gRPC: large writes", Port::Grpc, 50, |user| {
             unary(
                 "KV/Put",
