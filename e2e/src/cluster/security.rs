@@ -10,12 +10,14 @@ use base64::prelude::BASE64_STANDARD;
 use proto::v1::admin_client::AdminClient;
 use proto::v1::{CurrentUserRequest, MapRequest};
 use tempfile::TempDir;
+use tokio::process::Command;
 use tonic::Code;
 use trilith_client::{Credentials, Options, Tls};
 
 use super::Cluster;
 use super::ask::channel;
 use crate::commands::{CommandResult, run, trilith};
+use crate::programs::{self, run_to_end};
 use crate::until;
 
 /// The length of a generated secret: 32 bytes in base64.
@@ -169,6 +171,22 @@ impl Cluster {
     pub async fn trilith_as_owner(&self, arguments: &[&str]) -> anyhow::Result<CommandResult> {
         let node = self.running().next().context("no node is running")?;
         trilith(&self.admin_socket(node)?, arguments).await
+    }
+
+    /// Creates a user through the first node. No node has checked the password yet, so the first login is slow.
+    pub async fn create_user_with_password(
+        &self,
+        name: &str,
+        role: &str,
+        password: &str,
+    ) -> anyhow::Result<User> {
+        let mut command = Command::new(programs::find("trilith")?);
+        command
+            .args(["user", "create", name, "--role", role, "--password"])
+            .env("TRILITH_ENDPOINT", self.admin_socket(0)?);
+        let output = run_to_end("trilith user create", &mut command, password.as_bytes()).await?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(User { name: name.to_owned(), secret: password.to_owned() })
     }
 
     /// Creates a user with these options of `trilith user create`. Returns when all running nodes

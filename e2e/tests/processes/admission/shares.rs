@@ -9,11 +9,12 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use e2e::cluster::security::User;
 use e2e::http_connection::HttpConnection;
+use e2e::metrics::Metrics;
 use e2e::{TIMEOUT, until};
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use futures::{StreamExt as _, stream};
 use prost::Message as _;
-use proto::v1::{Failure, PutRequest, Reason, ScanRequest};
+use proto::v1::{Failure, GetRequest, PutRequest, Reason, ScanRequest};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -27,6 +28,7 @@ use super::{MIB, Node, Protocol};
 const PROTOCOLS: [Protocol; 4] = [Protocol::Grpc, Protocol::Rest, Protocol::Redis, Protocol::Text];
 /// A node must reject a user before it has this many read snapshots.
 const MAX_SNAPSHOTS: usize = 2000;
+const PASSWORD: &str = "a-password-that-is-slow-to-check";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_without_the_right_is_rejected_before_its_body() -> anyhow::Result<()> {
@@ -75,6 +77,34 @@ async fn stalled_uploads_leave_memory_for_another_user() -> anyhow::Result<()> {
     while let Some(upload) = uploads.try_join_next() {
         upload?.context("an upload did not reach the node")?;
     }
+    node.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_that_arrive_with_their_login_get_the_share_of_their_user() -> anyhow::Result<()> {
+    let mut node = Node::start(&[]).await?;
+    let attacker = node.writer("eve").await?;
+    let monitor = node.cluster.create_user("monitor", &["--role=metrics"]).await?;
+    let mut transactions = Vec::new();
+    while has_memory_for_anonymous_clients(&node, &monitor).await? {
+        let mut connection = node.redis(&attacker, "default").await?;
+        connection.run(&["MULTI"]).await?;
+        connection.run(&["SET", "k", &"v".repeat(3 * MIB)]).await?;
+        transactions.push(connection);
+        ensure!(transactions.len() < 100, "open transactions take no memory");
+    }
+    for (protocol, name) in PROTOCOLS.into_iter().zip(["ann", "bob", "cat", "dan"]) {
+        let user = node.cluster.create_user_with_password(name, "writer", PASSWORD).await?;
+        let result = put_with_login(&node, &user, protocol).await;
+        node.record(protocol, result);
+    }
+    let user = node.cluster.create_user_with_password("fay", "reader", PASSWORD).await?;
+    let client = node.cluster.kv_at(0)?;
+    let get = async |_| {
+        let request = user.request(GetRequest { key: "missing".into(), ..Default::default() })?;
+        anyhow::Ok(client.clone().get(request).await?)
+    };
+    node.record("many calls", try_join_all((0..50).map(get)).await.map(drop));
     node.finish()
 }
 
@@ -216,6 +246,30 @@ async fn put(node: &Node, user: &User, protocol: Protocol) -> anyhow::Result<()>
         }
     }
     Ok(())
+}
+
+/// A large put that does not wait for the response to its login.
+async fn put_with_login(node: &Node, user: &User, protocol: Protocol) -> anyhow::Result<()> {
+    let (end, expected) = match protocol {
+        Protocol::Grpc | Protocol::Rest => return put(node, user, protocol).await,
+        Protocol::Redis => ("v\r\n", "+OK\r\n+OK\r\n"),
+        Protocol::Text => ("v\n", "OK\nOK\n"),
+    };
+    let (address, start) = incomplete_put(node, user, protocol, MIB)?;
+    let mut stream = BufReader::new(TcpStream::connect(address).await?);
+    timeout(TIMEOUT, stream.write_all(&[&start, end.as_bytes()].concat())).await??;
+    let mut responses = String::new();
+    for _ in expected.lines() {
+        timeout(TIMEOUT, stream.read_line(&mut responses)).await??;
+    }
+    ensure!(responses == expected, "the responses are {responses:?}");
+    Ok(())
+}
+
+async fn has_memory_for_anonymous_clients(node: &Node, monitor: &User) -> anyhow::Result<bool> {
+    let metrics = Metrics::scrape(node.cluster.http_address(0)?, monitor).await?;
+    let bytes = |metric| metrics.sum_by(metric, "part")?.remove("requests").context("the pool has no gauge");
+    Ok(bytes("trilith_memory_used_bytes")? <= bytes("trilith_memory_budget_bytes")? / 2)
 }
 
 /// Reads the first page of a scan. Returns false if the node has no read snapshot for it.

@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::cluster::security::{Certificates, User, replace};
-use e2e::programs::{self, run_to_end};
 use e2e::redis::Reply;
 use e2e::{Cluster, ClusterOptions, Scenario, limit, until};
 use proto::v1::ListSlowOperationsRequest;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::matrix::grpc::{self, encoded, watch_request};
@@ -32,7 +30,7 @@ async fn access_can_be_revoked_and_recovered() -> anyhow::Result<()> {
     let options = ClusterOptions { nodes: 1, partitions: 1, arguments, ..ClusterOptions::default() };
     let mut cluster = Cluster::form(options).await?;
     let ann = cluster.create_user("ann", &["--role", "reader"]).await?;
-    let bob = create_user_with_password(&cluster).await?;
+    let bob = cluster.create_user_with_password("bob", "reader", PASSWORD).await?;
     cluster.trilith_as_owner(&["put", "k", "1"]).await?.exited_with(0)?;
     cluster.set_security("required").await?;
 
@@ -98,16 +96,6 @@ async fn slow_operations_show_only_readable_keys(
     let keys: BTreeSet<_> = listed.iter().map(|operation| operation.key.as_deref()).collect();
     ensure!(keys == BTreeSet::from([None, Some(b"public/a".as_slice())]), "the user sees {keys:?}");
     cluster.trilith_as_owner(&["user", "drop", "dan"]).await?.exited_with(0)
-}
-
-async fn create_user_with_password(cluster: &Cluster) -> anyhow::Result<User> {
-    let mut command = Command::new(programs::find("trilith")?);
-    command
-        .args(["user", "create", "bob", "--role", "reader", "--password"])
-        .env("TRILITH_ENDPOINT", cluster.admin_socket(0)?);
-    let output = run_to_end("trilith user create bob", &mut command, PASSWORD.as_bytes()).await?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(User { name: "bob".to_owned(), secret: PASSWORD.to_owned() })
 }
 
 async fn a_dropped_user_has_no_access(cluster: &Cluster, user: &User) -> anyhow::Result<()> {

@@ -3,12 +3,13 @@
 use std::future::ready;
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt as _};
+use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use storage_node::memory::Pool;
 use storage_node::observability::Protocol;
@@ -58,6 +59,24 @@ pub struct GrpcConnection {
     /// Whether the HTTP/2 library may have opened calls that it has not passed on yet.
     has_unaccepted_calls: Arc<AtomicBool>,
     inboxes: Arc<Mutex<Vec<Weak<Mutex<Inbox>>>>>,
+    logins: Arc<Logins>,
+}
+
+/// The calls that may authenticate a connection.
+#[derive(Default)]
+struct Logins {
+    pending: AtomicUsize,
+    reader: AtomicWaker,
+}
+
+/// A call has this until its credentials are checked.
+pub(super) struct PendingLogin(Arc<Logins>);
+
+impl Drop for PendingLogin {
+    fn drop(&mut self) {
+        self.0.pending.fetch_sub(1, Ordering::Release);
+        self.0.reader.wake();
+    }
 }
 
 /// A connection that counts towards the connection limit until it is dropped.
@@ -122,7 +141,22 @@ impl GrpcConnection {
             has_rejected: Arc::default(),
             has_unaccepted_calls: Arc::default(),
             inboxes: Arc::default(),
+            logins: Arc::default(),
         }
+    }
+
+    /// Returns `None` if the connection needs no login.
+    pub(super) fn begin_login(&self) -> Option<PendingLogin> {
+        self.memory.client().is_unauthenticated().then(|| {
+            self.logins.pending.fetch_add(1, Ordering::Relaxed);
+            PendingLogin(Arc::clone(&self.logins))
+        })
+    }
+
+    /// Ready once it is known for whom the memory of the connection counts.
+    fn poll_logins(&self, context: &Context<'_>) -> Poll<()> {
+        self.logins.reader.register(context.waker());
+        if self.logins.pending.load(Ordering::Acquire) == 0 { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Makes the connection pause once it has read all that has arrived.
@@ -200,6 +234,8 @@ impl AdmittedStream {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
+        // A client without a user gets no memory from a busy node, so further data would fail a valid call.
+        ready!(self.connection.poll_logins(context));
         let end = || tokio::spawn(async {});
         let ended = ready!(Pin::new(self.turn.end.get_or_insert_with(end)).poll(context));
         if self.turn.bytes >= TURN_BYTES {

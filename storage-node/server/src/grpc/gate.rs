@@ -22,7 +22,7 @@ use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tower::{Layer, Service, ServiceExt as _};
 
-use super::connection::GrpcConnection;
+use super::connection::{GrpcConnection, PendingLogin};
 use super::decoded_size::MessageType;
 use super::kv::KvCall;
 use super::requests::Requests;
@@ -146,8 +146,9 @@ impl Service<Request<Body>> for GatedRoutes {
             None => MAX_OTHER_REQUEST_BYTES,
         };
         let requests = Requests::new(body, connection, message_type, max_bytes);
+        let login = connection.begin_login();
         self.clone()
-            .serve(parts, requests, memory)
+            .serve(parts, requests, memory, login)
             .map(|result| Ok(result.unwrap_or_else(Status::into_http)))
             .boxed()
     }
@@ -169,6 +170,7 @@ impl GatedRoutes {
         mut parts: Parts,
         requests: Requests,
         memory: MemoryReservation,
+        login: Option<PendingLogin>,
     ) -> Result<Response<Body>, Status> {
         let (gate, routes) = &*self.0;
         // Probes have no user.
@@ -176,6 +178,7 @@ impl GatedRoutes {
             true => Caller::Anonymous,
             false => gate.authenticate(&parts).await.map_err(status)?,
         };
+        drop(login);
         if let Some(method) = parts.uri.path().strip_prefix(KV).filter(|_| gate.audience != Audience::Peers) {
             let (operations, metadata) =
                 (gate.operations.with_caller(caller), MetadataMap::from_headers(parts.headers));

@@ -124,7 +124,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Send> Connection<S, T> {
             if self.is_finished() {
                 break;
             }
+            // A client without a user gets no memory from a busy node, so further input would fail a valid line.
+            let awaits_login =
+                !self.pipeline.is_empty() && self.input_memory.connection().client().is_unauthenticated();
             let can_read = !self.closing
+                && !awaits_login
                 && self.parsed == self.input_buffer.len()
                 && self.blocked.is_none()
                 && self.pending_turn.is_none();
