@@ -29,12 +29,14 @@ use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+pub use self::accept_queue::AcceptQueue;
 pub use self::client::ClientConnection;
 pub use self::memory::{ALLOWANCE_BYTES, MemoryLimitReached};
 use self::memory::{Account, RequestMemory};
 use self::offload::Offloading;
 use self::slots::Slots;
 
+mod accept_queue;
 mod client;
 mod memory;
 mod offload;
@@ -93,6 +95,8 @@ impl Listener {
 #[derive(Debug)]
 pub struct ConnectionLimits {
     slots: Slots,
+    /// Each connection in an [`AcceptQueue`] has a clone.
+    waiting_count: Arc<()>,
     memory: Arc<RequestMemory>,
     offloading: Arc<Offloading>,
 }
@@ -101,6 +105,7 @@ impl ConnectionLimits {
     pub fn new(max_connections: usize, memory: Arc<Pool>) -> Arc<Self> {
         Arc::new(Self {
             slots: Slots::new(max_connections),
+            waiting_count: Arc::default(),
             memory: RequestMemory::new(memory),
             offloading: Offloading::new(),
         })
@@ -330,7 +335,7 @@ pub fn reject_with(
 }
 
 /// Accepts connections until `stop` is cancelled, and runs a handler for each. Connections over the
-/// limit are rejected. Returns when all handlers have ended; they must watch `stop` themselves.
+/// limit are rejected. Returns when all handlers have ended; they must watch their child of `stop`.
 pub async fn serve<C, F, R>(
     listener: Listener,
     protocol: Protocol,
@@ -339,7 +344,7 @@ pub async fn serve<C, F, R>(
     stop: CancellationToken,
     handle: C,
 ) where
-    C: Fn(Box<dyn Duplex>, ConnectionPermit) -> F,
+    C: Fn(Box<dyn Duplex>, ConnectionPermit, CancellationToken) -> F,
     F: Future<Output = ()> + Send + 'static,
     R: Fn(Box<dyn Duplex>, Arc<ClientConnection>) -> BoxFuture<'static, ()>,
 {
@@ -360,7 +365,9 @@ pub async fn serve<C, F, R>(
         };
         match connections.admit(Arc::clone(&client)) {
             Some(permit) => {
-                let handling = connections.run_until_replaced(&client, handle(stream, permit));
+                // All connections would share the lock of a clone.
+                let handler = handle(stream, permit, stop.child_token());
+                let handling = connections.run_until_replaced(&client, handler);
                 let disconnection = connections.disconnection();
                 running.spawn(async move {
                     tokio::select! {

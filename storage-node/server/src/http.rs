@@ -135,7 +135,10 @@ async fn serve_until(
     };
     let allowed = Arc::new(allowed);
     let all = hosts::reject_unknown_hosts(all, &allowed);
-    let converse = move |stream, slot| connection::serve(stream, slot, all.clone(), shutdown.clone());
+    let converse = move |stream, slot, stop| {
+        let shutdown = Shutdown { leaving: shutdown.leaving.child_token(), stop };
+        connection::serve(stream, slot, all.clone(), shutdown)
+    };
     let (spare, reject, stopped) = (
         Arc::new(Semaphore::new(MAX_PROBES_OVER_LIMIT)),
         connections::reject_with(OVERLOADED_RESPONSE),

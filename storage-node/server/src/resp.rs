@@ -109,16 +109,7 @@ impl RespServer {
     /// Serves connections until `stop` is cancelled.
     pub async fn serve(self, listener: Listener, stop: CancellationToken) {
         let (protocol, connections) = (self.operations.protocol(), Arc::clone(&self.shared.connections));
-        let shutdown = stop.clone();
-        serve(
-            listener,
-            protocol,
-            connections,
-            reject_with(MAX_CLIENTS_REACHED),
-            stop,
-            // All connections would share the lock of a clone.
-            move |stream, slot| connection::serve(self.clone(), stream, slot, shutdown.child_token()),
-        )
-        .await;
+        let handle = move |stream, slot, stop| connection::serve(self.clone(), stream, slot, stop);
+        serve(listener, protocol, connections, reject_with(MAX_CLIENTS_REACHED), stop, handle).await;
     }
 }

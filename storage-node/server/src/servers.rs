@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
-use crate::connections::{ConnectionLimits, Connections, Listener};
+use crate::connections::{AcceptQueue, ConnectionLimits, Connections, Listener};
 use crate::resp::{self, RespServer};
 use crate::text::connection::Limits;
 use crate::{Operations, grpc, http, readiness, text};
@@ -64,7 +64,8 @@ impl Servers {
             all_connections.push(Arc::clone(&connections));
             connections
         };
-        let tcp = |listener| Listener::Tcp(listener, Arc::clone(&node.tls));
+        let queued = |port, protocol| Box::new(AcceptQueue::new(port, protocol, Arc::clone(&limits)));
+        let tcp = |port, protocol| Listener::Tcp(queued(port, protocol), Arc::clone(&node.tls));
 
         let (reporter, health) = tonic_health::server::health_reporter();
         readiness::report(&reporter, node.ready().is_ok()).await;
@@ -74,7 +75,7 @@ impl Servers {
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
             .build_v1()?;
         let admitted = grpc::connection::limit_connections(
-            listeners.grpc,
+            queued(listeners.grpc, Protocol::Grpc),
             connections(&[("protocols", "grpc")]),
             Arc::clone(&node.tls),
         );
@@ -99,8 +100,8 @@ impl Servers {
         let shared_connections = connections(&[("protocols", "redis,text")]);
         let shared = resp::Shared::new(Arc::clone(&shared_connections));
         let resp_listeners = [
-            (listeners.redis.map(tcp), Protocol::Redis),
-            (listeners.redis_cluster.map(tcp), Protocol::RedisCluster),
+            (listeners.redis.map(|port| tcp(port, Protocol::Redis)), Protocol::Redis),
+            (listeners.redis_cluster.map(|port| tcp(port, Protocol::RedisCluster)), Protocol::RedisCluster),
             (listeners.redis_socket.map(Listener::Unix), Protocol::Redis),
         ];
         for (listener, protocol) in resp_listeners {
@@ -111,7 +112,8 @@ impl Servers {
         if let Some(listener) = listeners.text {
             let operations = Operations::new(Arc::clone(node), Protocol::Text);
             let limits = Limits::from_config(config);
-            let server = text::serve(tcp(listener), operations, shared_connections, limits, stop.clone());
+            let listener = tcp(listener, Protocol::Text);
+            let server = text::serve(listener, operations, shared_connections, limits, stop.clone());
             clients.push(tokio::spawn(server));
         }
 
@@ -121,7 +123,7 @@ impl Servers {
             .merge(http::rest::router(Operations::new(Arc::clone(node), Protocol::Http)))
             .merge(http::console::router(console));
         clients.push(tokio::spawn(http::serve(
-            tcp(listeners.http),
+            tcp(listeners.http, Protocol::Http),
             http::Routers { admitted, probes },
             http::hosts::allowed(config, host_name),
             connections(&[("protocols", "http")]),

@@ -69,10 +69,10 @@ pub async fn serve(
     rules: Limits,
     stop: CancellationToken,
 ) {
-    let (protocol, shutdown) = (operations.protocol(), stop.clone());
-    let run = move |stream, slot: ConnectionPermit| {
+    let protocol = operations.protocol();
+    let run = move |stream, slot: ConnectionPermit, stop| {
         let store = ClientStore::new(operations.clone(), Arc::clone(&slot.client));
-        Connection::new(stream, slot, rules, store).run(shutdown.clone())
+        Connection::new(stream, slot, rules, store).run(stop)
     };
     let reject = connections::reject_with(response::TOO_MANY_CONNECTIONS);
     connections::serve(listener, protocol, connections, reject, stop, run).await;

@@ -10,9 +10,11 @@ use proto::v1::Failure;
 use state_machine::access::{AccessPolicy, SecurityMode};
 use storage_node::memory::{Holder, Purpose, UserId};
 use storage_node::observability::Protocol;
+use storage_node::seams::clock;
 use storage_node::seams::network::Socket;
 use storage_node::security::access::{AccessControl, Action, Caller, Transport};
 use storage_node::security::tls::{ServerStream, Tls};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Connections;
@@ -25,6 +27,7 @@ pub struct ClientConnection {
     pub transport: Arc<Transport>,
     /// Whether a new client may replace this one until it has authenticated.
     pub(super) must_authenticate: bool,
+    pub(super) accepted_at: Instant,
     /// The first user that has made a request. The connection and its memory count for it.
     user: OnceLock<UserId>,
     /// Its listeners and its ID, once it is admitted.
@@ -76,6 +79,7 @@ impl ClientConnection {
             address,
             transport,
             must_authenticate,
+            accepted_at: clock::now(),
             user: OnceLock::new(),
             admitted: OnceLock::new(),
             has_made_request: AtomicBool::new(false),

@@ -2,15 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use storage_node::memory::{Holder, Pool, Purpose, Reservation, UserId};
 use storage_node::observability::Protocol;
+use storage_node::seams::clock;
 
 use super::client::ClientConnection;
 
 /// Clients that have not authenticated always get this part of the limit, in addition to the others.
 const UNAUTHENTICATED_DIVISOR: usize = 2;
+/// Each protocol may have this part of the limit for them, even if another one has all the room.
+const PROTOCOL_DIVISOR: usize = 64;
+/// The time in which a client can log in. It is shorter than the timeout of the readiness probe, because a new
+/// connection may wait this long.
+pub(super) const LOGIN_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The open connections, by their ID.
 #[derive(Debug)]
@@ -57,11 +64,15 @@ impl Slots {
         if state.assigned.get(&id).is_some_and(|(slot, _)| slot.holder() == holder) {
             return true;
         }
-        let Some(client) = state.remove(id, protocol) else { return false };
+        // Its previous unit is released first, so that it does not count against the share.
+        let without_unit = state.assigned.remove(&id).map(|(_, client)| client);
         let Ok(slot) = self.pool.try_reserve(holder, 1) else {
-            self.add_unauthenticated(&mut state, id, client);
+            if let Some(client) = without_unit {
+                self.add_unauthenticated(&mut state, id, client);
+            }
             return false;
         };
+        let Some(client) = without_unit.or_else(|| state.remove(id, protocol)) else { return false };
         state.assigned.insert(id, (slot, client));
         true
     }
@@ -70,18 +81,34 @@ impl Slots {
         self.state.lock().remove(id, protocol);
     }
 
-    /// Without room, replaces the oldest client of the protocol with the most. So a flood on one port does not end
-    /// the logins and probes on another.
+    /// Whether a new client of this protocol would replace one in its grace period.
+    pub fn would_interrupt_login(&self, protocol: Protocol) -> bool {
+        self.next_replaced(&self.state.lock(), protocol)
+            .is_some_and(|(_, client)| is_in_grace_period(&client))
+    }
+
     fn add_unauthenticated(&self, state: &mut State, id: u64, client: Arc<ClientConnection>) {
-        let room = (self.capacity() - self.pool.used()).max(self.capacity() / UNAUTHENTICATED_DIVISOR);
-        let by_protocol = &mut state.unauthenticated;
-        if by_protocol.iter().map(BTreeMap::len).sum::<usize>() >= room
-            && let Some(most) = by_protocol.iter_mut().max_by_key(|clients| clients.len())
-            && let Some((_, oldest)) = most.pop_first()
-        {
+        if let Some((oldest_id, oldest)) = self.next_replaced(state, client.protocol) {
+            state.remove(oldest_id, oldest.protocol);
             oldest.replace();
         }
-        by_protocol[client.protocol as usize].insert(id, client);
+        state.unauthenticated[client.protocol as usize].insert(id, client);
+    }
+
+    /// Without room, a new client replaces the oldest of the protocol with the most. So a flood on one port does not
+    /// end the logins and probes on another.
+    fn next_replaced(&self, state: &State, protocol: Protocol) -> Option<(u64, Arc<ClientConnection>)> {
+        let room = (self.capacity() - self.pool.used()).max(self.capacity() / UNAUTHENTICATED_DIVISOR);
+        let by_protocol = &state.unauthenticated;
+        if by_protocol.iter().map(BTreeMap::len).sum::<usize>() < room {
+            return None;
+        }
+        let (id, oldest) = by_protocol.iter().max_by_key(|clients| clients.len())?.first_key_value()?;
+        let has_own_room = by_protocol[protocol as usize].len() < self.capacity().div_ceil(PROTOCOL_DIVISOR);
+        if has_own_room && is_in_grace_period(oldest) {
+            return None;
+        }
+        Some((*id, Arc::clone(oldest)))
     }
 }
 
@@ -90,6 +117,10 @@ impl State {
         let assigned = self.assigned.remove(&id).map(|(_, client)| client);
         assigned.or_else(|| self.unauthenticated[protocol as usize].remove(&id))
     }
+}
+
+fn is_in_grace_period(client: &ClientConnection) -> bool {
+    clock::now() < client.accepted_at + LOGIN_GRACE_PERIOD
 }
 
 /// Anonymous clients count as one user for each protocol, so that two protocols leave room for a third.

@@ -85,8 +85,6 @@ pub async fn serve(
     let client = Arc::clone(&permit.client);
     let disconnection = permit.connections().disconnection();
     let memory = ConnectionMemory::new(permit);
-    // A token of its own, because all connections would share the lock of the common one.
-    let leaving = leaving.child_token();
     let service = service_fn(move |mut request: Request<Incoming>| {
         let reservation = Arc::new(Mutex::new(memory.empty_reservation()));
         request.extensions_mut().insert(MemoryAccount { reservation });
