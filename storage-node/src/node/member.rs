@@ -511,7 +511,8 @@ impl Member {
         );
         tasks.spawn("hibernation", monitor::run(groups()));
         let (peers, processors) = (Arc::clone(&self.peers), usable_processors());
-        tasks.spawn("coalesced heartbeats", coalescing::run(groups(), peers, processors));
+        let requests = Arc::clone(&self.router.admission().pools.requests);
+        tasks.spawn("coalesced heartbeats", coalescing::run(groups(), peers, requests, processors));
     }
 
     /// Registers this node's addresses until the metadata leader has them, and stores the addresses

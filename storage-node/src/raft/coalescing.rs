@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::Groups;
 use super::network::peers::Peers;
+use crate::memory::Pool;
 use crate::seams::{clock, runtime, simulation};
 
 /// The timers and heartbeats of this many awake replicas use a fifth of a processor, by an estimate from a profile.
@@ -36,6 +37,14 @@ const MAX_UNTHROTTLED_REPLICAS: usize = 32;
 const MAX_PAUSE_INTERVALS: u32 = 32;
 /// A punctual check shortens the pause by one part in this many. So 22 checks halve it.
 const PAUSE_DECAY_DIVISOR: u32 = 32;
+/// More than this part of the memory for requests is a backlog that can delay heartbeats.
+const BACKLOG_DIVISOR: usize = 4;
+
+/// The first late check may already exceed the election timeout. Requests take their memory before they take
+/// processor time, so a backlog warns the other nodes earlier.
+fn expects_late_heartbeats(lateness: Duration, interval: Duration, requests: &Pool) -> bool {
+    lateness > interval || requests.used() > requests.capacity() / BACKLOG_DIVISOR
+}
 
 /// The pause of the timers after a check that ran this much too late. None: they are not throttled.
 fn next_pause(
@@ -76,7 +85,7 @@ impl BusyPeriod {
 }
 
 /// Checks all awake replicas once per heartbeat interval. Runs until it is dropped.
-pub async fn run(groups: Arc<Groups>, peers: Arc<Peers>, processors: f64) {
+pub async fn run(groups: Arc<Groups>, peers: Arc<Peers>, requests: Arc<Pool>, processors: f64) {
     let timing = groups.timing();
     let interval = timing.heartbeat_interval;
     let mut period = BusyPeriod::default();
@@ -85,7 +94,7 @@ pub async fn run(groups: Arc<Groups>, peers: Arc<Peers>, processors: f64) {
         let due = clock::now() + interval;
         tokio::time::sleep_until(due).await;
         let lateness = due.elapsed();
-        if lateness > interval {
+        if expects_late_heartbeats(lateness, interval, &requests) {
             peers.liveness().record_starvation();
         }
         let awake = groups.matching(|group| !group.hibernation().is_hibernating());
@@ -105,6 +114,7 @@ pub async fn run(groups: Arc<Groups>, peers: Arc<Peers>, processors: f64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::memory::{Purpose, UserId};
 
     #[test]
     fn timers_pause_for_longer_while_checks_are_late_and_recover_afterwards() {
@@ -130,5 +140,16 @@ mod tests {
         let states = checks.map(|(time, is_busy)| period.update(is_busy, start + second * time, second));
         let (off, announced, on) = ((false, false), (true, false), (true, true));
         assert_eq!(states, [off, announced, on, on, on, announced, off, announced]);
+    }
+
+    #[test]
+    fn a_backlog_of_requests_warns_before_a_check_is_late() {
+        let interval = Duration::from_millis(100);
+        let requests = Pool::new(100);
+        let mut backlog = requests.try_reserve(UserId::ANONYMOUS.holder(Purpose::Logins), 25).unwrap();
+        assert!(!expects_late_heartbeats(interval, interval, &requests));
+        assert!(expects_late_heartbeats(interval * 2, interval, &requests));
+        backlog.resize(26).unwrap();
+        assert!(expects_late_heartbeats(Duration::ZERO, interval, &requests));
     }
 }

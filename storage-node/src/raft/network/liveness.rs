@@ -29,7 +29,7 @@ use crate::seams::{clock, runtime};
 const ROUND_TRIP_SAMPLES: usize = 16;
 /// How long a node may be silent while it or its observer is starved.
 pub const STARVED_TIMEOUT: Duration = Duration::from_secs(3);
-/// A node counts as starved for this long after a timer has run late.
+/// A node counts as starved for this long after the last sign of it.
 const STARVED_TIME: Duration = Duration::from_secs(20);
 
 /// Identifies a process of another node. It changes with each restart.
@@ -96,7 +96,7 @@ impl Liveness {
         }
     }
 
-    /// Records that a timer of this node has run late.
+    /// Records that a timer of this node has run late, or is about to.
     pub fn record_starvation(&self) {
         *self.starved_until.lock() = Some(clock::now() + STARVED_TIME);
     }
@@ -279,6 +279,10 @@ pub async fn ping_peers(peers: Arc<Peers>, period: Duration, timeout: Duration) 
                     };
                     if pong.is_some() && peer.is_unresponsive(Duration::ZERO) {
                         peer.end_backoff();
+                    }
+                    if pong.is_none() && liveness.alive(peer.node(), Duration::MAX).is_some() {
+                        let waited_ms = sent.elapsed().as_millis() as u64;
+                        tracing::info!(node = %peer.node(), waited_ms, "a node does not respond to a ping");
                     }
                     liveness.record_pong(peer.node(), sent, pong);
                 });

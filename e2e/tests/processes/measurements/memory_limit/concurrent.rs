@@ -61,6 +61,7 @@ async fn all_attacks_at_once_hurt_no_node_and_no_other_table() -> anyhow::Result
     record(bystander.finish(&scenario).await);
     record(exits(&mut target));
     record(leaders.changes(&target).await);
+    record(log_failed_pings(&scenario, &target).map(|()| Vec::new()));
     record(monitor.log_rejected_connections(&scenario, &target).await.map(|()| Vec::new()));
     if target.cluster.running().count() == NODES && costly_attacks::all().iter().all(Attack::is_selected) {
         record(monitor.operations_by_table(&target).await.map(|after| idle_tables(&operations, &after)));
@@ -107,6 +108,16 @@ fn exits(target: &mut Target) -> anyhow::Result<Vec<String>> {
         violations.extend(status.map(|status| format!("node {node} exited with {status}")));
     }
     Ok(violations)
+}
+
+/// They explain a change of leaders, but the end of a node's log has only the attacks.
+fn log_failed_pings(scenario: &Scenario, target: &Target) -> anyhow::Result<()> {
+    for node in 0..NODES {
+        for line in target.cluster.log_of(node)?.lines().filter(|line| line.contains("respond to a ping")) {
+            scenario.log(format_args!("node {node}: {line}"));
+        }
+    }
+    Ok(())
 }
 
 fn idle_tables(before: &BTreeMap<String, u64>, after: &BTreeMap<String, u64>) -> Vec<String> {
