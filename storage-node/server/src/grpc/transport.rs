@@ -61,7 +61,7 @@ pub async fn serve(
                 accepted = incoming.next() => match accepted {
                     Some(Ok(stream)) => {
                         let memory = stream.connection.memory.clone();
-                        let serving = serve_connection(routes.clone(), stream, stop.clone());
+                        let serving = serve_connection(routes.clone(), stream, stop.child_token());
                         connections.spawn(memory.connections().run_until_replaced(memory.client(), serving));
                     }
                     Some(Err(_)) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
