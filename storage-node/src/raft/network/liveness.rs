@@ -240,8 +240,13 @@ impl Liveness {
             seen.round_trips.rotate_right(1);
             seen.round_trips[0] = Some(sent.elapsed());
         }
+        let has_responded = seen.last_response.is_some();
         self.count_nearly_full(&all);
         drop(all);
+        if has_responded && !had_failed && answer.is_none() {
+            let waited_ms = sent.elapsed().as_millis() as u64;
+            tracing::info!(%node, waited_ms, "a node does not respond to a ping");
+        }
         if had_failed && answer.is_some() {
             self.recoveries.send_replace(());
         }
@@ -279,10 +284,6 @@ pub async fn ping_peers(peers: Arc<Peers>, period: Duration, timeout: Duration) 
                     };
                     if pong.is_some() && peer.is_unresponsive(Duration::ZERO) {
                         peer.end_backoff();
-                    }
-                    if pong.is_none() && liveness.alive(peer.node(), Duration::MAX).is_some() {
-                        let waited_ms = sent.elapsed().as_millis() as u64;
-                        tracing::info!(node = %peer.node(), waited_ms, "a node does not respond to a ping");
                     }
                     liveness.record_pong(peer.node(), sent, pong);
                 });
