@@ -20,6 +20,7 @@
 //! [`vote_guard`] restricts replicas after a restart. [`links`] finds a way around a broken link.
 
 pub mod acceptor;
+mod batching;
 pub mod connection;
 pub mod counters;
 pub mod endpoint;

@@ -188,6 +188,7 @@ impl Group {
             raft: raft.clone(),
             table: applied.descriptor().map(|owned| owned.table),
             peers: Arc::clone(&peers),
+            lease: Arc::clone(&leadership.lease),
             entries,
             stamp: Arc::clone(&stamp),
             metrics,

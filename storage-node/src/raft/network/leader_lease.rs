@@ -15,7 +15,7 @@
 //! pipelines of followers that are too slow, so that the log can be purged.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -42,6 +42,7 @@ pub struct LeaderLease {
     released_term: AtomicU64,
     /// The last entry that is no longer retained for any follower.
     purge_index: AtomicU64,
+    followers_may_lag: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,6 +62,7 @@ impl LeaderLease {
             acknowledged: Notify::new(),
             released_term: AtomicU64::new(0),
             purge_index: AtomicU64::new(0),
+            followers_may_lag: AtomicBool::new(false),
         }
     }
 
@@ -77,12 +79,21 @@ impl LeaderLease {
 
     /// The commit index for the followers: at most what the leader has applied.
     pub fn follower_commit(&self, committed: Option<LogId>) -> Option<LogId> {
-        committed.min((self.applied_up_to)())
+        committed.min(self.applied())
     }
 
-    /// Whether the leader has applied an entry.
-    pub fn has_applied(&self, entry: LogId) -> bool {
-        (self.applied_up_to)() >= Some(entry)
+    /// The last entry that the leader has applied.
+    pub fn applied(&self) -> Option<LogId> {
+        (self.applied_up_to)()
+    }
+
+    /// Allows or forbids longer delays for messages that no commit waits for.
+    pub fn let_followers_lag(&self, may_lag: bool) {
+        self.followers_may_lag.store(may_lag, Ordering::Relaxed);
+    }
+
+    pub fn followers_may_lag(&self) -> bool {
+        self.followers_may_lag.load(Ordering::Relaxed)
     }
 
     /// Records that a replica has acknowledged a message which was sent at `sent` in this term. The

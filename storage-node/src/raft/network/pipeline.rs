@@ -10,10 +10,7 @@
 //! both. The append also waits until the leader has applied as much: see
 //! [`leader_lease`](super::leader_lease).
 //!
-//! Each append costs a follower a sync and several wake-ups, however few entries it has. A commit
-//! needs only a majority. So a follower whose response came after the commit gets its next entries
-//! a moment later, several in one append. If its response comes first, it gets them at once again.
-//! See `docs/internals/decisions/0048`.
+//! Entries wait too if no commit needs this follower: see [`batching`](super::batching).
 //!
 //! The pipeline ends with an error if the connection fails, if its send queue is full, or if no
 //! response arrives within the configured timeout. openraft then backs off and opens another one.
@@ -35,6 +32,7 @@ use proto::v1::message::Body;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, Sleep};
 
+use super::batching::{Batching, MIN_DELAY};
 use super::connection::{PeerConnection, Route};
 use super::large_appends::{MIN_LARGE_APPEND_BYTES, WaitingAppend};
 use super::leader_lease::LeaderLease;
@@ -59,46 +57,8 @@ const MIN_BYTES_PER_SECOND: usize = 1 << 20;
 /// A larger append is split into several.
 const MAX_APPEND_BYTES: usize = 4 << 20;
 
-/// How long an append without entries waits for one with entries. Only the follower's state is
-/// delayed. Linearizable reads do not use it, but watches do.
-const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(4);
-
-/// The interval between appends to a follower that commits do not wait for. If another follower
-/// fails, one commit takes longer by this time.
-const BATCH_INTERVAL: Duration = Duration::from_millis(4);
-
 /// The result type that openraft expects.
 pub(super) type RpcResult = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
-
-/// Delays the entries for a follower that the majority does not need.
-struct Batching {
-    /// Whether the last entries were committed without this follower.
-    is_behind_majority: bool,
-    /// Whether all appends of openraft were taken. A backlog is sent without pauses.
-    is_drained: bool,
-    /// When entries were last sent.
-    last_entries_at: Instant,
-    due: Pin<Box<Sleep>>,
-}
-
-impl Batching {
-    fn new(now: Instant) -> Self {
-        let due = Box::pin(tokio::time::sleep_until(now));
-        Self { is_behind_majority: false, is_drained: false, last_entries_at: now, due }
-    }
-
-    /// Whether new entries wait.
-    fn waits(&mut self, context: &mut Context<'_>) -> bool {
-        if !self.is_behind_majority || !self.is_drained {
-            return false;
-        }
-        let due = self.last_entries_at + BATCH_INTERVAL;
-        if self.due.deadline() != due {
-            self.due.as_mut().reset(due);
-        }
-        self.due.poll_unpin(context).is_pending()
-    }
-}
 
 /// A stream of results for a stream of appends.
 pub(super) struct Pipeline<S> {
@@ -177,7 +137,7 @@ where
             responses,
             notice: None,
             notice_due: Box::pin(tokio::time::sleep_until(now)),
-            batching: Batching::new(now),
+            batching: Batching::new(Arc::clone(&lease)),
             lease,
             in_flight: VecDeque::new(),
             bytes_in_flight: 0,
@@ -230,7 +190,7 @@ where
                         return Ok(());
                     }
                     if self.lease.follower_commit(notice.leader_commit) < notice.leader_commit {
-                        self.notice_due.as_mut().reset(clock::now() + COMMIT_NOTICE_DELAY);
+                        self.notice_due.as_mut().reset(clock::now() + MIN_DELAY);
                         continue;
                     }
                 }
@@ -247,7 +207,7 @@ where
     fn take(&mut self, append: AppendEntriesRequest<TypeConfig>) {
         if append.entries.is_empty() && self.next_response > 0 {
             if self.notice.is_none() {
-                self.notice_due.as_mut().reset(clock::now() + COMMIT_NOTICE_DELAY);
+                self.notice_due.as_mut().reset(clock::now() + self.batching.notice_delay());
             }
             self.notice = Some(append);
         } else {
@@ -268,7 +228,7 @@ where
         // Before the append can be sent: the follower's lease starts when it processes the append.
         let at = clock::now();
         if bytes > 0 {
-            self.batching.last_entries_at = at;
+            self.batching.record_entries(at);
         }
         self.stream.send_queue().push(self.route.message(place, body)).map_err(|why| why.to_string())?;
         if self.in_flight.is_empty() {
@@ -296,11 +256,11 @@ where
             }
             _ => {}
         }
-        let bytes = sent.map_or(0, |sent| sent.bytes);
+        let bytes = sent.as_ref().map_or(0, |sent| sent.bytes);
         if let Ok(Ok(Some(flushed))) = &result {
             self.matched = Some(flushed.index());
-            if bytes > 0 {
-                self.batching.is_behind_majority = self.lease.has_applied(*flushed);
+            if let Some(sent) = sent.filter(|_| bytes > 0) {
+                self.batching.record_response(*flushed, sent.at.elapsed());
             }
         }
         self.bytes_in_flight -= bytes;
@@ -449,18 +409,6 @@ mod tests {
 
     use super::*;
     use crate::raft::type_config::{EntryData, LogId, Vote};
-
-    #[tokio::test(start_paused = true)]
-    async fn entries_wait_only_for_a_follower_behind_the_majority_that_has_no_backlog() {
-        let mut context = Context::from_waker(std::task::Waker::noop());
-        let mut batching = Batching::new(clock::now());
-        for (is_behind_majority, is_drained) in [(false, true), (true, false), (true, true)] {
-            (batching.is_behind_majority, batching.is_drained) = (is_behind_majority, is_drained);
-            assert_eq!(batching.waits(&mut context), is_behind_majority && is_drained);
-        }
-        tokio::time::sleep(2 * BATCH_INTERVAL).await;
-        assert!(!batching.waits(&mut context));
-    }
 
     #[test]
     fn a_large_append_is_split_into_consecutive_parts() {

@@ -26,6 +26,8 @@ const MAX_EVALUATION_TIME: Duration = Duration::from_millis(20);
 const MAX_INLINE_TIME: Duration = Duration::from_millis(4);
 /// Effects are in the entry, in the log, and in a message and a frame for each of two followers.
 const COPIES_OF_EFFECTS: usize = 6;
+/// Many entries with larger effects in one append would delay other tables.
+const MAX_LAGGING_EFFECT_BYTES: usize = 192 << 10;
 
 /// Creates the entries of a group.
 pub struct Evaluation {
@@ -87,6 +89,12 @@ impl Evaluation {
     /// Whether it knows the effects of all entries in flight.
     pub(super) fn can_continue(&self) -> bool {
         self.evaluator.as_ref().is_some_and(|evaluator| evaluator.can_continue())
+    }
+
+    /// Whether followers may apply an entry some tens of milliseconds late. Watches would wait for that, and so
+    /// would commands such as a split.
+    pub(super) fn followers_may_lag(&self, entry: &NewEntry) -> bool {
+        (1..=MAX_LAGGING_EFFECT_BYTES).contains(&entry.effect_bytes) && !self.applied.is_watchable()
     }
 
     /// Forgets the entries in flight, and releases the pinned state.

@@ -21,6 +21,7 @@ use crate::admission::fair_share::{Lease, MIN_SHARED_BYTES};
 use crate::memory::Reservation;
 use crate::observability::metrics::Metrics;
 use crate::raft::group::RaftHandle;
+use crate::raft::network::leader_lease::LeaderLease;
 use crate::raft::network::peers::Peers;
 use crate::seams::clock;
 use crate::seams::simulation::{self, Rule};
@@ -52,6 +53,7 @@ pub struct Proposer {
     /// None for the meta group, which never waits for its turn.
     pub table: Option<TableId>,
     pub peers: Arc<Peers>,
+    pub lease: Arc<LeaderLease>,
     pub entries: Arc<EntryLimits>,
     /// The clock for the timestamps of entries.
     pub stamp: Arc<dyn Fn() -> u64 + Send + Sync>,
@@ -114,6 +116,7 @@ impl Proposer {
                         continue;
                     };
                     effect_bytes = entry.effect_bytes;
+                    self.lease.let_followers_lag(evaluation.followers_may_lag(&entry));
                     inject_bugs(&mut entry.batch, in_flight.len());
                     self.metrics.entries_proposed.inc();
                     self.metrics.commands_proposed.inc_by((count - entry.rest.len()) as u64);
@@ -175,7 +178,10 @@ impl Proposer {
             true => Some(self.entries.bytes.acquire(table, capacity, lifetime, bytes).await),
             false => None,
         };
-        Some((share, self.entries.slots.acquire(threads, round_trip, lifetime).await))
+        let slot = self.entries.slots.acquire(threads, round_trip, lifetime).await;
+        // Requests that have arrived join this entry, and the groups of a round begin together.
+        tokio::task::yield_now().await;
+        Some((share, slot))
     }
 
     /// The round trip to the farthest voter that a commit needs.
