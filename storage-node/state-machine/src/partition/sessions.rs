@@ -184,9 +184,12 @@ impl Sessions {
     pub fn remember(&mut self, retry: &Retry, stored: &[u8], clock_ms: u64) {
         let Ok(client) = ClientId::try_from(&retry.client[..]) else { return };
         let session = self.by_client.entry(client).or_default();
-        self.by_use.remove(&(session.last_used_ms, client));
-        session.last_used_ms = clock_ms;
-        self.by_use.insert((clock_ms, client));
+        // An entry often has many writes of one client.
+        if session.last_used_ms != clock_ms || session.responses.is_empty() {
+            self.by_use.remove(&(session.last_used_ms, client));
+            session.last_used_ms = clock_ms;
+            self.by_use.insert((clock_ms, client));
+        }
         if retry.lowest_unacknowledged > session.lowest_unacknowledged {
             session.lowest_unacknowledged = retry.lowest_unacknowledged;
             session.responses = session.responses.split_off(&(retry.lowest_unacknowledged, 0));
