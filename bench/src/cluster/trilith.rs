@@ -220,20 +220,17 @@ impl TrilithCluster {
         send_signal(self.process_id(node)?, if kill { Signal::KILL } else { Signal::TERM })
     }
 
-    /// Kills all nodes at once, and `trilith dev`, and starts the cluster again.
+    /// Kills all nodes at once, and `trilith dev`, and starts the cluster again. As with the other systems, it does
+    /// not wait until that is ready.
     pub async fn kill_and_restart(&mut self) -> Result<(), ClusterError> {
         let nodes = self.process_ids()?;
-        // Kill `trilith dev` first, so that it does not react to exiting nodes.
-        self.dev.kill().await?;
-        for node in &nodes {
-            // The node may have exited with its parent.
-            send_signal(*node, Signal::KILL).ok();
-        }
+        // `trilith dev` reaps them at once. The init process can take seconds for orphans.
+        nodes.iter().try_for_each(|node| send_signal(*node, Signal::KILL))?;
         let gone = |node: &u32| !Path::new(&format!("/proc/{node}")).exists();
         let all_gone = async || nodes.iter().all(gone).then_some(());
         wait_until("killed nodes to exit", START_TIMEOUT, all_gone).await?;
-        *self = Self::start(self.options.clone()).await?;
-        Ok(())
+        self.dev.kill().await?;
+        self.dev.restart()
     }
 
     /// The version that the first node reports.

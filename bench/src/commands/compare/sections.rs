@@ -172,8 +172,11 @@ pub fn all(time: Duration, shrink: u64) -> Vec<Section> {
         distant_zones(time),
         near_zones(time),
         ranges(time, 100_000 / shrink),
+        large_ranges("large-ranges", "Ranges in 1.5 million keys", time, 1_500_000 / shrink),
+        large_ranges("larger-ranges", "Ranges in 7.5 million keys", time, 7_500_000 / shrink),
         ycsb(time, 100_000 / shrink),
         tables(time),
+        partitions(time),
         flood(time),
         large_values(shrink),
         many_keys(time, 10_000_000 / shrink),
@@ -282,8 +285,8 @@ fn ranges(time: Duration, keys: u64) -> Section {
         Step::Prepare(Case::counted("", 256, keys / 10 * 9, deletes).only_trilith()),
         Step::Measure(case("10 keys behind 90,000 deleted ones", 1, Read::From(10)).only_trilith()),
     ];
-    let description = "16 clients read from 100,000 keys with values of 256 bytes. In the first seconds, Trilith fills \
-                       its order cache. For a range without an end, etcd also counts all keys after the start.";
+    let description = "16 clients read from 100,000 keys with values of 256 bytes. For a range without an end, \
+                       etcd also counts all keys after the start.";
     Section {
         goals: vec![
             goal("range of 10 keys, beside etcd", (Throughput, RANGE), Baseline::Etcd, (Some(1.2), 2.0)),
@@ -298,14 +301,39 @@ fn ranges(time: Duration, keys: u64) -> Section {
     }
 }
 
+fn large_ranges(name: &'static str, title: &'static str, time: Duration, keys: u64) -> Section {
+    const FROM: &str = "10 keys from a random start";
+    let without_warm_up = |name, read| {
+        Step::Measure(Case {
+            load: Load::closed(16, time, reads(keys, read)),
+            ..Case::new(name, 0, time, puts(1, 0))
+        })
+    };
+    let steps = vec![
+        Step::Prepare(Case::fill(keys, 100)),
+        without_warm_up(FROM, Read::From(10)),
+        without_warm_up("get", Read::Get),
+    ];
+    let description =
+        "16 clients read values of 100 bytes, without a warm-up. Each node has `memory: 512MiB`.";
+    Section {
+        systems: &[Trilith],
+        memory: Some("512MiB"),
+        has_one_cluster: true,
+        goals: vec![goal(title, (Throughput, FROM), Baseline::Own(&["get"]), (Some(0.4), 0.5))],
+        ..Section::new(name, title, description, steps)
+    }
+}
+
 fn ycsb(time: Duration, keys: u64) -> Section {
     use Distribution::{Latest, Zipf};
+    const RANGES: &str = "E: 5 % inserts, ranges of 1 to 100";
     let workloads = [
         ("A: 50 % updates", Zipf, 0.5, Read::Get, Write::Update),
         ("B: 5 % updates", Zipf, 0.95, Read::Get, Write::Update),
         ("C: only reads", Zipf, 1.0, Read::Get, Write::Update),
         ("D: 5 % inserts, reads of the latest", Latest, 0.95, Read::Get, Write::Insert),
-        ("E: 5 % inserts, ranges of 1 to 100", Zipf, 0.95, Read::Range(1, 100), Write::Insert),
+        (RANGES, Zipf, 0.95, Read::Range(1, 100), Write::Insert),
         ("F: 50 % read-modify-write", Zipf, 0.5, Read::Get, Write::ReadModifyWrite),
     ];
     let cases = workloads.map(|(name, distribution, read_share, read, write)| {
@@ -315,7 +343,10 @@ fn ycsb(time: Duration, keys: u64) -> Section {
     let steps = [Step::Prepare(Case::fill(keys, 1_000))].into_iter().chain(cases).collect();
     let description = "The core workloads of YCSB from our own generator: 64 clients, and 100,000 records of 1,000 \
                        bytes. An update writes the whole record.";
-    Section::new("ycsb", "YCSB", description, steps)
+    Section {
+        goals: vec![goal("YCSB E, beside etcd", (Throughput, RANGES), Baseline::Etcd, (Some(1.2), 2.0))],
+        ..Section::new("ycsb", "YCSB", description, steps)
+    }
 }
 
 fn tables(time: Duration) -> Section {
@@ -340,6 +371,37 @@ fn tables(time: Duration) -> Section {
             (Some(0.7), 0.9),
         )],
         ..Section::new("tables", "Many busy tables", description, steps)
+    }
+}
+
+fn partitions(time: Duration) -> Section {
+    const ONE: &str = "1 partition";
+    const SOME: &str = "8 partitions";
+    const MANY: &str = "64 partitions";
+    let steps = [(ONE, 1), (SOME, 8), (MANY, 64)].into_iter().flat_map(|(name, partitions)| {
+        let table = format!("of-{partitions}");
+        let case = Case { routing: Routing::Any, ..Case::new(name, 64, time, puts(10_000, 256)).on(&table) };
+        [Step::Table(table, partitions), Step::Measure(case)]
+    });
+    let description = "64 clients write values of 256 bytes at any node.";
+    Section {
+        systems: &[Trilith],
+        figures: &[Throughput, P99, CpuTime, SyncsPerPut],
+        goals: vec![
+            goal(
+                "puts into 8 partitions, beside one",
+                (Throughput, SOME),
+                Baseline::Own(&[ONE]),
+                (Some(0.65), 0.85),
+            ),
+            goal(
+                "puts into 64 partitions, beside one",
+                (Throughput, MANY),
+                Baseline::Own(&[ONE]),
+                (Some(0.35), 0.6),
+            ),
+        ],
+        ..Section::new("partitions", "Many partitions", description, steps.collect())
     }
 }
 
@@ -440,6 +502,12 @@ fn outages(keys: u64) -> Section {
     Section {
         systems: &[Trilith, Etcd, Redis, Nats, ZooKeeper],
         figures: &[Outage],
+        goals: vec![goal(
+            "first write after all nodes were killed, beside etcd",
+            (Outage, ALL_KILLED),
+            Baseline::Etcd,
+            (Some(1.2), 0.7),
+        )],
         ..Section::new(
             "outages",
             "Outages",
